@@ -11,6 +11,7 @@ import { withDefaults, type GatewayNumbers } from './options.ts';
 import { answerError } from './ranges/write-body.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
+import { createShownRecords } from './shown-records.ts';
 import { createUploadHandler } from './upload/upload-handler.ts';
 import { createUploadPermits, type UploadPermits } from './upload/upload-permits.ts';
 
@@ -179,6 +180,7 @@ function createHandlers(
     ...deps,
     upstream,
     numbers,
+    records: createShownRecords(deps.clock),
     preparations: new Map(),
     endedWaits: new Map(),
     downloads: new Map(),

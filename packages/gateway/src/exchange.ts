@@ -7,6 +7,7 @@ import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
+import type { ShownRecords } from './shown-records.ts';
 import type { Spool } from './spool.ts';
 
 /** One request and its answer. */
@@ -62,6 +63,7 @@ export interface GatewayDeps {
 export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
   readonly numbers: GatewayNumbers;
+  readonly records: ShownRecords;
   /** Preparations for downloads whose client got the metadata without the hash, by `downloadKey`. */
   readonly preparations: Map<string, Preparation>;
   /** Why a download has stopped waiting for a seeder, by `downloadKey`. */

@@ -3,7 +3,7 @@ import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
 import { hasBody, writeHeadOf, type Exchange, type HandlerDeps } from './exchange.ts';
 import { writeBody, type BodyListener } from './ranges/write-body.ts';
 import { GatewayError } from './gateway-error.ts';
-import { boundImage, showImage, type ImageDetails } from './glance/image-metadata.ts';
+import { boundImage, showImage, type GlanceMetadata } from './glance/image-metadata.ts';
 import { readBody, type GlanceDeps } from './glance/upstream.ts';
 import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { endToEndHeaders, findHeader } from './headers.ts';
@@ -113,11 +113,11 @@ export function withHeaders(answer: UpstreamAnswer, values: Readonly<Record<stri
  * exists.
  */
 export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Promise<void> {
-  // Asked before the deletion, because Glance cannot answer afterwards. If this caller cannot see the image, there is
-  // nothing to forget.
-  const record = (await tryShowImage(deps, exchange))?.record;
-  const image = record && boundImage(record);
+  const findImage = (record: GlanceMetadata | undefined): GlanceImage | undefined => record && boundImage(record);
+  // Size and hash never change, so a record of any age will do. Glance cannot send one after the deletion.
+  const image = findImage(deps.records.take(exchange, Infinity)) ?? findImage(await tryShowImage(deps, exchange));
   const answer = await requestFromGlance(deps, exchange);
+  if (answer.status === 204 && exchange.route.image) deps.records.noteDeletion(exchange.route.image);
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
   await relayAnswer(deps, exchange, answer);
   await Promise.race([forgotten, untilAborted(exchange.signal)]); // a closing gateway waits only for its grace time
@@ -135,20 +135,15 @@ async function forget({ images, logger }: HandlerDeps, image: GlanceImage): Prom
 
 /**
  * Asks Glance about an image before an upload or a deletion, with the caller's headers. Undefined if Glance refuses or
- * is slow: the request itself is passed on in any case, and Glance decides. Rejects only if the exchange ends.
+ * fails: the request itself is passed on in any case, and Glance decides. Rejects only if the exchange ends.
  */
-export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promise<ImageDetails | undefined> {
-  const { clock, numbers, logger } = deps;
+export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promise<GlanceMetadata | undefined> {
+  const { logger } = deps;
   const { signal, route, request } = exchange;
   const ref = route.image;
   if (ref === undefined) return undefined;
-  const late = new AbortController();
-  const cancel = clock.after(numbers.showMs, () => {
-    const message = `Glance did not send the metadata of the image within ${numbers.showMs / 1000} s`;
-    late.abort(new GatewayError('GATEWAY_STALLED', message));
-  });
   try {
-    return await showImage(deps, ref, request.rawHeaders, { signal: AbortSignal.any([signal, late.signal]) });
+    return (await showImage(deps, ref, request.rawHeaders, { signal })).record;
   } catch (error) {
     signal.throwIfAborted();
     const message = messageOf(error);
@@ -159,7 +154,5 @@ export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promi
       message,
     });
     return undefined;
-  } finally {
-    cancel();
   }
 }

@@ -9,6 +9,7 @@
  *   glance/             the HTTP client for Glance, and the metadata of an image
  *   tee                 gives one stream to two readers, so that an upload can run ahead of its cutting
  *   backlog, spool      the data that is not cut yet, and its temporary files
+ *   shown-records       the records that Nova has read, so that uploads and deletions need no request of their own
  *   token-expiry        sends a request to Glance before the token of a long transfer expires
  */
 export { createGateway, type Gateway, type GatewayOptions, type ListenAt } from './create-gateway.ts';

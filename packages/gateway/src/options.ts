@@ -36,8 +36,6 @@ export const gatewayDefaults = {
    * same time share this amount.
    */
   teeBytes: 16_777_216,
-  /** How long an upload or a deletion waits for the metadata of its image. Then it continues without. */
-  showMs: 10_000,
   /**
    * How long an upload waits for `100 Continue` before it sends its data (RFC 9110, 10.1.1): some servers never send
    * it.
@@ -48,7 +46,10 @@ export const gatewayDefaults = {
    * (client_socket_timeout).
    */
   clientIdleMs: 900_000,
-  /** Timeout for Glance's answer after the last byte of an upload. Stores that copy or split it take minutes. */
+  /**
+   * Timeout for Glance's answer after the last byte of an upload, and then for its record. Stores that copy or split
+   * an upload take minutes.
+   */
   uploadAnswerMs: 1_800_000,
   /** How long a client may continue to send a refused upload while the gateway closes. */
   drainMs: 20_000,

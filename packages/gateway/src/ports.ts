@@ -102,7 +102,7 @@ export interface PreparedDisks {
     options: {
       readonly caller: GlanceCaller;
       readonly client?: DownloadClient;
-      /** Asks Glance for another image. Undefined if the same caller may not read it. */
+      /** Asks Glance for another image. Undefined if the same caller may not read it. Rejects if that stays unknown. */
       readonly findAllowed: (
         ref: ImageRef,
         abortOptions: { readonly signal: AbortSignal },
@@ -127,6 +127,8 @@ export interface Preparation {
    * - If it rejects, the download must be aborted.
    */
   run(options: {
+    /** The client of the download. Its tokens may be newer than those of the plan. */
+    readonly caller: GlanceCaller;
     /** Sends the headers, after which Nova opens and empties its file. */
     readonly beginAnswer: () => void;
     /**

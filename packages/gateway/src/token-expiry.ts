@@ -169,8 +169,9 @@ async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promi
         const nowMs = Date.parse(answer.header('date') ?? '') || clock.wallMs();
         lives.push(Date.parse(issued?.expires_at ?? '') - nowMs);
       }
-      const lifeMs = Math.min(...lives);
-      return Number.isNaN(lifeMs) ? undefined : lifeMs;
+      // Keystone does not describe a user's token that has expired. Glance accepts it while the service token lasts.
+      const known = lives.filter((lifeMs) => !Number.isNaN(lifeMs));
+      return known.length > 0 ? Math.min(...known) : undefined;
     } finally {
       keystone.close();
     }

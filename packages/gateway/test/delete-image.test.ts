@@ -13,8 +13,11 @@ async function open(options: Parameters<typeof startUploadGateway>[0] = {}): Pro
 
 afterEach(() => running.close());
 
-async function remove(url: string, id: string): Promise<number | undefined> {
-  const request = http.request(`${url}/v2/images/${id}`, { method: 'DELETE', headers: { 'Content-Length': 0 } });
+async function remove(url: string, id: string, caller: object = {}): Promise<number | undefined> {
+  const request = http.request(`${url}/v2/images/${id}`, {
+    method: 'DELETE',
+    headers: { 'Content-Length': 0, ...caller },
+  });
   request.end();
   const [answer] = (await once(request, 'response')) as [http.IncomingMessage];
   answer.resume();
@@ -31,6 +34,16 @@ describe('a DELETE', () => {
     expect(glance.requests.map(({ line }) => line)).toEqual([`GET /v2/images/${id}`, `DELETE /v2/images/${id}`]);
   });
 
+  test('uses the record that the same action of Nova has read', async () => {
+    const { glance, images, url } = await open();
+    const { id } = glance.add(ACTIVE);
+    const headers = { 'X-OpenStack-Request-ID': 'req-1', 'X-Auth-Token': 'hers' };
+    await (await fetch(`${url}/v2/images/${id}`, { headers })).text();
+    expect(await remove(url, id, headers)).toBe(204);
+    expect(images.forgotten).toMatchObject([{ ref: id, imageBytes: 1234 }]);
+    expect(glance.requests.map(({ line }) => line)).toEqual([`GET /v2/images/${id}`, `DELETE /v2/images/${id}`]);
+  });
+
   test.for([403, 404, 409, 500])('that Glance refuses with %i changes nothing', async (status) => {
     const { glance, images, url } = await open();
     const { id } = glance.add(ACTIVE);
@@ -40,7 +53,7 @@ describe('a DELETE', () => {
   });
 
   test('of an image without data, or that Glance does not show, is passed on alone', async () => {
-    const { glance, images, url } = await open({ showMs: 30 });
+    const { glance, images, url } = await open({ answerMs: 30 });
     expect(await remove(url, glance.add().id)).toBe(204);
     glance.onShow = () => true; // and says nothing
     expect(await remove(url, glance.add(ACTIVE).id)).toBe(204);

@@ -1,7 +1,7 @@
 import { parseGlanceRecord, type ImageHash, type ImageRef } from '@quarry/content';
 import { errorCode, withShortStrings } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
-import { endToEndHeaders, type RawHeaders } from '../headers.ts';
+import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GlanceImage } from '../ports.ts';
 import type { GlanceDeps } from './upstream.ts';
 import type { UpstreamAnswer } from './upstream-messages.ts';
@@ -38,9 +38,36 @@ export async function showImage(
 ): Promise<ImageDetails> {
   const headers = endToEndHeaders(rawHeaders, TRANSFER_HEADERS);
   headers.push('Accept', 'application/json', 'Accept-Encoding', 'identity');
-  const answer = await deps.upstream.get({ path: `/v2/images/${ref}`, rawHeaders: headers, signal });
+  const answer = await repeatIfBusy(deps, () =>
+    deps.upstream.get({ path: `/v2/images/${ref}`, rawHeaders: headers, signal }),
+  );
   const body = await deps.upstream.readAnswer(answer, withShortStrings);
   return { status: answer.status, record: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
+}
+
+/** Maximum number of tries of a request that the gateway adds. Nova tries its own requests as often. */
+const MAX_TRIES = 4;
+
+/** Whether the status is that of a proxy whose Glance is busy or restarts. It says nothing about the image. */
+export function isBusy(status: number): boolean {
+  return [429, 502, 503, 504].includes(status);
+}
+
+/**
+ * Repeats a request that a busy Glance has reset, or that its proxy has given up. There is no pause: such a request has
+ * waited in a queue already, and a client must learn at once that Glance is down.
+ */
+async function repeatIfBusy({ upstream }: GlanceDeps, send: () => Promise<UpstreamAnswer>): Promise<UpstreamAnswer> {
+  for (let tries = 1; tries < MAX_TRIES; tries += 1) {
+    try {
+      const answer = await send();
+      if (!isBusy(answer.status)) return answer;
+      upstream.discardAnswer(answer);
+    } catch (error) {
+      if (errorCode(error) !== 'GATEWAY_GLANCE_UNREACHABLE') throw error;
+    }
+  }
+  return await send();
 }
 
 /** Headers that describe the client's transfer, not the client. */
@@ -108,28 +135,40 @@ export function probeRange(image: Pick<GlanceImage, 'imageBytes'>): string {
 
 /** Asks Glance whether a caller may have the data of an image, without reading any. See probeRange. */
 export function probeImage(
-  { upstream }: GlanceDeps,
+  deps: GlanceDeps,
   { path, rawHeaders, image }: { readonly path: string; readonly rawHeaders: RawHeaders; readonly image: GlanceImage },
   { signal }: { readonly signal: AbortSignal },
 ): Promise<UpstreamAnswer> {
   const headers = endToEndHeaders(rawHeaders, ['content-length', 'range']);
-  return upstream.request({ method: 'GET', path, rawHeaders: [...headers, 'Range', probeRange(image)], signal });
+  headers.push('Range', probeRange(image));
+  return repeatIfBusy(deps, () => deps.upstream.request({ method: 'GET', path, rawHeaders: headers, signal }));
 }
 
 /**
  * Asks Glance about an image, and whether a caller with these headers may have its data. The image is undefined if not,
  * or if it has no hash. The status is that of Glance's last answer.
- * @throws GatewayError as showImage
+ * @throws GatewayError as showImage; GATEWAY_GLANCE_UNREACHABLE if Glance reports a failure of its own
  */
 export async function findAllowedImage(
   deps: GlanceDeps,
   { ref, rawHeaders }: { readonly ref: ImageRef; readonly rawHeaders: RawHeaders },
   { signal }: { readonly signal: AbortSignal },
 ): Promise<{ readonly image: GlanceImage | undefined; readonly status: number }> {
-  const { record, status } = await showImage(deps, ref, rawHeaders, { signal });
-  const image = record && boundImage(record);
-  if (!image) return { image, status };
-  const probe = await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal });
-  deps.upstream.discardAnswer(probe);
-  return { image: isAllowedBy(probe) ? image : undefined, status: probe.status };
+  const details = await showImage(deps, ref, rawHeaders, { signal });
+  const image = details.record && boundImage(details.record);
+  const probe = image && (await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal }));
+  if (probe) deps.upstream.discardAnswer(probe);
+  const { status } = probe ?? details;
+  // Glance rejects an expired service token, also beside a user's token that is still valid.
+  if (status === 401 && findHeader(rawHeaders, 'x-service-token') !== undefined)
+    return await findAllowedImage(
+      deps,
+      { ref, rawHeaders: endToEndHeaders(rawHeaders, ['x-service-token']) },
+      { signal },
+    );
+  if (status >= 500 || isBusy(status)) {
+    const message = `Glance cannot answer about image ${ref} (HTTP ${status})`;
+    throw new GatewayError('GATEWAY_GLANCE_UNREACHABLE', message, { details: { ref, status }, canRetry: true });
+  }
+  return { image: probe && isAllowedBy(probe) ? image : undefined, status };
 }

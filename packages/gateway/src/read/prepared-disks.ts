@@ -30,7 +30,9 @@ export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Pr
 
 async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamAnswer): Promise<UpstreamAnswer> {
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
-  if (!deps.preparedDisks || !isPlain || downloadKey(exchange) === undefined) return answer;
+  // An earlier record is out of date, also if this answer has none.
+  deps.records.note(exchange, undefined);
+  if (!isPlain || downloadKey(exchange) === undefined) return answer;
   const blocks: Buffer[] = [];
   const rest = readBody(answer, deps.clock, deps.numbers.stallMs);
   for (let next = await rest.next(), readBytes = 0; !next.done; next = await rest.next()) {
@@ -40,7 +42,9 @@ async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: Upstre
     if (readBytes > deps.numbers.maxRecordBytes) return { ...answer, body: Readable.from(joined(blocks, rest)) };
   }
   const body = Buffer.concat(blocks);
-  const changes = await findChanges(deps, exchange, metadataIn(body, exchange));
+  const metadata = metadataIn(body, exchange);
+  deps.records.note(exchange, metadata);
+  const changes = deps.preparedDisks && (await findChanges(deps, exchange, metadata));
   if (!changes) return { ...answer, body: Readable.from([body]) };
   const bytes = Buffer.from(JSON.stringify({ ...(JSON.parse(body.toString()) as object), ...changes }));
   return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
@@ -67,6 +71,8 @@ async function findChanges(
   }
   const findAllowed = async (ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> => {
     const allowed = await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options);
+    // An expired token does not show that the image is gone.
+    if (allowed.status === 401) throw new GatewayError('GATEWAY_BAD_ANSWER', 'Glance no longer accepts the token');
     if (allowed.image) deps.images.noteCaller?.(ref, caller);
     return allowed.image;
   };

@@ -147,14 +147,14 @@ export class FileRequest {
    * connection before the end of a wrong image.
    */
   async #serveWithoutHash(allowed: Allowed, origin: CallersOrigin, preparation: Preparation): Promise<void> {
-    const { response, signal } = this.#exchange;
+    const { response, caller, signal } = this.#exchange;
     const beginAnswer = (): void => {
       response.setHeader('X-Accel-Buffering', 'no'); // nginx would keep the headers until the body ends
       this.#writeHead(allowed, ['content-length', 'content-md5']);
       response.flushHeaders();
     };
     const options = { beginAnswer, excludeOthers: () => excludeOthers(this.#deps, this.#exchange), origin, signal };
-    if (isSameContent(preparation.image, allowed.image) && (await preparation.run(options))) {
+    if (isSameContent(preparation.image, allowed.image) && (await preparation.run({ ...options, caller }))) {
       this.#audit.served = 'prepared';
       return writeBody(this.#exchange, []);
     }

@@ -1,8 +1,7 @@
 import type { ImageHash } from '@quarry/content';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
-import { GatewayError } from '../gateway-error.ts';
-import type { ImageDetails } from '../glance/image-metadata.ts';
 import type { ImageService, PendingImage, ReadUpload } from '../ports.ts';
+import { notShared, type StoredRecord } from './stored-record.ts';
 
 /** The result of ingesting an upload. */
 export interface SeedingEnd {
@@ -26,11 +25,10 @@ export interface Seeding {
 export interface SeedingDeps {
   readonly images: Pick<ImageService, 'ingest'>;
   readonly logger: Logger;
-  /** Gets the current metadata from Glance, with the headers of the upload. */
-  readonly show: (options: { readonly signal: AbortSignal }) => Promise<ImageDetails>;
+  readonly stored: Pick<StoredRecord, 'find'>;
 }
 
-export function startSeeding({ images, logger, show }: SeedingDeps, image: PendingImage, read: ReadUpload): Seeding {
+export function startSeeding({ images, logger, stored }: SeedingDeps, image: PendingImage, read: ReadUpload): Seeding {
   const refusing = new AbortController();
   const { signal } = refusing;
   let accept: () => void = () => {};
@@ -42,12 +40,8 @@ export function startSeeding({ images, logger, show }: SeedingDeps, image: Pendi
 
   const confirm = async (uploadedBytes: number): Promise<ImageHash> => {
     await accepted;
-    const { status, record } = await show({ signal });
-    const refuse = (why: string): GatewayError =>
-      new GatewayError('GATEWAY_NOT_TAKEN', `Quarry does not share image ${image.ref}: ${why}`, {
-        details: { ref: image.ref },
-      });
-    if (!record) throw refuse(`Glance does not show it to the user who uploaded it (HTTP ${status})`);
+    const record = await stored.find({ signal });
+    const refuse = (why: string): Error => notShared(image.ref, why);
     if (record.status !== 'active') throw refuse(`its status in Glance is ${record.status}`);
     if (record.domain !== image.domain) throw refuse('its owner changed');
     const { hash, imageBytes } = record;

@@ -9,30 +9,34 @@ import { answerError } from '../ranges/write-body.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { showImage, type GlanceMetadata } from '../glance/image-metadata.ts';
+import type { GlanceMetadata } from '../glance/image-metadata.ts';
 import { createClientBody, peekBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutAnswer } from './put-image.ts';
-import { startSeeding, type Seeding, type SeedingDeps, type SeedingEnd } from './seeding.ts';
+import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
+import { notShared, watchStoredRecord } from './stored-record.ts';
 import { uploadAnswer } from './upload-answer.ts';
 import { findDoubt, HEAD_BYTES, isFromService, mayBeSnapshot } from './upload-permits.ts';
 import type { UploadHistory, UploadPermits } from './upload-permits.ts';
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
+/** Maximum age of the record that an upload uses. Nova sends its upload as soon as it has the record. */
+const MAX_RECORD_AGE_MS = 60_000;
 
 export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): Handler {
-  const { images, clock, numbers, logger, observer } = deps;
+  const { images, clock, numbers, logger, observer, records } = deps;
 
   return async (exchange) => {
     const { route, request, response } = exchange;
     const ref = route.image;
     if (ref === undefined) throw new TypeError('an upload belongs to an image');
     const client = createClientBody(request, response, { clock }, { idleMs: numbers.clientIdleMs });
-    const show: SeedingDeps['show'] = (options) => showImage(deps, ref, request.rawHeaders, options);
     let seeding: Seeding | undefined;
+    const onDeleted = (): void => seeding?.refuse(notShared(ref, 'it was deleted'));
+    using stored = watchStoredRecord(deps, exchange, { ref, onDeleted });
     let failure: unknown;
     const history = permits.take(exchange);
     try {
-      const record = (await tryShowImage(deps, exchange))?.record;
+      const record = records.take(exchange, MAX_RECORD_AGE_MS) ?? (await tryShowImage(deps, exchange));
       if (record) exchange.accept();
       if (mayBeSnapshot(exchange, record)) await requireFirstTry(exchange, client, history, record);
       const put = await streamUpload(deps, {
@@ -40,7 +44,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
         client,
         record,
         seed(image, read) {
-          seeding = startSeeding({ images, logger, show }, image, read);
+          seeding = startSeeding({ images, logger, stored }, image, read);
           return seeding;
         },
       });

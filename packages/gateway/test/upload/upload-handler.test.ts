@@ -269,7 +269,7 @@ describe('an upload', () => {
   });
 
   test('goes through where Glance does not say in time what the image is', async () => {
-    const { glance, images, put } = await open({ showMs: 50 });
+    const { glance, images, put } = await open({ answerMs: 50 });
     const { id } = glance.add();
     glance.onShow = () => true;
     expect((await put(id, MIB)).status).toBe(204);
@@ -281,7 +281,7 @@ describe('the ingest of an upload', () => {
   test.for([
     ['another size', { size: 1 }],
     ['another status', { status: 'deactivated' }],
-    ['no hash', { os_hash_value: null }],
+    ['only a checksum', { os_hash_value: null, checksum: 'ab'.repeat(16) }],
     ['another owner', { owner: 'project-2' }],
   ] as const)('is not published where Glance shows %s', async ([, fields]) => {
     const { glance, images, uploaded, put } = await open();

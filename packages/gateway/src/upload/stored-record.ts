@@ -1,0 +1,82 @@
+/**
+ * Finds Glance's record of an upload that it has accepted. The first answer is not final: a busy Glance resets
+ * requests, a replica of its database may lag, and the tokens of a long upload have expired.
+ */
+import type { ImageRef } from '@quarry/content';
+import { messageOf, type Abortable } from '@quarry/runtime';
+import type { Exchange, HandlerDeps } from '../exchange.ts';
+import { GatewayError } from '../gateway-error.ts';
+import { isBusy, showImage, type GlanceMetadata } from '../glance/image-metadata.ts';
+import type { RawHeaders } from '../headers.ts';
+
+export interface StoredRecord extends Disposable {
+  /**
+   * Resolves to the first record with data that the uploader or the gateway gets.
+   * @throws GatewayError GATEWAY_NOT_TAKEN if there is none in time; the signal's reason
+   */
+  readonly find: (options: Abortable) => Promise<GlanceMetadata>;
+}
+
+/** The pause between two requests doubles. */
+const FIRST_PAUSE_MS = 250;
+const MAX_PAUSE_MS = 30_000;
+
+/** Call this before the uploader gets its answer. `onDeleted` is called if a client of this gateway deletes the image. */
+export function watchStoredRecord(
+  deps: HandlerDeps,
+  exchange: Exchange,
+  { ref, onDeleted }: { readonly ref: ImageRef; readonly onDeleted: () => void },
+): StoredRecord {
+  const { clock, numbers, records } = deps;
+  let rawHeaders: RawHeaders = exchange.request.rawHeaders;
+  let shown: GlanceMetadata | undefined;
+  const showing = Promise.withResolvers<GlanceMetadata>();
+  const watch = records.watch(exchange, {
+    onDeleted,
+    onShown(record, newerHeaders) {
+      rawHeaders = newerHeaders;
+      if (!record || lacksData(record)) return;
+      shown = record;
+      showing.resolve(record);
+    },
+  });
+
+  const poll = async ({ signal }: Abortable): Promise<GlanceMetadata> => {
+    const beganMs = clock.now();
+    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+      let why: string;
+      // A database catches up sooner than a busy evening ends.
+      let limitMs = numbers.uploadAnswerMs;
+      try {
+        const { status, record } = await showImage(deps, ref, rawHeaders, { signal });
+        if (record && !lacksData(record)) return record;
+        why = record ? `Glance shows it as ${record.status}, without a hash` : `Glance answers HTTP ${status}`;
+        if (!isBusy(status)) limitMs = numbers.answerMs;
+      } catch (error) {
+        signal.throwIfAborted();
+        why = messageOf(error);
+      }
+      if (clock.now() - beganMs >= limitMs) throw notShared(ref, why);
+      await clock.sleep(pauseMs, { signal });
+    }
+  };
+
+  return {
+    async find({ signal }) {
+      if (shown) return shown;
+      const found = new AbortController();
+      const polling = poll({ signal: AbortSignal.any([signal, found.signal]) });
+      return await Promise.race([showing.promise, polling]).finally(() => found.abort(new Error('the record is here')));
+    },
+    [Symbol.dispose]: () => watch[Symbol.dispose](),
+  };
+}
+
+/** Whether the record is older than the end of the upload. With only a checksum, Glance's hash is not supported. */
+function lacksData({ status, hash, checksum }: GlanceMetadata): boolean {
+  return status === 'queued' || status === 'saving' || (status === 'active' && !hash && checksum === undefined);
+}
+
+export function notShared(ref: ImageRef, why: string): GatewayError {
+  return new GatewayError('GATEWAY_NOT_TAKEN', `Quarry does not share image ${ref}: ${why}`, { details: { ref } });
+}

@@ -1,0 +1,98 @@
+// Nova's requests around an upload, while Glance is busy, its database lags, or a token expires.
+import type { ServerResponse } from 'node:http';
+import { systemClock, type Clock } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { startUploadGateway } from './support/upload-gateway.ts';
+import type { UploadRecord } from './support/upload-glance.ts';
+
+const BYTES = 70_000;
+const NOVA = { 'X-OpenStack-Request-ID': 'req-1', 'X-Auth-Token': 'hers', 'X-Service-Token': 'old' };
+
+/** Time passes only in the pauses of the gateway, which end at once. */
+async function start(fields: Partial<UploadRecord> = { instance_uuid: 'vm', disk_format: 'raw' }) {
+  const time = { nowMs: 0, isStopped: false };
+  const sleep: Clock['sleep'] = async (ms, options) => {
+    await systemClock.sleep(time.isStopped ? 3_600_000 : 0, options);
+    time.nowMs += ms;
+  };
+  const running = await startUploadGateway({
+    clock: { ...systemClock, now: () => time.nowMs, sleep },
+    publishBytes: -1,
+  });
+  onTestFinished(() => running.close());
+  const record = running.glance.add(fields);
+  const call = async (method: string, headers = NOVA): Promise<string> =>
+    await (await fetch(`${running.url}/v2/images/${record.id}`, { method, headers })).text();
+  const methods = (): string[] => running.glance.requests.map(({ line }) => line.split(' ')[0] ?? '');
+  return { ...running, time, record, call, methods };
+}
+
+type Fault = (response: ServerResponse, record: UploadRecord) => unknown;
+const status =
+  (code: number): Fault =>
+  (response) =>
+    response.writeHead(code).end();
+const lagging =
+  (state: string): Fault =>
+  (response, record) =>
+    response.end(JSON.stringify({ ...record, status: state, size: null, os_hash_algo: null, os_hash_value: null }));
+const FAULTS: readonly (readonly [string, Fault])[] = [
+  ['a reset', (response) => response.socket?.resetAndDestroy()],
+  ...[404, 500, 502, 503, 504].map((code) => [`HTTP ${code}`, status(code)] as const),
+  ...['queued', 'saving', 'active'].map((state) => [`${state} without a hash`, lagging(state)] as const),
+];
+
+test('an upload uses the record that Nova has just read, also with a new service token', async () => {
+  const { record, call, put, uploaded, methods } = await start();
+  await call('GET');
+  await put(record.id, BYTES, { ...NOVA, 'X-Service-Token': 'new' });
+  expect([(await uploaded()).seeded, methods()]).toEqual(['seeded', ['GET', 'PUT', 'GET']]);
+});
+
+test.for([
+  ['another user', { 'X-Auth-Token': 'his' }, 0],
+  ['another action', { 'X-OpenStack-Request-ID': 'req-2' }, 0],
+  ['more than a minute ago', {}, 60_001],
+] as const)('an upload does not use the record of %s', async ([, changes, ageMs]) => {
+  const { record, call, put, uploaded, methods, time } = await start({});
+  await call('GET', { ...NOVA, ...changes });
+  time.nowMs += ageMs;
+  await put(record.id, BYTES, NOVA);
+  expect([(await uploaded()).seeded, methods()]).toEqual(['seeded', ['GET', 'GET', 'PUT', 'GET']]);
+});
+
+test.for(FAULTS)('a snapshot is kept although Glance answers ten times with %s', async ([, fault]) => {
+  const { glance, images, record, call, put, uploaded } = await start();
+  await call('GET');
+  let faults = 10;
+  glance.onShow = (response) => {
+    faults -= 1;
+    if (faults >= 0) fault(response, record);
+    return faults >= 0;
+  };
+  expect((await put(record.id, BYTES, NOVA)).status).toBe(204);
+  expect((await uploaded()).seeded).toBe('seeded');
+  expect(images.published.get(record.id)?.hash.value).toBe(record.os_hash_value);
+});
+
+test.for(FAULTS)('a snapshot is given up if Glance always answers with %s', async ([, fault]) => {
+  const { glance, images, record, call, put, uploaded } = await start();
+  await call('GET');
+  glance.onShow = (response) => Boolean(fault(response, record) ?? true);
+  expect((await put(record.id, BYTES, NOVA)).status).toBe(204);
+  expect([(await uploaded()).reason, images.published.size]).toEqual(['GATEWAY_NOT_TAKEN', 0]);
+});
+
+test.for([
+  ['reads it with a new token', 'GET', 'seeded'],
+  ['deletes it', 'DELETE', 'not-seeded'],
+] as const)('if the service token has expired in the upload, the wait ends when Nova %s', async ([, method, end]) => {
+  const { glance, record, call, put, uploaded, time } = await start();
+  await call('GET');
+  time.isStopped = true;
+  glance.onShow = (response) =>
+    response.req.headers['x-service-token'] === 'old' && Boolean(response.writeHead(401).end());
+  await put(record.id, BYTES, NOVA);
+  await call(method, { ...NOVA, 'X-Service-Token': 'new' });
+  expect((await uploaded()).seeded).toBe(end);
+});
