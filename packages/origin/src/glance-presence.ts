@@ -45,12 +45,14 @@ export async function findPresence(
     return response.status;
   };
 
-  const details = await get(`/${ref}`, what);
-  if (details.status === ok) {
-    const { status, hash, domain } = recordOf(await readJson(details, what, 'Glance'), ref);
+  const presenceIn = async (response: HttpResponse): Promise<GlancePresence> => {
+    const { status, hash, domain } = recordOf(await readJson(response, what, 'Glance'), ref);
     if (status === 'deactivated' && domain !== publicDomain) return { kind: 'locked' };
     return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
-  }
+  };
+
+  const details = await get(`/${ref}`, what);
+  if (details.status === ok) return await presenceIn(details);
   if (details.status !== notFound) throw await failed(details, what, { ref });
   let text = '';
   for await (const part of details.read()) {
@@ -60,5 +62,11 @@ export async function findPresence(
   const status = await listAfter(ref);
   if (status === forbidden || (status === ok && text.includes(POLICY_TEXT))) return { kind: 'hidden' };
   // A server that ignores the marker answers 200 for every id.
-  return { kind: status === ok && (await listAfter(UNUSED_ID)) === badRequest ? 'deleted' : 'absent' };
+  if (status !== ok || (await listAfter(UNUSED_ID)) !== badRequest) return { kind: 'absent' };
+  // An image that exists is a valid marker too, and the 404 may have come from a database that lagged.
+  const again = await get(`/${ref}`, what);
+  if (again.status === ok) return await presenceIn(again);
+  if (again.status !== notFound) throw await failed(again, what, { ref });
+  await again.discard();
+  return { kind: 'deleted' };
 }

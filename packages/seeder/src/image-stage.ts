@@ -71,6 +71,12 @@ export function afterPostponement(image: WatchedImage, why: Postponement): Watch
   return { ...image, stage: 'skipped', reason, problem, minRoomBytes, notBeforeMs, attempts: 0, isAwaited: false };
 }
 
+/** Whether a record is older than the data that the seeder has seen, because a replica of Glance's database lags. */
+export function isOutdated(listed: ListedImage, known: WatchedImage | undefined): boolean {
+  if (known?.hash === undefined || known.createdAtMs !== listed.createdAtMs) return false;
+  return listed.status === 'saving' || (listed.hash === undefined && ['queued', 'active'].includes(listed.status));
+}
+
 interface EvaluationFacts {
   readonly policy: WatchPolicy;
   readonly settling: Settling;

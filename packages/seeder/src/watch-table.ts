@@ -8,7 +8,8 @@ import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { evictedFor, followsBase, shareOwnerOf } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
-import { afterFailure, afterLateOffer, afterPostponement, evaluated, MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
+import { afterFailure, afterLateOffer, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
+import { MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
 import { firstOf, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
@@ -121,6 +122,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
         refs.add(image.ref);
         if (image.updatedAtMs !== undefined) markMs = Math.max(markMs ?? 0, image.updatedAtMs);
         const known = images.get(image.ref);
+        if (isOutdated(image, known)) continue;
         const now = evaluated(image, known, { policy, settling, wallMs, isRequested: false });
         if (known?.seeded && image.status === 'deactivated' && image.domain !== publicDomain) deactivated.push(known);
         if (!known) added += 1;

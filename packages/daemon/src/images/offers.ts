@@ -16,7 +16,7 @@ export interface OffersDeps extends DownloadDeps {
   readonly signer: Signer;
   readonly leases: Pick<Leases, 'noteAccepted'>;
   readonly cacheBudget: { noteUpload(): void };
-  readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
+  readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder' | 'reportUpload'>;
 }
 
 /** `key` is that of the record, so it can be the key of a raw image. */
@@ -27,11 +27,17 @@ interface Offer {
   readonly inTurn: (round: () => Promise<Outcome>) => Promise<Outcome>;
 }
 
-type Outcome = SignAnswer['state'] | 'unanswered';
+/** `unasked`: a seeder could not ask Glance. */
+type Outcome = SignAnswer['state'] | 'unanswered' | 'unasked';
 
 const FIRST_PAUSE_MS = 200;
 /** The pause between two rounds doubles up to these times. Each round after a refusal costs a request to Glance. */
-const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, refused: 600_000 } as const;
+const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, unasked: 600_000, refused: 600_000 } as const;
+/**
+ * Time after an upload for which these outcomes count as no answer. Glance has shown the image to this host, so it is
+ * only busy, or the seeder's request has reached a database that lags.
+ */
+const PASSING_MS: Partial<Record<Outcome, number>> = { gone: 300_000, unasked: 1_800_000, unanswered: 1_800_000 };
 /** Time for the lookup of a record that a seeder has just signed. */
 const SEARCH_MS = 2000;
 /** Maximum number of rounds at once for the records of an earlier key. A host can have thousands of them. */
@@ -90,13 +96,18 @@ async function runOffer(deps: OffersDeps, offer: Offer, { signal }: Abortable): 
 
 /** Repeats an offer until it has ended. While a seeder works on it, its chunks stay, even beyond the cache's size. */
 async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { signal }: Abortable): Promise<void> {
-  const { cache, catalog, clock } = deps;
+  const { cache, catalog, clock, signer, swarm } = deps;
   const manifest = await catalog.findManifest(record.manifest, { signal });
   const round = async (): Promise<Outcome> => {
     if (manifest && record.domain !== publicDomain) await addPublicPacks(deps, manifest, { signal });
     const kind = canSend(deps, record, manifest) ? 'offer' : 'follow';
     const request = { kind, key: asImage(key), offer: record } as const;
     const outcome = await askSeeders(deps, request, { signal });
+    if (isOwnRecord(signer, record) && clock.wallMs() - record.publishedAtMs < (PASSING_MS[outcome] ?? -Infinity)) {
+      // Otherwise a seeder that finds the image in its list would read it from the store.
+      swarm.reportUpload(request.key.ref);
+      return 'unanswered';
+    }
     return outcome === 'signed' && !(await takeSigned(deps, request, { signal })) ? 'refused' : outcome;
   };
   for (let pauseMs = FIRST_PAUSE_MS; ; ) {
@@ -138,10 +149,10 @@ async function askSeeders(
   const states = new Set<Outcome>();
   for (const seeder of swarm.seedersFor(key.ref)) {
     try {
-      const { state, reason } = await swarm.askSeeder(seeder, request, { signal });
+      const { state, reason, obstacle } = await swarm.askSeeder(seeder, request, { signal });
       if (state === 'signed' || state === 'working') return state;
       logger.info('a seeder does not take an offer', { image: key.ref, peer: seeder, reason });
-      states.add(state);
+      states.add(obstacle === 'origin' ? 'unasked' : state);
     } catch (error) {
       signal.throwIfAborted();
       logger.debug('a seeder did not answer an offer', { image: key.ref, peer: seeder, code: errorCode(error) });
@@ -149,6 +160,7 @@ async function askSeeders(
     }
   }
   if (states.size === 0) return 'unanswered';
+  if (states.has('unasked')) return 'unasked';
   return states.has('refused') ? 'refused' : 'gone';
 }
 

@@ -13,15 +13,16 @@ import { startOffers, type OffersDeps } from '../../src/images/offers.ts';
 const HOUR_MS = 3_600_000;
 const bytes = createSeededRandom(1).bytes(200_000);
 
-async function start() {
+async function start(fields: Record<string, unknown> = {}) {
   const seeder = await startGlanceSeeder();
   const host = seeder.addHost();
-  const key: ImageKey = seeder.glance.add(bytes);
+  const key: ImageKey = seeder.glance.add(bytes, fields);
   const link = { state: 'up' as 'up' | 'silent' | 'no seeder', requests: 0 };
   const swarm: OffersDeps['swarm'] = {
     ...createCacheBackedSwarm(host.cache, [seeder]),
     fetch: () => expect.fail('the host has all chunks'),
     seedersFor: () => (link.state === 'no seeder' ? [] : ['seeder' as PeerId]),
+    reportUpload: (ref) => seeder.watcher.noteUpload(ref),
     async askSeeder(_, request: SignRequest) {
       link.requests += 1;
       if (link.state === 'silent') throw new CodedError('SWARM_UNREACHABLE', 'no connection');
@@ -81,6 +82,33 @@ test.for(['silent', 'no seeder'] as const)('an offer survives a restart while th
   await untilEnded();
   expect(await records()).toMatchObject([{ manifest: offer.manifest, publisher: seeder.signer.publicKey }]);
 });
+
+test.for(['ORIGIN_NOT_FOUND', 'ORIGIN_UNAVAILABLE', 'saving', 'queued'])(
+  'an offer is signed without the store although the seeder gets %s for two minutes',
+  async (fault) => {
+    const { seeder, host, key, records, shelve, run, untilEnded } = await start({ image_type: 'snapshot' });
+    const { glance } = seeder;
+    const { presenceOf, showRecord } = glance.api;
+    const { record } = await showRecord(key.ref);
+    const older = { record: { ...record, status: fault, imageBytes: undefined, hash: undefined }, image: undefined };
+    glance.api.showRecord = async () =>
+      fault.startsWith('ORIGIN') ? Promise.reject(new CodedError(fault, fault)) : older;
+    glance.api.presenceOf = async () => ({ kind: 'absent' });
+    await run();
+    const offer = await shelve();
+    for (let seconds = 0; seconds < 120; seconds += 1) {
+      await host.clock.advance(1000);
+      await seeder.clock.advance(1000);
+    }
+    Object.assign(glance.api, { presenceOf, showRecord });
+    await seeder.watcher.passNow();
+    await seeder.clock.advance(5000);
+    await idle(seeder.watcher);
+    await untilEnded();
+    expect(await records()).toMatchObject([{ manifest: offer.manifest, publisher: seeder.signer.publicKey }]);
+    expect(glance.use.opened).toEqual([]);
+  },
+);
 
 test('an offer of an image that Glance has deleted ends, and its chunks go', async () => {
   const { seeder, host, key, records, shelve, run, untilEnded } = await start();

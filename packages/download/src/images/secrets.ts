@@ -28,7 +28,7 @@ export interface Secrets {
 
 export interface SecretSources {
   readonly seedersFor: (ref: ImageRef) => PeerId[];
-  /** Resolves to no bytes if the seeder refuses. Rejects like `Network.call`. */
+  /** Resolves to no bytes if the seeder refuses, or to `STILL_CHECKING`. Rejects like `Network.call`. */
   readonly requestSecret: (seeder: PeerId, request: SecretRequest, options: Abortable) => Promise<Uint8Array>;
   /** See `ImageHandlers.findOwnTokens`. */
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
@@ -36,8 +36,12 @@ export interface SecretSources {
 
 /** The time counts from the request of a download, or from the end of its wait for a seeder. */
 const MEMORY = { keepMs: 600_000, maxWeight: 4096 };
-/** A busy seeder must not send all hosts to Glance, so it gets more time than a search. */
-const TIMEOUT_MS = 50_000;
+/** Maximum silence of a seeder. A busy one must not send all hosts to Glance, so it gets more time than a search. */
+const SILENCE_MS = 50_000;
+/** Timeout for the check of a token. Each of its two requests can wait a minute for a worker of Glance. */
+export const TOKEN_CHECK_MS = 150_000;
+/** The answer of a seeder that still waits for Glance. */
+export const STILL_CHECKING: Uint8Array = Uint8Array.of(0);
 /** Time after which the next seeder is asked, too. */
 const HEAD_START_MS = 3000;
 const RETRY_MS = 500;
@@ -73,16 +77,18 @@ export function createSecrets(
 
   const askUntilAnswered = async (seeder: PeerId, request: SecretRequest, { signal }: Abortable): Promise<void> => {
     const { key } = request;
-    while (!signal.aborted && seedersFor(key.ref).includes(seeder)) {
+    let heardAtMs = clock.now();
+    while (!signal.aborted && clock.now() - heardAtMs < SILENCE_MS && seedersFor(key.ref).includes(seeder)) {
       try {
         const answer = await requestSecret(seeder, request, { signal });
-        if (answer.length === limits.digestBytes) known.set(imageLocator(key), answer);
-        else logger.info('a seeder refuses the secret of a private image', { image: key.ref, peer: seeder });
-        return;
+        if (answer.length === limits.digestBytes) return void known.set(imageLocator(key), answer);
+        if (answer.length !== STILL_CHECKING.length)
+          return logger.info('a seeder refuses the secret of a private image', { image: key.ref, peer: seeder });
+        heardAtMs = clock.now();
       } catch (error) {
         logger.debug('a seeder did not answer a request for a secret', { image: key.ref, peer: seeder, error });
-        await clock.sleep(RETRY_MS, { signal }).catch(() => {}); // the loop checks the signal
       }
+      await clock.sleep(RETRY_MS, { signal }).catch(() => {}); // the loop checks the signal
     }
   };
   const askSeeders = async (key: ImageKey, signal: AbortSignal): Promise<void> => {
@@ -92,7 +98,7 @@ export function createSecrets(
     const waves = createWaves(clock, () => known.get(imageLocator(key)) !== undefined, { signal });
     const ask = (seeder: PeerId): Promise<void> => askUntilAnswered(seeder, { key, tokens }, { signal });
     await waves.sendQuery(seedersFor(key.ref), ask, () => HEAD_START_MS);
-    await waves.linger(TIMEOUT_MS);
+    await waves.linger(TOKEN_CHECK_MS);
   };
   const digestManifest = async (id: ManifestId): Promise<Uint8Array | undefined> => {
     const manifest = await context.catalog.findManifest(id);
@@ -106,7 +112,7 @@ export function createSecrets(
       if (context.isSeeder) return await deriveImageSecret(context.signer, image);
       const here = findInRecords(image) ?? known.get(imageLocator(image));
       if (here) return here;
-      await asking.run(() => context.limited(TIMEOUT_MS, options, (signal) => askSeeders(image, signal)), options);
+      await asking.run(() => context.limited(TOKEN_CHECK_MS, options, (signal) => askSeeders(image, signal)), options);
       return known.get(imageLocator(image));
     },
     keep: (key, secret) => void known.set(imageLocator(asImage(key)), secret),

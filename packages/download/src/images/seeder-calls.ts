@@ -19,7 +19,7 @@ import { descriptorBlob, manifestBlob, type Blob } from './find-blobs.ts';
 import type { ImageHandlers, SeederCalls } from './images-port.ts';
 import type { LocalImages } from './local-images.ts';
 import { topicsOf } from './records.ts';
-import { createSecrets, MAX_TOKEN_CHECKS } from './secrets.ts';
+import { createSecrets, MAX_TOKEN_CHECKS, STILL_CHECKING, TOKEN_CHECK_MS } from './secrets.ts';
 import type { Secrets } from './secrets.ts';
 import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, seederRequest, signAnswer } from './sign-messages.ts';
 import type { SecretRequest, SeederRequest, SignRequest } from './sign-messages.ts';
@@ -27,7 +27,9 @@ import type { SecretRequest, SeederRequest, SignRequest } from './sign-messages.
 const CALL_NAME = 'images/seeder';
 /** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
-const CHECKS = { keepMs: 60_000, maxWeight: 4096 };
+const CHECKS = { keepMs: TOKEN_CHECK_MS, maxWeight: 4096 };
+/** Time after which a seeder reports that it still waits for Glance. A call ends after 10 s without an answer. */
+const REPORT_CHECK_MS = 5000;
 /** Maximum number of running and waiting checks of one peer. They outlast their calls, so no limit on calls covers them. */
 const MAX_PENDING_CHECKS = 8 * MAX_TOKEN_CHECKS;
 /** A download that has left counts for this time too, because it now uses the store's link. */
@@ -141,7 +143,7 @@ export function serveSeederCalls(
   const pendingChecks = new Map<PeerId, number>();
 
   const checks = createExpiringMap<string, Promise<boolean | undefined> | undefined>(context.clock, CHECKS);
-  /** A call ends after some seconds without an answer. The check goes on, so that the next call gets its result. */
+  /** A check outlasts its call, so that the next call gets its result. */
   const checkTokens = (request: SecretRequest, peer: PeerId): Promise<boolean | undefined> => {
     const name = `${peer} ${digestHex(seederRequest.encode({ secret: request }))}`;
     const running = checks.get(name);
@@ -160,10 +162,15 @@ export function serveSeederCalls(
 
   const answerSecret = async (request: SecretRequest, peer: PeerId, options: Abortable): Promise<Uint8Array> => {
     const { key } = request;
-    const isAllowed = await unlessAborted(checkTokens(request, peer), options).catch((error: unknown) => {
-      options.signal.throwIfAborted();
-      logger.warn('refused a private image, because Glance could not be asked', { image: key.ref, peer, error });
-    });
+    const checking = checkTokens(request, peer);
+    const checked = await context.limited(REPORT_CHECK_MS, options, async (signal) => ({
+      isAllowed: await unlessAborted(checking, { signal }).catch((error: unknown) => {
+        signal.throwIfAborted();
+        logger.warn('refused a private image, because Glance could not be asked', { image: key.ref, peer, error });
+      }),
+    }));
+    if (!checked) return STILL_CHECKING;
+    const { isAllowed } = checked;
     if (!isAllowed || !context.isSeeder) return NOTHING;
     await handlers.onSecret?.(peer, asImage(key).ref, 'token');
     return await deriveImageSecret(signer, key);

@@ -89,10 +89,10 @@ describe('a private image', () => {
     expect(await world.run(Promise.all(images.map((one) => resolve(requester, one))))).toEqual(images.map(partsOf));
   });
 
-  test('is found if Glance takes longer than each request to the seeder', async () => {
+  test.for([15_000, 59_000, 120_000])('is found if Glance takes %i ms, longer than each call', async (glanceMs) => {
     const world = createImageWorld();
     const seeder = await world.add('seeder', {
-      mayDownload: (_, options) => world.clock.sleep(15_000, options).then(() => true),
+      mayDownload: (_, options) => world.clock.sleep(glanceMs, options).then(() => true),
     });
     const requester = await world.add('asks');
     await give(seeder, image);

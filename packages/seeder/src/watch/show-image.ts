@@ -4,8 +4,9 @@ import type { ImageRef, PeerId, SeederObstacle } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, errorCode } from '@quarry/runtime';
-import { isCodedError, messageOf, unlessAborted } from '@quarry/runtime';
+import { CodedError, isCodedError, messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
+import { isOutdated } from '../image-stage.ts';
 import type { WatchTable } from '../watch-table.ts';
 import { entryOf, type ListedEntry } from './image-lister.ts';
 import type { SeedService } from './seed-service.ts';
@@ -47,18 +48,23 @@ export function createImageQuestions(
     maxWeight: MAX_ANSWERS,
   });
   signal.addEventListener('abort', answers.clear);
+  /** A question can outlast the call of its host, and the time of an answer. The next call gets its result. */
+  const running = new Map<string, Promise<Verdict | undefined>>();
   const ofHost = createKeyedSemaphore(1);
   const ofAll = createSemaphore(MAX_QUESTIONS);
 
   return async (request, from) => {
     const name = `${request.kind} ${imageLocator(request.key)}`;
-    const begin = () =>
-      answers.get(name) ??
-      answers.set(
-        name,
-        ofAll.run(() => showImage(deps, request, { signal })),
-      );
-    return await unlessAborted(answers.get(name) ?? ofHost(from.peer, begin, from), from);
+    const find = () => running.get(name) ?? answers.get(name);
+    const begin = (): Promise<Verdict | undefined> => {
+      const asking = ofAll.run(() => showImage(deps, request, { signal }));
+      running.set(name, asking);
+      return asking.finally(() => {
+        running.delete(name);
+        if (!signal.aborted) void answers.set(name, asking);
+      });
+    };
+    return await unlessAborted(find() ?? ofHost(from.peer, () => find() ?? begin(), from), from);
   };
 }
 
@@ -90,13 +96,18 @@ async function showOnce(
   const listing = await findRecord(deps, key.ref, { signal });
   if (listing) {
     const entry = entryOf(listing);
+    const seen = table.find(key.ref);
+    if (seen && isOutdated(entry.listed, seen)) return isOfImage(key)(seen) ? undefined : NOT_IN_GLANCE;
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.record.baseImage, { signal });
     deps.onShown(entry);
     table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: !['follow', 'deleted', 'copy'].includes(kind) });
     return undefined;
   }
-  if ((await glance.presenceOf(key.ref, { signal })).kind === 'hidden') {
+  const presence = await glance.presenceOf(key.ref, { signal });
+  if (presence.kind === 'present')
+    throw new CodedError('ORIGIN_UNAVAILABLE', 'it has answered 404 for an image that it has', { canRetry: true });
+  if (presence.kind === 'hidden') {
     deps.onHidden(key.ref);
     return { state: 'refused', reason: 'Glance does not show this image to its account', obstacle: 'account' };
   }

@@ -3,6 +3,7 @@ import type { ImageRef, OriginImage } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { SuspendedDeletion } from '../absent-images.ts';
+import { isOutdated } from '../image-stage.ts';
 import type { ListedImage, WatchedImage, WatchState } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { ImageLister, ListedEntry } from './image-lister.ts';
@@ -113,12 +114,15 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   } finally {
     watch.shown = undefined;
   }
+  const outdated = new Set(
+    entries.flatMap(({ listed }) => (isOutdated(listed, table.find(listed.ref)) ? listed.ref : [])),
+  );
   if (isWhole) {
-    watch.listed.clear();
+    for (const ref of watch.listed.keys()) if (!outdated.has(ref)) watch.listed.delete(ref);
     watch.wholeAtMs = begunMs;
     watch.wholeTookMs = clock.now() - begunMs;
   }
-  for (const entry of entries) noteListed(watch, entry);
+  for (const entry of entries) if (!outdated.has(entry.listed.ref)) noteListed(watch, entry);
   const all = entries.map(({ listed }) => listed);
   const {
     absent,

@@ -297,15 +297,66 @@ test('a list with an older record of a snapshot does not undo its offer', async 
   expect((await manifestOf(key.ref)).id).toBe(record.manifest);
 });
 
-test('an image is gone only if Glance reports that when it is asked for the image', async () => {
+const LAGGING = [
+  { status: 'saving', size: null },
+  { status: 'queued', size: null, os_hash_value: null, checksum: null },
+  { status: 'active', os_hash_value: null, checksum: null },
+];
+
+test.for(LAGGING)('a signed image stays signed if a database that lags shows %j', async (older) => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   await ask(awaiting(key));
   await idle(watcher);
-  glance.change(key.ref, { status: 'saving', size: null }); // from a replica of the database that is late
+  glance.change(key.ref, older);
   await watcher.passNow();
-  glance.change(key.ref, { status: 'active', size: key.imageBytes });
-  expect(await ask(awaiting(key))).toMatchObject({ state: 'working' });
   await clock.advance(ANSWER_MS);
   expect(await ask(awaiting(key))).toMatchObject({ state: 'signed' });
+  expect(glance.use.opened).toEqual([key.ref]);
+});
+
+test.for(LAGGING)('a queued offer is signed without the store if a later list shows %j', async (older) => {
+  const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  const other = glance.add(bytesOf(1));
+  await ask(awaiting(other)); // this read has the only place
+  const key = glance.add(bytesOf(2), SNAPSHOT);
+  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(2));
+  await ask({ kind: 'offer', key, offer: record }, peer);
+  glance.change(key.ref, older);
+  await watcher.passNow();
+  gate.resolve();
+  await idle(watcher);
+  expect((await manifestOf(key.ref)).id).toBe(record.manifest);
+  expect(glance.use.opened).toEqual([other.ref]);
+});
+
+test('an answer for which Glance needs a minute reaches the next call of the host', async () => {
+  const { glance, ask, clock } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1));
+  const { showRecord } = glance.api;
+  glance.api.showRecord = (ref) => clock.sleep(60_000).then(() => showRecord(ref));
+  const first = ask({ kind: 'follow', key });
+  await clock.advance(1);
+  await clock.advance(60_000);
+  await first;
+  await ask({ kind: 'follow', key });
+  expect(glance.use.questions).toBe(1);
+});
+
+test('a report of a deletion deletes nothing if the image comes back after a 404', async () => {
+  const { glance, watcher, ask, tombstoned, clock } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1));
+  await ask(awaiting(key));
+  await idle(watcher);
+  const { showRecord } = glance.api;
+  glance.api.showRecord = () => {
+    glance.api.showRecord = showRecord;
+    return Promise.reject(new CodedError('ORIGIN_NOT_FOUND', 'HTTP 404'));
+  };
+  const answer = ask({ kind: 'deleted', key });
+  for (const _ of [1, 2]) await clock.advance(RETRY_MS);
+  expect(await answer).toMatchObject({ state: 'signed' });
+  expect(tombstoned).toEqual([]);
 });
