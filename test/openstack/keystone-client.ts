@@ -3,6 +3,8 @@ export interface Identity {
   readonly userId: string;
   readonly projectId: string;
   readonly token: string;
+  /** Only for `NovaClient`: Nova sends it beside the user's token. */
+  readonly serviceToken?: string | undefined;
 }
 
 export interface KeystoneClient {

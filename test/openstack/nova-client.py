@@ -19,6 +19,7 @@ import sys
 import tempfile
 import threading
 
+from keystoneauth1 import token_endpoint
 import nova.conf
 from nova.compute import monitors
 from nova.compute import utils as compute_utils
@@ -26,6 +27,7 @@ from nova import context as nova_context
 from nova import exception
 from nova.image import glance
 from nova import objects
+from nova import service_auth
 from nova.virt import images
 
 CONF = nova.conf.CONF
@@ -34,6 +36,9 @@ IMAGE_API = glance.API()
 
 
 def context_of(identity):
+    if 'serviceToken' in identity:
+        CONF.set_override('send_service_user_token', True, group='service_user')
+        service_auth._SERVICE_AUTH = token_endpoint.Token(None, identity['serviceToken'])
     return nova_context.RequestContext(
         user_id=identity['userId'], project_id=identity['projectId'], auth_token=identity['token'], roles=['member'])
 

@@ -1,11 +1,13 @@
 import { once } from 'node:events';
-import { createServer } from 'node:http';
+import { createServer, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
 /** A test can change these while the API runs. */
 export interface NovaApiChanges {
   /** Of the answers about instances. */
   status?: number | undefined;
+  /** Replaces `status` for each request. The answer waits for the result. */
+  findStatus?: ((headers: IncomingHttpHeaders) => number | Promise<number>) | undefined;
   /** Further fields of each instance. */
   server?: object | undefined;
 }
@@ -22,13 +24,12 @@ export async function startNovaApi(
     if (request.url === '/v2.1/') return void response.end(JSON.stringify({ version: { id: 'v2.1' } }));
     const instance = /^\/v2[.]1\/servers\/([^/]+)$/.exec(request.url ?? '')?.[1] ?? '';
     const id = imageOf(instance);
-    response.writeHead(
-      id === undefined || request.headers['x-auth-token'] === undefined ? 404 : (changes.status ?? 200),
-    );
     const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
-    response.end(
-      JSON.stringify({ server: { id: instance, image: { id }, flavor: { disk: 0 }, ...states, ...changes.server } }),
-    );
+    const shown = { id: instance, image: { id }, flavor: { disk: 0 }, ...states, ...changes.server };
+    void Promise.resolve(changes.findStatus?.(request.headers) ?? changes.status ?? 200).then((status) => {
+      response.writeHead(id === undefined || request.headers['x-auth-token'] === undefined ? 404 : status);
+      response.end(JSON.stringify({ server: shown }));
+    });
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');

@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers';
-import { messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
+import { codesOf, isCodedError, messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { NovaError } from './nova-error.ts';
 
@@ -43,6 +43,22 @@ export function tokensIn(headers: Tokens): Tokens {
 /** The first version that shows the flavor's sizes with the instance (Pike). */
 const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 
+/**
+ * Timeout for an answer of the Nova API, which is slow in a mass unshelve. Its proxy usually gives up after a minute.
+ * Nova alone needs no such answer, so its action must go on without one.
+ */
+export const NOVA_ANSWER_MS = 60_000;
+/** Maximum number of tries of a request that a busy API has reset, or that its proxy has given up. */
+const MAX_TRIES = 3;
+const BUSY_STATUSES: readonly unknown[] = [429, 502, 503, 504];
+const BUSY_CODES = ['RUNTIME_STALLED', 'ECONNRESET', 'UND_ERR_SOCKET'];
+
+/** Whether an error of `NovaApi`, or its timeout, shows an API that is slow or overloaded. */
+export function isNovaBusy(error: unknown): boolean {
+  if (isCodedError(error) && BUSY_STATUSES.includes(error.details.status)) return true;
+  return codesOf(error).some((code) => BUSY_CODES.includes(code));
+}
+
 export interface NovaApi {
   readonly url: string;
   /** Asks with the tokens of a download. Undefined if Nova does not show the instance to this caller. */
@@ -76,18 +92,23 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
       throw new Error(`Nova does not answer at ${base} (${messageOf(cause)})`, { cause });
     }
   };
+  /** Resolves to the body. Undefined if Nova does not show the instance. */
+  const getServer = async (instance: string, tokens: Tokens, options: AbortOptions): Promise<string | undefined> => {
+    const { status, body } = await get(`/servers/${instance}`, { ...tokens, ...MICROVERSION }, options);
+    if (status === 200) return body;
+    if (status === 404) return undefined;
+    const { 'x-service-token': serviceToken, ...ofUser } = tokens;
+    // Nova rejects an expired service token, also beside a user's token that is still valid.
+    if (status === 401 && serviceToken !== undefined) return await getServer(instance, ofUser, options);
+    const message = `Nova does not show the instance (HTTP ${status}) at ${base}`;
+    throw new NovaError('NOVA_API_REFUSED', message, { details: { status } });
+  };
   return {
     url: base,
     async show(instance, { headers }, options) {
-      const response = await get(`/servers/${instance}`, { ...tokensIn(headers), ...MICROVERSION }, options);
-      if (response.status === 404) return undefined;
-      if (response.status !== 200)
-        throw new NovaError(
-          'NOVA_API_REFUSED',
-          `Nova does not show the instance (HTTP ${response.status}) at ${base}`,
-          { details: { status: response.status } },
-        );
-      const { server } = JSON.parse(response.body) as ServerAnswer;
+      const body = await repeatIfBusy(() => getServer(instance, tokensIn(headers), options), options);
+      if (body === undefined) return undefined;
+      const { server } = JSON.parse(body) as ServerAnswer;
       return {
         vmState: server?.['OS-EXT-STS:vm_state'],
         taskState: server?.['OS-EXT-STS:task_state'] ?? undefined,
@@ -104,9 +125,24 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
       // An answer that is not JSON gets the error below.
       const answer = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
       if (answer?.version?.id === 'v2.1') return;
-      throw new Error(`${base} is not version 2.1 of the Nova API (HTTP ${response.status})`);
+      const { status } = response;
+      if (BUSY_STATUSES.includes(status))
+        throw new NovaError('NOVA_API_REFUSED', `Nova cannot answer now (HTTP ${status}) at ${base}`, {
+          details: { status },
+        });
+      throw new Error(`${base} is not version 2.1 of the Nova API (HTTP ${status})`);
     },
   };
+}
+
+async function repeatIfBusy<T>(request: () => Promise<T>, { signal }: AbortOptions): Promise<T> {
+  for (let tries = 1; ; tries += 1) {
+    try {
+      return await request();
+    } catch (error) {
+      if (tries === MAX_TRIES || signal?.aborted || !isNovaBusy(error)) throw error;
+    }
+  }
 }
 
 const NOVA_PORT = '8774';

@@ -36,7 +36,7 @@ const open = (changes: Partial<NovaHost['nova']> = {}): PlacerProcess =>
   openPlacer({ ...host.nova, ...changes }, placerDeps);
 const write = (name: string, bytes: Buffer = raw, mode = 0o644): Promise<void> =>
   fs.writeFile(join(own, name), bytes).then(() => fs.chmod(join(own, name), mode));
-const place = (changes: Partial<Placement> = {}): Promise<void> =>
+const place = (changes: Partial<Placement> = {}): Promise<unknown> =>
   placer.place({ ...download, ...file, isLazy: false, ...changes }, { onBuilt: () => truncateSync(part) });
 const namesInBase = async (): Promise<string[]> =>
   (await fs.readdir(host.nova.baseDirectory)).filter((name) => name !== 'quarry');

@@ -31,7 +31,7 @@ async function start() {
   const host = await createNovaHost();
   const at = (name: string): string => join(host.nova.instancesPath, name);
   const place: Placer['place'] = async ({ rawBytes, disk }) =>
-    disk && (await writeDisk({ path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {}));
+    void (disk && (await writeDisk({ path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {})));
   const server = createPlacerServer({ place } as Placer, silentLogger);
   await once(server.listen(at('socket')), 'listening');
   onTestFinished(() => server[Symbol.asyncDispose]().then(() => host.remove()));

@@ -11,6 +11,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
 import type { NovaInstance } from '../src/nova-api.ts';
+import { NovaError } from '../src/nova-error.ts';
 import { createPlacerClient } from '../src/placer/placer-client.ts';
 import { lockPathOf, withNovaLock } from '../src/placer/nova-locks.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
@@ -77,11 +78,11 @@ const placeWith = async (
   changes: Partial<NewDisk>,
   bytes: Buffer = raw,
   onBuilt = () => host.download(),
-): Promise<void> => {
+): ReturnType<Placer['place']> => {
   const placement = { ...(await placementOf(host.nova, bytes)), disk: { ...flatDiskOf(bytes), ...changes } };
-  await placer.place(placement, { onBuilt: () => void onBuilt() });
+  return await placer.place(placement, { onBuilt: () => void onBuilt() });
 };
-const place = (): Promise<void> => placeWith({});
+const place = async (): Promise<void> => void (await placeWith({}));
 const lookAtBase = () => placer.lookAtBase({ image: snapshot, request });
 const lockSnapshot = async (): Promise<void> => void (await host.lock(snapshot));
 
@@ -391,16 +392,15 @@ describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon 
     await expectRefusal(batches());
   });
 
-  test('has the same content without a backing file if the placer cannot ask Nova', async () => {
-    showInstance = () => Promise.reject(new Error('HTTP 401'));
-    const changed = Buffer.from(raw)
-      .fill(7, 0, 65536)
-      .fill(0, 65536, 2 * 65536);
-    const batches = batchesOf(changed.subarray(0, 65536));
-    await placeWith({ baseImage, data: Uint32Array.of(0), zeroed: Uint32Array.of(1), batches }, changed);
-    expect(qemuImg('info', host.disk)).not.toContain('backing file');
-    qemuImg('rebase', '-b', host.base(baseImage), '-F', 'raw', host.disk);
-    expect(qemuImg('compare', host.disk, part)).toContain('identical');
+  test.for([
+    [401, 'token'],
+    [503, 'busy'],
+    [500, 'other'],
+  ] as const)('is left to Nova, which gets the base file, if its API answers %i', async ([status, kind]) => {
+    showInstance = () => Promise.reject(new NovaError('NOVA_API_REFUSED', 'no answer', { details: { status } }));
+    expect(await placeWith({ baseImage, data: NONE, batches: noBatches() })).toEqual({ kind, reason: 'no answer' });
+    expect((await host.files()).filter((path) => path.startsWith(instance))).toEqual([`${instance}/disk.info`]);
+    expect((await readFile(part)).equals(raw)).toBe(true);
   });
 });
 

@@ -38,6 +38,9 @@ const unsigned = (obstacle?: string) => new CodedError('SWARM_NOT_SIGNED', 'not 
 
 test.for<[string, Partial<CauseFacts>, string, string?]>([
   ['a closed port', novaFails('ECONNREFUSED'), 'nova-url'],
+  ['an API that is slow', novaFails('RUNTIME_STALLED'), 'nova-busy', 'if-repeated'],
+  ['an API that resets requests', novaFails('ECONNRESET'), 'nova-busy', 'if-repeated'],
+  ['a proxy that gives up', novaFails('NOVA_API_REFUSED', 504), 'nova-busy', 'if-repeated'],
   ['an unknown authority', novaFails('UNABLE_TO_VERIFY_LEAF_SIGNATURE'), 'nova-certificate'],
   ['a certificate for another name', novaFails('ERR_TLS_CERT_ALTNAME_INVALID'), 'nova-certificate'],
   ['a wrong directory of the daemon', { baseDirectory: '/other/_base' }, 'instances-path'],

@@ -8,7 +8,7 @@ import { runToEnd, startProcess } from '@quarry/storm';
 import { onTestFinished } from 'vitest';
 import { startGlance } from '../../glance/start-glance.ts';
 import { startNovaClient } from '../../openstack/nova-client.ts';
-import { startNovaApi } from '../../openstack/start-nova-api.ts';
+import { startNovaApi, type NovaApiChanges } from '../../openstack/start-nova-api.ts';
 import { createCluster, daemonScript } from './cluster.ts';
 import { createFuseHost } from './fuse-host.ts';
 import { startGatewayNode } from './gateway-node.ts';
@@ -21,6 +21,8 @@ interface SiteOptions {
   readonly hasFuse?: boolean;
   /** Further flags of the host that prepares disks. */
   readonly hostFlags?: readonly string[];
+  /** Nova sends it with each request. */
+  readonly serviceToken?: string;
 }
 
 export interface Shelved {
@@ -31,7 +33,7 @@ export interface Shelved {
   readonly path: string;
 }
 
-export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags = [] }: SiteOptions) {
+export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags = [], serviceToken }: SiteOptions) {
   const lifecycle = createLifecycle();
   const { signal } = new AbortController();
   const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
@@ -51,8 +53,9 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   const nova = started(await startNovaClient(root, {}, prefix));
   const cluster = started(await createCluster({ command, directory: root }));
   const snapshots = new Map<string, string>();
-  const api = started(await startNovaApi((instance) => snapshots.get(instance)));
-  const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+  const apiChanges: NovaApiChanges = {};
+  const api = started(await startNovaApi((instance) => snapshots.get(instance), apiChanges));
+  const identity = { userId: 'user', projectId: 'project', token: randomUUID(), serviceToken };
   // The host that unshelves must not get a copy in advance.
   const seeder = await startGlanceSeeder(cluster, glance.url, {
     token: identity.token,
@@ -82,6 +85,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
     node,
     placer,
     compute,
+    apiChanges,
     startCompute,
     /** Uploads a qcow2 image. Resolves to its id when it has a raw image. */
     async publish(path: string, visibility: 'shared' | 'community' = 'shared'): Promise<string> {

@@ -6,13 +6,13 @@
  * onto the base image from its own database before the guest starts. So the placer asks whether this is one.
  */
 import { join, relative } from 'node:path';
-import { within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
-import type { NovaApi, NovaInstance } from '../nova-api.ts';
+import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
+import { isNovaBusy, NOVA_ANSWER_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
 import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
-import { refused, type NewDisk, type Placement } from './placer.ts';
+import { refused, type NewDisk, type Placement, type Unconfirmed } from './placer.ts';
 import type { UnusedDisks } from './unused-disks.ts';
-import { flattenNewDisk, writeDisk } from './write-disk.ts';
+import { writeDisk } from './write-disk.ts';
 
 export interface DiskDeps {
   readonly nova: NovaPaths;
@@ -28,15 +28,16 @@ interface DiskPlacement extends Placement {
   readonly host: string;
 }
 
-/** Timeout for the answer of the Nova API, which is slow during a mass unshelve. */
-const NOVA_ANSWER_MS = 30_000;
-
 /**
  * Writes and marks the disk with its unfinished name. Its backing file can only be a raw file in `_base`, under Nova's
- * path. If it rejects, the caller must delete the file.
- * @throws as `writeDisk`; the error of qemu-img
+ * path. If it rejects, or resolves to a reason, the caller must delete the file.
+ * @throws as `writeDisk`
  */
-export async function buildDisk(deps: DiskDeps, placement: DiskPlacement, options: AbortOptions): Promise<void> {
+export async function buildDisk(
+  deps: DiskDeps,
+  placement: DiskPlacement,
+  options: AbortOptions,
+): Promise<Unconfirmed | undefined> {
   const { nova, unused } = deps;
   const { image: snapshot, rawBytes, disk } = placement;
   const files = instanceFilesOf(nova, disk.instance);
@@ -46,28 +47,34 @@ export async function buildDisk(deps: DiskDeps, placement: DiskPlacement, option
   const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
   await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options);
   // The question comes after the last byte. The daemon could delay that byte until Nova does something else.
-  const isOverlay = base !== undefined && (await confirmUnshelve(deps, placement, options));
+  const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);
+  if (unconfirmed) return unconfirmed;
   if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted its base image');
-  if (base !== undefined && !isOverlay) await flattenNewDisk(files.unfinished, base, options);
-  await unused.mark(disk.instance, { snapshot, baseImage: isOverlay ? disk.baseImage : undefined });
+  await unused.mark(disk.instance, { snapshot, baseImage: disk.baseImage });
+  return undefined;
 }
 
-/** Resolves to false, and logs why, if the placer cannot ask Nova. Refuses if Nova's answer does not fit the disk. */
+/** Resolves to the reason if the placer cannot ask Nova. Refuses if Nova's answer does not fit the disk. */
 async function confirmUnshelve(
   { api, clock, logger }: DiskDeps,
   { image, rawBytes, host, tokens = {}, disk: { instance } }: DiskPlacement,
   { signal }: AbortOptions,
-): Promise<boolean> {
+): Promise<Unconfirmed | undefined> {
   let details: NovaInstance | undefined;
   try {
     details = await within(clock, NOVA_ANSWER_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
   } catch (error) {
     signal?.throwIfAborted();
-    logger.warn('cannot ask the Nova API, so the disk gets a copy of its base image', { instance, image, error });
-    return false;
+    logger.warn('cannot ask the Nova API, so Nova makes the disk itself', { instance, image, error });
+    return { kind: kindOf(error), reason: messageOf(error) };
   }
   const obstacle = findUnshelveObstacle(image, details, host);
   if (obstacle !== undefined) throw refused(obstacle);
   if (details && rawBytes > maxDiskBytesOf(details)) throw refused('its disk is larger than that of the flavor');
-  return true;
+  return undefined;
+}
+
+function kindOf(error: unknown): Unconfirmed['kind'] {
+  if (isCodedError(error) && error.details.status === 401) return 'token';
+  return isNovaBusy(error) ? 'busy' : 'other';
 }

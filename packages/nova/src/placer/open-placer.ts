@@ -64,7 +64,7 @@ export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): Plac
       if (ids.some((id) => busy.has(id))) throw refused(OTHER_DOWNLOAD);
       for (const id of ids) busy.add(id);
       try {
-        await lock(placement.image, () => placeDownload(deps, placement, options), options);
+        return await lock(placement.image, () => placeDownload(deps, placement, options), options);
       } finally {
         for (const id of ids) busy.delete(id);
       }

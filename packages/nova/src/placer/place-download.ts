@@ -8,7 +8,7 @@ import { refuseKernel } from './kernels.ts';
 import { findProblems, isInside } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import type { PlacedBases } from './placed-bases.ts';
-import { refused, type Placement, type PlaceOptions } from './placer.ts';
+import { refused, type Placement, type PlaceOptions, type Unconfirmed } from './placer.ts';
 import type { RunningNova } from './running-nova.ts';
 import { takeFile } from './take-file.ts';
 
@@ -18,7 +18,11 @@ export interface PlaceDeps extends DiskDeps {
 }
 
 /** See `Placer.place`. The caller runs one call for an image or an instance at a time. */
-export async function placeDownload(deps: PlaceDeps, placement: Placement, options: PlaceOptions): Promise<void> {
+export async function placeDownload(
+  deps: PlaceDeps,
+  placement: Placement,
+  options: PlaceOptions,
+): Promise<Unconfirmed | undefined> {
   const { nova, clock, placed, unused } = deps;
   const { image, request, disk } = placement;
   const { signal, onBuilt } = options;
@@ -29,9 +33,10 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
   const { host } = await deps.running.learnFrom(holder);
   const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
   if (obstacle !== undefined) throw refused(obstacle);
+  let unconfirmed: Unconfirmed | undefined;
   try {
     await takeFile(nova, clock, placement, { signal });
-    if (disk) await buildDisk(deps, { ...placement, disk, host }, { signal });
+    if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host }, { signal });
     signal?.throwIfAborted();
     await using partLock = await lockDownload(files.part, clock);
     await partLock.makeWriteOnly();
@@ -39,7 +44,8 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
     await partLock.opened({ signal }, () => refuseKernel(files));
     // The base file comes first: without the disk, Nova creates one with the same content itself.
     await placed.mark(files, { request, holder }, () => rename(files.unfinished, files.part));
-    if (ofInstance) await link(ofInstance.unfinished, ofInstance.disk); // unlike rename, this never replaces a disk
+    // Unlike `rename`, `link` never replaces a disk.
+    if (ofInstance && !unconfirmed) await link(ofInstance.unfinished, ofInstance.disk);
   } finally {
     await rm(files.unfinished, { force: true });
     if (ofInstance) await rm(ofInstance.unfinished, { force: true });
@@ -48,6 +54,7 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
   }
   const directories = ofInstance ? [ofInstance.directory, nova.instancesPath] : [];
   await Promise.all([nova.baseDirectory, ...directories].map(syncDirectory));
+  return unconfirmed;
 }
 
 /** Why no base file may be added for this image, as a clause. Undefined: it may. */

@@ -60,7 +60,9 @@ export function createPlacerClient(settings: { readonly socketPath: string; read
       const { data, zeroed, instance, baseImage } = disk;
       using channel = await openChannel(connection, options);
       const fields = { instance, baseImage, dataCount: data.length, zeroedCount: zeroed.length, channel: channel.name };
-      await call('/place', { ...tokens, ...placement, ...fields }, options, (next) => bodyOf(disk, channel, next));
+      return await call('/place', { ...tokens, ...placement, ...fields }, options, (next) =>
+        bodyOf(disk, channel, next),
+      );
     },
     lookAtBaseImage: (baseImage, abortOptions) => call('/look-at-base-image', baseImage, abortOptions),
     addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),

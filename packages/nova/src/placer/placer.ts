@@ -23,9 +23,9 @@ export interface Placer {
   /**
    * Puts a base file in place of Nova's download. For an unshelve it also puts the disk into the instance's directory.
    * Both are synced when this resolves. A disk with a backing file is refused unless the Nova API shows that unshelve.
-   * If the placer cannot ask, the disk gets all its data and no backing file.
+   * If the placer cannot ask, it places only the base file, and resolves to the reason. Nova then makes its usual disk.
    */
-  place(placement: Placement, options?: PlaceOptions): Promise<void>;
+  place(placement: Placement, options?: PlaceOptions): Promise<Unconfirmed | undefined>;
   /** Reports whether a disk can have the base file of an image as its backing file. Refuses if it never can. */
   lookAtBaseImage(
     baseImage: Pick<BaseDownload, 'image' | 'diskFormat'>,
@@ -108,6 +108,13 @@ export interface Placement extends BaseFile, Pick<BaseDownload, 'request'> {
   readonly disk?: NewDisk | undefined;
   /** The tokens of Nova's download, with which the placer asks the Nova API about the instance of the disk. */
   readonly tokens?: Tokens | undefined;
+}
+
+/** Why the placer could not ask the Nova API. */
+export interface Unconfirmed {
+  /** `token`: the API no longer accepts the tokens. `busy`: it is slow or overloaded. */
+  readonly kind: 'token' | 'busy' | 'other';
+  readonly reason: string;
 }
 
 /** A qcow2 disk with the size and the content of the base file. */

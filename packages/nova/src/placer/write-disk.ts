@@ -120,14 +120,6 @@ async function checkSources(ranges: readonly FileRange[]): Promise<void> {
   }
 }
 
-/** Like `flatten`, for a file of `writeDisk` that Nova does not know yet. Syncs it again. */
-export async function flattenNewDisk(path: string, backingFile: string, options: AbortOptions): Promise<void> {
-  // Only a descriptor that is open during a failed write is sure to report it.
-  await using file = await open(path, 'r+');
-  await flatten(path, backingFile, options);
-  await backdateAndSync(file);
-}
-
 /**
  * Copies the data of the backing file into a disk, which then has none. The header has Nova's path of the backing file,
  * which may lead nowhere in this process. Rejects with the error of qemu-img.

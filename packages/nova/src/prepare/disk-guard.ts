@@ -1,14 +1,11 @@
 import { join } from 'node:path';
 import type { PreparedDisks } from '@quarry/gateway';
 import { within, type Clock } from '@quarry/runtime';
-import { createNovaApi } from '../nova-api.ts';
+import { createNovaApi, NOVA_ANSWER_MS } from '../nova-api.ts';
 import { baseFilesOf } from '../placer/instance-files.ts';
 import { isPlacedFor } from '../placer/placed-bases.ts';
 import { isInstanceId } from './decide.ts';
 import { refuseStaleDisk } from './refuse-stale-disk.ts';
-
-/** Timeout for the answers of the Nova API. Without them, the name of the image decides. */
-const NOVA_ANSWER_MS = 10_000;
 
 interface GuardSettings {
   readonly instancesPath: string;

@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import type { SignatureReport, Swarm } from '@quarry/content';
 import type { SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage } from '@quarry/gateway';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { isTimeout, messageOf } from '@quarry/runtime';
 import type { NovaApi, NovaInstance } from '../nova-api.ts';
 import { instanceFilesOf, SPAWN_MS } from '../placer/instance-files.ts';
 import { downloadOf, hasShelvedName } from './decide.ts';
 import type { Requester } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
-import type { TimedStep } from './run-preparation.ts';
+import type { TimedStep, TimedSteps } from './run-preparation.ts';
 import { isUnshelving } from '../unshelve-obstacle.ts';
 import { describeSetup, slowBecause } from '../slow/causes.ts';
 import { decideCause, type CauseFacts, type PlanTrace } from '../slow/decide-cause.ts';
@@ -18,13 +18,12 @@ import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
 
 type DiagnosisDeps = Pick<PreparerDeps, 'nova' | 'placer' | 'settings' | 'clock'>;
 
-interface EndedPlan extends Pick<Requester, 'caller'> {
+interface EndedPlan extends Pick<Requester, 'caller'>, TimedSteps {
   readonly image: GlanceImage;
   readonly request: string;
   /** A time of `Clock.now`. */
   readonly beganMs: number;
   readonly trace: PlanTrace;
-  readonly step: TimedStep;
 }
 
 /** Applies if a disk was planned, and the gateway has not run the preparation. */
@@ -85,14 +84,14 @@ export async function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: 
 /** Why a plan has ended without a disk. Undefined if the download is no unshelve. */
 async function diagnosePlan(
   deps: DiagnosisDeps & { readonly nova: NovaApi },
-  { image, trace, caller, step }: EndedPlan,
+  { image, trace, caller, step, novaStep }: EndedPlan,
 ): Promise<SlowUnshelve | undefined> {
   const { nova, placer, settings } = deps;
   const { instance: id } = downloadOf(image);
   if (trace.outlook?.stage === 'cached' || trace.outlook?.stage === 'placed') return undefined;
   if (!hasShelvedName(image) && !trace.disks?.isSpawning) return undefined;
   if (id === undefined) return slowBecause('snapshot', 'its property instance_uuid names no instance');
-  const answer = await readAnswer(nova, trace.shown ?? step((options) => nova.show(id, caller, options)), step);
+  const answer = await readAnswer(nova, trace.shown ?? novaStep((options) => nova.show(id, caller, options)), novaStep);
   const needsStatus = trace.placerError === undefined && (!answer.instance || isUnshelving(answer.instance));
   const asking = needsStatus ? step((options) => placer.status(options)) : undefined;
   const status = await asking?.catch(() => undefined); // the error of the plan decides then
@@ -114,8 +113,9 @@ async function readAnswer(
     await step((options) => nova.check(options));
     return {};
   } catch (error) {
-    const lacksUrl = error instanceof SyntaxError || errorCode(error) === 'RUNTIME_STALLED';
-    return { novaError: lacksUrl ? new Error(`Nova does not answer at ${nova.url} (${messageOf(error)})`) : error };
+    const lacksUrl = error instanceof SyntaxError || isTimeout(error);
+    const message = `Nova does not answer at ${nova.url} (${messageOf(error)})`;
+    return { novaError: lacksUrl ? new Error(message, { cause: error }) : error };
   }
 }
 

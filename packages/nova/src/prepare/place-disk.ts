@@ -1,13 +1,14 @@
 /** An unshelve is the base file of the snapshot, and a disk with the clusters that differ from the base image. */
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
-import type { RunningDownload } from '@quarry/download/records';
+import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
 import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
 import { codesOf, type Abortable, type FileRange } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
-import { asErrorOfBaseImage } from '../slow/causes.ts';
+import { asErrorOfBaseImage, slowBecause } from '../slow/causes.ts';
 import { openBase, type BaseDigests } from './base-digests.ts';
 import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
+import { downloadOf } from './decide.ts';
 import { fetchEarly } from './fetch-early.ts';
 import { findChanges, type Changes } from './find-changes.ts';
 import { freeingSpace } from './free-space.ts';
@@ -19,8 +20,8 @@ import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
 
 interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
   readonly lazyObstacle: string | undefined;
-  /** Called if Nova must download the base image, because no seeder runs. */
-  readonly onNoBase?: () => void;
+  /** Called with the cause if the snapshot names a base image, and the disk must hold all data. */
+  readonly onFlat?: (cause: SlowUnshelve) => void;
 }
 
 type DiskDeps = PreparerDeps & { readonly baseImages: BaseImages; readonly baseDigests: BaseDigests };
@@ -29,6 +30,14 @@ type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
 
 /** The chunks of a whole base file lie in that file, so they need no room in the cache. */
 const NO_ROOM = 'the cache of this host has no room for its changes';
+const BASE_GONE = slowBecause(
+  'base-image',
+  'Glance does not let its user read the base image, so the disk holds all data',
+);
+const NO_SEEDER = slowBecause(
+  'seeder-down',
+  'no seeder was connected, so the disk holds all data, and Nova had to download the base image',
+);
 /** The errors of an image that no connected host can send. */
 const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHUNKS_ABSENT']);
 
@@ -85,17 +94,20 @@ async function fetchAndPlace(
  */
 async function provideBacking(
   { baseImages, hasSeeder, logger }: DiskDeps,
-  { image, rawImage, baseImage, lazyObstacle, onNoBase }: Unshelve,
+  { image, rawImage, baseImage, lazyObstacle, onFlat }: Unshelve,
   { signal }: Abortable,
 ): Promise<BackingFile | undefined> {
-  if (!baseImage) return undefined;
+  if (!baseImage) {
+    if (downloadOf(image).baseImage !== undefined) onFlat?.(BASE_GONE);
+    return undefined;
+  }
   const below = { snapshot: image.ref, maxBytes: rawImage.manifest.imageBytes, lazyObstacle, signal };
   try {
     return await baseImages.provide(baseImage, below);
   } catch (error) {
     if (hasSeeder(baseImage.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code)))
       throw signal.aborted ? error : asErrorOfBaseImage(error);
-    onNoBase?.();
+    onFlat?.(NO_SEEDER);
     logger.info('cannot get a base image without a seeder, so the disk holds all data', { image: image.ref, error });
     return undefined;
   }

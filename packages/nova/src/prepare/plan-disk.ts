@@ -8,7 +8,7 @@ import { ObstacleError, slowBecause, slowBySeeder } from '../slow/causes.ts';
 import { maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { downloadOf, findObstacle, isStale } from './decide.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
-import { searchInTime, STEPS_PER_STALL, type TimedStep } from './run-preparation.ts';
+import { searchInTime, STEPS_PER_STALL, type TimedSteps } from './run-preparation.ts';
 
 const NO_RAW_IMAGE = 'no seeder has made its raw image';
 const NO_ACCESS =
@@ -34,25 +34,28 @@ export async function clearStaleDisks(
   { placer, nova, logger }: PreparerDeps,
   image: GlanceImage,
   { caller }: Requester,
-  options: Abortable,
+  { step, novaStep }: TimedSteps,
 ): Promise<DiskOutlook> {
   const download = downloadOf(image);
-  const outlook = await placer.lookAtDisks(download, options);
+  const look = (): Promise<DiskOutlook> => step((options) => placer.lookAtDisks(download, options));
+  const outlook = await look();
   const clearing = outlook.suspects.map(async (instance) => {
     const isNamed = instance === download.instance;
     // Only the disk of the instance that the snapshot names is in the way without a proof.
-    const details = await nova?.show(instance, caller, options).catch((error: unknown) => {
-      if (isNamed) throw error;
-      return undefined;
-    });
+    const details = await novaStep(async (options) => await nova?.show(instance, caller, options)).catch(
+      (error: unknown) => {
+        if (isNamed) throw error;
+        return undefined;
+      },
+    );
     const isLeftOver = isStale(instance, details, download);
     if (isLeftOver === undefined && isNamed) throw new Error('the instance that it names has a disk on this host');
     if (!isLeftOver) return false;
-    await placer.setAside(instance, tokensIn(caller.headers), options);
+    await novaStep((options) => placer.setAside(instance, tokensIn(caller.headers), options));
     logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });
     return true;
   });
-  return (await Promise.all(clearing)).includes(true) ? await placer.lookAtDisks(download, options) : outlook;
+  return (await Promise.all(clearing)).includes(true) ? await look() : outlook;
 }
 
 /**
@@ -63,17 +66,18 @@ export async function planDisk(
   deps: PreparerDeps,
   image: GlanceImage,
   { caller, client, findAllowed, host }: Requester & Pick<BaseOutlook, 'host'>,
-  { signal, step }: Abortable & { readonly step: TimedStep },
+  { signal, novaStep }: Abortable & Pick<TimedSteps, 'novaStep'>,
 ): Promise<DiskPlan> {
   const { instance = '', baseImage: named } = downloadOf(image);
-  const details = await step(async (options) => await deps.nova?.show(instance, caller, options));
+  const details = await novaStep(async (options) => await deps.nova?.show(instance, caller, options));
   const reason = findObstacle(image, details, host);
   if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
   const rawImage = await awaitRawImage(deps, image, { client, signal });
   if (rawImage.manifest.imageBytes > maxDiskBytesOf(details))
     throw new ObstacleError(slowBecause('snapshot', 'its disk is larger than that of the flavor'));
   // This comes after the wait, because the host keeps the caller's tokens for an image only for some minutes.
-  const baseImage = named === undefined ? undefined : await step((options) => findAllowed(named as ImageRef, options));
+  // Nova would also wait for Glance's answer about the base image, so the plan sets no timeout.
+  const baseImage = named === undefined ? undefined : await findAllowed(named as ImageRef, { signal });
   return { image, rawImage, instance, baseImage };
 }
 

@@ -1,13 +1,14 @@
 import { join, resolve } from 'node:path';
 import type { ImageRef } from '@quarry/content';
 import { findRawImage, type FoundManifest } from '@quarry/download';
+import type { SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
-import { setRecent, within, type Abortable } from '@quarry/runtime';
-import { tokensIn, type Tokens } from '../nova-api.ts';
+import { setRecent, type Abortable } from '@quarry/runtime';
+import { tokensIn } from '../nova-api.ts';
 import { refusedBySetting } from '../placer/placer.ts';
-import type { BaseFile, BaseOutlook, NewDisk } from '../placer/placer.ts';
+import type { BaseFile, BaseOutlook, NewDisk, Unconfirmed } from '../placer/placer.ts';
 import { createRecentFailures } from '../recent-failures.ts';
-import { slowByError } from '../slow/causes.ts';
+import { slowByError, slowByUnconfirmed } from '../slow/causes.ts';
 import type { PlanTrace } from '../slow/decide-cause.ts';
 import { notePlan, withStoreReads, withTrace } from './note-plan.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
@@ -21,7 +22,7 @@ import { clearStaleDisks, planDisk, type DiskPlan, type Requester } from './plan
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
 import { refuseStaleDisk } from './refuse-stale-disk.ts';
-import { runPreparation, searchInTime, type RunOptions, type TimedStep } from './run-preparation.ts';
+import { createTimedSteps, runPreparation, searchInTime, type RunOptions, type TimedSteps } from './run-preparation.ts';
 
 interface Plan {
   readonly image: GlanceImage;
@@ -30,7 +31,6 @@ interface Plan {
   readonly lazyObstacle: string | undefined;
   /** Undefined: Nova gets only the base file. */
   readonly disk?: DiskPlan;
-  readonly tokens?: Tokens;
 }
 
 interface Client {
@@ -40,7 +40,7 @@ interface Client {
   readonly endMs: number;
 }
 
-type TimedOptions = Abortable & { readonly timeoutMs: () => number; readonly trace: PlanTrace };
+type TimedOptions = Abortable & TimedSteps & { readonly timeoutMs: () => number; readonly trace: PlanTrace };
 
 /** Maximum number of images of which a client is remembered. */
 const MAX_CLIENTS = 1024;
@@ -62,7 +62,8 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): Pr
       const { caller } = requester;
       const beganMs = clock.now();
       const trace: PlanTrace = {};
-      const options = { signal, timeoutMs, trace };
+      const steps = createTimedSteps(clock, timeoutMs, { signal });
+      const options = { ...steps, signal, timeoutMs, trace };
       trace.disks = await lookAtDisks({ ...withTrace(deps, image, trace), declines }, image, requester, options);
       const request = caller.headers['x-openstack-request-id'];
       if (request === undefined) return undefined;
@@ -71,8 +72,7 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): Pr
         trace.error ??= error;
         return trace.disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
       });
-      const step: TimedStep = (work) => within(clock, timeoutMs, signal, work);
-      if (!signal.aborted) await notePlan(deps, notes, { image, request, beganMs, trace, caller, step });
+      if (!signal.aborted) await notePlan(deps, notes, { image, request, beganMs, trace, caller, ...steps });
       return planned;
     },
   };
@@ -88,7 +88,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
   const clients = new Map<ImageRef, Client>();
 
   async function run(plan: Plan, options: RunOptions): Promise<boolean> {
-    const { image, request, rawImage, lazyObstacle, disk, tokens } = plan;
+    const { image, request, rawImage, lazyObstacle, disk } = plan;
     const client = clients.get(image.ref);
     if (client?.request !== request || client.isRunning) return false;
     clients.set(image.ref, { ...client, isRunning: true });
@@ -96,15 +96,20 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     const startedAtMs = clock.now();
     return await runPreparation(deps, options, {
       async place(placing) {
+        const tokens = disk && tokensIn(options.caller.headers);
+        const onDrawback = (cause: SlowUnshelve): void => notes.noteDrawback(image.ref, cause);
+        let unconfirmed: Unconfirmed | undefined;
         const place = async (file: BaseFile, newDisk?: NewDisk): Promise<void> => {
           using _alone = options.excludeOthers();
-          await placer.place({ ...file, request, tokens, disk: newDisk }, placing);
+          unconfirmed = await placer.place({ ...file, request, tokens, disk: newDisk }, placing);
+          if (unconfirmed) onDrawback(slowByUnconfirmed(unconfirmed));
         };
         const { origin } = options;
         const timed = { ...deps, baseImages, baseDigests, planMs: counted.timeoutMs() };
         if (disk) {
-          const onNoBase = (): void => notes.noteNoBase(image.ref);
-          const fetchedBytes = await placeDisk(timed, { ...disk, origin, lazyObstacle, onNoBase }, place, placing);
+          const unshelve = { ...disk, origin, lazyObstacle, onFlat: onDrawback };
+          const fetchedBytes = await placeDisk(timed, unshelve, place, placing);
+          if (unconfirmed) return observer.declined('disk');
           return observer.preparedDisk(image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
         }
         const provided = await provideBaseFile(timed, { image, origin, rawImage, lazyObstacle }, place, placing);
@@ -122,14 +127,13 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
   async function plan(
     image: GlanceImage,
     requester: Requester & { readonly request: string },
-    { timeoutMs, signal, trace }: TimedOptions,
+    { timeoutMs, step, novaStep, signal, trace }: TimedOptions,
   ): Promise<Preparation | 'placed' | undefined> {
     const { ref, diskFormat } = image;
     const { request } = requester;
     const { disks } = trace;
     const traced = withTrace(deps, image, trace);
     const { instance } = downloadOf(image);
-    const step: TimedStep = (work) => within(clock, timeoutMs, signal, work);
     const outlook = await step((options) =>
       traced.placer.lookAtBase({ image: ref, request, diskFormat, instance }, options),
     );
@@ -162,10 +166,9 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
         if (obstacle) throw obstacle;
         if (disks.obstacle !== undefined) throw new Error(disks.obstacle);
         const onHost = { ...requester, host: outlook.host };
-        const disk = await planDisk({ ...traced, planMs }, image, onHost, { step, signal });
+        const disk = await planDisk({ ...traced, planMs }, image, onHost, { novaStep, signal });
         trace.hasDisk = true;
-        const tokens = tokensIn(requester.caller.headers);
-        return asPreparation({ disk, tokens, rawImage: disk.rawImage, lazyObstacle: outlook.lazyObstacle });
+        return asPreparation({ disk, rawImage: disk.rawImage, lazyObstacle: outlook.lazyObstacle });
       }
     } catch (error) {
       trace.error ??= error;
@@ -189,16 +192,16 @@ async function lookAtDisks(
   deps: PreparerDeps & { readonly declines: Declines },
   image: GlanceImage,
   requester: Requester,
-  { signal, timeoutMs, trace }: TimedOptions,
+  { signal, step, novaStep, trace }: TimedOptions,
 ) {
-  const { nova, settings, clock, declines } = deps;
+  const { nova, settings, declines } = deps;
   if (!nova) return await refuseStaleDisk(image, settings.instancesPath);
   try {
-    return await within(clock, timeoutMs, signal, (options) => clearStaleDisks(deps, image, requester, options));
+    return await clearStaleDisks(deps, image, requester, { step, novaStep });
   } catch (error) {
     signal.throwIfAborted();
     trace.error = error;
-    await within(clock, timeoutMs, signal, (options) =>
+    await novaStep((options) =>
       refuseStaleDisk(image, settings.instancesPath, (instance) => nova.show(instance, requester.caller, options)),
     );
     return image.instance === undefined ? undefined : declines.disk(image, error);

@@ -1,11 +1,27 @@
 import type { Preparation } from '@quarry/gateway';
-import type { Abortable, Clock } from '@quarry/runtime';
+import { within, type Abortable, type Clock } from '@quarry/runtime';
+import { NOVA_ANSWER_MS } from '../nova-api.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
 export type RunOptions = Parameters<Preparation['run']>[0];
 
-/** Runs a question to the placer, Nova or Glance within its timeout. The size of the image must not matter for it. */
+/** Runs a question within its timeout. The size of the image must not matter for it. */
 export type TimedStep = <T>(work: (options: Abortable) => Promise<T>) => Promise<T>;
+
+export interface TimedSteps {
+  /** For the placer and the cluster. */
+  readonly step: TimedStep;
+  /** For work that waits for the Nova API. */
+  readonly novaStep: TimedStep;
+}
+
+/** `timeoutMs` is the timeout of `step`, which may grow. */
+export function createTimedSteps(clock: Clock, timeoutMs: () => number, { signal }: Abortable): TimedSteps {
+  return {
+    step: (work) => within(clock, timeoutMs, signal, work),
+    novaStep: (work) => within(clock, () => Math.max(NOVA_ANSWER_MS, timeoutMs()), signal, work),
+  };
+}
 
 /** Minimum timeout for a `TimedStep`. */
 const MIN_STEP_MS = 10_000;

@@ -1,17 +1,19 @@
 /** The causes of slow unshelves. Their names are the labels of a metric, and docs/troubleshooting.md lists them. */
 import type { SlowUnshelve } from '@quarry/download/records';
 import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
-import type { NovaApi } from '../nova-api.ts';
-import type { PlacerStatus } from '../placer/placer.ts';
+import { isNovaBusy, type NovaApi } from '../nova-api.ts';
+import type { PlacerStatus, Unconfirmed } from '../placer/placer.ts';
 
 export const REMEDIES = {
   'turned-off': 'Run "quarry join --fast-unshelve" on this host.',
   'nova-url':
     'Set nova.url to the address that "openstack endpoint list --service nova" shows, up to "/v2.1", and check that the Nova API works.',
+  'nova-busy': 'If this happens often, check the load of the Nova API, and the log of its proxy.',
   'nova-certificate':
     'Add the certificate authority of the Nova API to origin.caFile, or let this host trust it. The certificate must be valid for the name in nova.url.',
   'nova-access':
     'Check that nova.url belongs to this region, that Keystone accepts tokens for Nova, and that the policy os_compute_api:servers:show allows each user who may unshelve.',
+  'nova-token': 'Nothing needs a repair. If this happens often, raise [token] expiration in keystone.conf.',
   'nova-settings': 'Remove this setting from nova.conf, unless you need it.',
   'host-name':
     'Start the placer with "--nova-set host=NAME", and the name that "openstack compute service list" shows for this host.',
@@ -112,10 +114,17 @@ export function asErrorOfBaseImage(error: unknown): unknown {
 const UNAUTHORIZED = 401;
 const FORBIDDEN = 403;
 
+/** The cause of a disk that Nova makes itself. The daemon has asked the same API with the same user's token before. */
+export function slowByUnconfirmed({ kind, reason }: Unconfirmed): SlowUnshelve {
+  const cause = ({ token: 'nova-token', busy: 'nova-busy', other: 'placer' } as const)[kind];
+  return slowBecause(cause, `the placer could not ask the Nova API, so Nova had to make the disk itself: ${reason}`);
+}
+
 /** The cause behind an error of `NovaApi`. */
 export function slowByNovaError(error: unknown): SlowUnshelve {
   const reason = messageOf(error);
   const status = isCodedError(error) ? error.details.status : undefined;
+  if (isNovaBusy(error)) return slowBecause('nova-busy', reason, 'if-repeated');
   if (status === FORBIDDEN) return slowBecause('nova-access', `${reason}: its policy forbids that`, 'at-once');
   // A user can revoke or restrict her own token.
   if (status === UNAUTHORIZED) return slowBecause('nova-access', `${reason}: it rejects the token`, 'if-repeated');

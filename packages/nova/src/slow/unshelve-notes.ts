@@ -28,8 +28,8 @@ export interface UnshelveNotes {
   noteDownload(image: string): void;
   /** A seeder has read this image from the store while this host waited. */
   noteStoreRead(image: string): void;
-  /** The disk of this snapshot is prepared without its base image. */
-  noteNoBase(snapshot: string): void;
+  /** The preparation of this snapshot goes on, but its disk is flat, or Nova must make it. */
+  noteDrawback(snapshot: string, slow: SlowUnshelve): void;
   /** Whether this request has begun its download. Nova reads the metadata again afterwards. */
   hasBegun(image: string, request: string | undefined): boolean;
   /** Whether a cause for this image waits for the end of a download. */
@@ -41,7 +41,7 @@ export interface UnshelveNotes {
 interface Note extends Required<Outcome> {
   readonly snapshot: Snapshot;
   slow: SlowUnshelve | undefined;
-  lacksBase?: boolean;
+  drawback?: SlowUnshelve;
   stage: 'planned' | 'begun' | 'ended';
 }
 
@@ -77,9 +77,9 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       if (note?.stage === 'planned') note.stage = 'begun';
     },
     noteStoreRead: (image) => setRecent(storeReadTimes, image, clock.now(), MAX_IMAGES),
-    noteNoBase(snapshot) {
+    noteDrawback(snapshot, slow) {
       const note = notes.get(snapshot);
-      if (note) note.lacksBase = true;
+      if (note) note.drawback = { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH) };
     },
     hasBegun(image, request) {
       const note = notes.get(image);
@@ -96,10 +96,10 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       if (!['unshelve', 'gateway', 'base'].includes(record.via)) return undefined;
       note.stage = 'ended';
       if (record.via === 'unshelve') {
-        if (note.lacksBase)
-          return slowBecause('seeder-down', 'no seeder was connected, so Nova had to download the base image');
         const reason = explainPrepared(note, record);
-        return reason === undefined ? undefined : slowBecause('not-ready', reason);
+        const notReady = reason === undefined ? undefined : slowBecause('not-ready', reason);
+        // A base image that is gone needs no repair, so it must not hide a read from the store.
+        return note.drawback?.cause === 'base-image' ? (notReady ?? note.drawback) : (note.drawback ?? notReady);
       }
       const { slow, snapshot } = note;
       const domain = snapshot.domain === publicDomain ? undefined : snapshot.domain;

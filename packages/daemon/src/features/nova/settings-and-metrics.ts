@@ -7,7 +7,7 @@ export const metrics = {
     'result',
   ),
   quarry_slow_unshelves_total: counter(
-    'Unshelves that got no prepared disk, or whose bytes came from the store, by cause. `quarry explain` has the remedy.',
+    'Unshelves that got no prepared disk or a flat one, or whose bytes came from the store, by cause. `quarry explain` has the remedy.',
     'cause',
   ),
   quarry_unshelve_seconds: histogram('Time to prepare the disk of an unshelved instance.'),

@@ -1,0 +1,79 @@
+// Unshelves whose tokens expire, or whose Nova API is busy, with real daemons, a real Glance and Nova's own code.
+import { randomUUID } from 'node:crypto';
+import { copyFile, stat } from 'node:fs/promises';
+import type { IncomingHttpHeaders } from 'node:http';
+import { join } from 'node:path';
+import { systemClock } from '@quarry/runtime';
+import { runToEnd } from '@quarry/storm';
+import { expect, test } from 'vitest';
+import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import { describeIf } from '../setup/describe-with.ts';
+import { missingForFuse } from './support/fuse-host.ts';
+import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
+import { until } from './support/until.ts';
+
+const MIB = 2 ** 20;
+const DISK_MIB = 32;
+const BASE_MIB = 8;
+const CHANGED_MIB = 2;
+
+/** Returns the status of the Nova API. The first request is that of the node, and the placer asks after the last byte. */
+type Answer = (number: number, headers: IncomingHttpHeaders) => number | Promise<number>;
+
+const CASES: readonly (readonly [what: string, answer: Answer, cause?: string])[] = [
+  ['the service token expires', (number, headers) => (number > 1 && headers['x-service-token'] ? 401 : 200)],
+  ["the user's token has expired before", (_, headers) => (headers['x-service-token'] ? 200 : 401)],
+  ['both tokens expire', (number) => (number > 1 ? 401 : 200), 'nova-token'],
+  ['the API needs 12 s', (number) => systemClock.sleep(number === 1 ? 12_000 : 0).then(() => 200)],
+  ['the proxy of the API fails two of three requests', (number) => [200, 502, 504][number % 3] ?? 0],
+  ['the API fails when the placer asks', (number) => (number > 1 ? 503 : 200), 'nova-busy'],
+];
+
+describeWithOpenStack('an unshelve', () => {
+  describeIf(missingForFuse, 'with a service token', () => {
+    test('gets a thin disk without the store, or has the cause in its record', { timeout: 600_000 }, async () => {
+      const site = await startUnshelveSite({ nodeFlags: [], hasFuse: true, serviceToken: randomUUID() });
+      const baseImage = join(site.root, 'baseImage');
+      await runToEnd(['qemu-img', 'create', '-f', 'qcow2', baseImage, `${DISK_MIB}M`]);
+      await writeRandom(baseImage, 1, BASE_MIB);
+      const base = await site.publish(baseImage, 'community');
+      const shelve = async () => {
+        const disk = join(site.root, randomUUID());
+        await copyFile(baseImage, disk);
+        await writeRandom(disk, 1 + BASE_MIB, CHANGED_MIB);
+        const shelved = await site.shelve(disk, base);
+        await until(() => site.seeder.hasRawImage(shelved.snapshot));
+        return shelved;
+      };
+      /** Resolves to the size of the disk, and to the cause that `quarry explain` has. */
+      const unshelve = async (shelved: Awaited<ReturnType<typeof shelve>>) => {
+        await site.unshelve(shelved, DISK_MIB * MIB);
+        const findRecord = async () =>
+          (await site.node.client.call(listFetches, {})).find(
+            ({ image, via }) => image === shelved.snapshot && via === 'unshelve',
+          );
+        await until(async () => (await findRecord()) !== undefined);
+        expect(readsOfImageData(await readAccessLog(site.glance), shelved.snapshot)).toEqual([]);
+        const { size } = await stat(join(site.root, 'instances', shelved.instance, 'disk'));
+        return { isThin: size < (CHANGED_MIB + 1) * MIB, cause: (await findRecord())?.slowUnshelve?.cause };
+      };
+
+      for (const [what, answer, cause] of CASES) {
+        const shelved = await shelve();
+        let requests = 0;
+        site.apiChanges.findStatus = (headers) => {
+          requests += 1;
+          return answer(requests, headers);
+        };
+        expect(await unshelve(shelved), what).toEqual({ isThin: true, cause });
+        site.apiChanges.findStatus = undefined;
+      }
+
+      const orphan = await shelve();
+      await site.glance.delete(base);
+      expect(await unshelve(orphan)).toEqual({ isThin: false, cause: 'base-image' });
+    });
+  });
+});
