@@ -129,15 +129,15 @@ export function createImageWorld() {
     return { ...local, signer: hostSigner(name) };
   };
   /** Runs the clock until the promise has settled. */
-  const timed = async <T>(work: Promise<T>): Promise<{ value: T; ms: number }> => {
+  const timed = async <T>(work: Promise<T>, limitMs = 60_000): Promise<{ value: T; ms: number }> => {
     const beganAtMs = clock.now();
     let endedAtMs: number | undefined;
     work.finally(() => (endedAtMs = clock.now())).catch(() => {});
-    while (endedAtMs === undefined && clock.now() < beganAtMs + 60_000) await clock.advance(50);
-    if (endedAtMs === undefined) throw new Error('the call has not ended within a minute');
+    while (endedAtMs === undefined && clock.now() < beganAtMs + limitMs) await clock.advance(50);
+    if (endedAtMs === undefined) throw new Error(`the call has not ended within ${limitMs} ms`);
     return { value: await work, ms: endedAtMs - beganAtMs };
   };
-  const run = async <T>(work: Promise<T>): Promise<T> => (await timed(work)).value;
+  const run = async <T>(work: Promise<T>, limitMs?: number): Promise<T> => (await timed(work, limitMs)).value;
 
   const add = async (name: string, options: HostOptions & Disk & Handlers = {}) => {
     const local = join(name, options);

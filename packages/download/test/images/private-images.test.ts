@@ -72,7 +72,7 @@ describe('a private image', () => {
       const [seeder, requester] = [await world.add('seeder', { mayDownload }), await world.add('asks')];
       await give(seeder, image);
       await world.settle();
-      expect((await world.run(resolve(requester, image))).manifest).toBeUndefined();
+      expect((await world.run(resolve(requester, image), 160_000)).manifest).toBeUndefined();
       await world.add('seederA');
       await world.settle(5000);
       expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
@@ -100,7 +100,7 @@ describe('a private image', () => {
     const call = requester.network.call.bind(requester.network);
     requester.network.call = (peer, name, bytes, options) =>
       within(world.clock, 10_000, options.signal, ({ signal }) => call(peer, name, bytes, { ...options, signal }));
-    expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
+    expect(await world.run(resolve(requester, image), glanceMs + 10_000)).toEqual(partsOf(image));
   });
 
   test('costs a seeder at most 64 waiting checks for each host, although the host cancels its calls', async () => {

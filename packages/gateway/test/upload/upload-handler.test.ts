@@ -197,8 +197,7 @@ describe('an upload', () => {
         await scene.read(MIB);
         // Time passes while the buffers of the connection fill up.
         for (let turn = 0; turn < 200; turn += 1) await clock.advance(1);
-        await scene.read();
-        scene.answer(204);
+        await scene.take();
       },
     ];
     expect((await put(id, 32 * MIB)).status).toBe(204);
