@@ -1,7 +1,7 @@
 // Unshelves whose tokens expire, or whose Nova API is busy, with real daemons, a real Glance and Nova's own code.
 import { randomUUID } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { copyFile, stat } from 'node:fs/promises';
-import type { IncomingHttpHeaders } from 'node:http';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
@@ -19,16 +19,23 @@ const DISK_MIB = 32;
 const BASE_MIB = 8;
 const CHANGED_MIB = 2;
 
-/** Returns the status of the Nova API. The first request is that of the node, and the placer asks after the last byte. */
-type Answer = (number: number, headers: IncomingHttpHeaders) => number | Promise<number>;
+interface ApiRequest {
+  readonly number: number;
+  readonly hasServiceToken: boolean;
+  /** Whether the placer has written the disk, which is when it asks. */
+  readonly isWritten: boolean;
+}
+
+/** Returns the status of the Nova API. */
+type Answer = (request: ApiRequest) => number | Promise<number>;
 
 const CASES: readonly (readonly [what: string, answer: Answer, cause?: string])[] = [
-  ['the service token expires', (number, headers) => (number > 1 && headers['x-service-token'] ? 401 : 200)],
-  ["the user's token has expired before", (_, headers) => (headers['x-service-token'] ? 200 : 401)],
-  ['both tokens expire', (number) => (number > 1 ? 401 : 200), 'nova-token'],
-  ['the API needs 12 s', (number) => systemClock.sleep(number === 1 ? 12_000 : 0).then(() => 200)],
-  ['the proxy of the API fails two of three requests', (number) => [200, 502, 504][number % 3] ?? 0],
-  ['the API fails when the placer asks', (number) => (number > 1 ? 503 : 200), 'nova-busy'],
+  ['the service token expires', ({ isWritten, hasServiceToken }) => (isWritten && hasServiceToken ? 401 : 200)],
+  ["the user's token has expired before", ({ hasServiceToken }) => (hasServiceToken ? 200 : 401)],
+  ['both tokens expire', ({ isWritten }) => (isWritten ? 401 : 200), 'nova-token'],
+  ['the API needs 12 s', ({ isWritten }) => systemClock.sleep(isWritten ? 0 : 12_000).then(() => 200)],
+  ['the proxy of the API fails two of three requests', ({ number }) => [200, 502, 504][number % 3] ?? 0],
+  ['the API fails when the placer asks', ({ isWritten }) => (isWritten ? 503 : 200), 'nova-busy'],
 ];
 
 describeWithOpenStack('an unshelve', () => {
@@ -52,7 +59,7 @@ describeWithOpenStack('an unshelve', () => {
         await site.unshelve(shelved, DISK_MIB * MIB);
         const findRecord = async () =>
           (await site.node.client.call(listFetches, {})).find(
-            ({ image, via }) => image === shelved.snapshot && via === 'unshelve',
+            ({ image, via }) => image === shelved.snapshot && ['unshelve', 'gateway'].includes(via),
           );
         await until(async () => (await findRecord()) !== undefined);
         expect(readsOfImageData(await readAccessLog(site.glance), shelved.snapshot)).toEqual([]);
@@ -65,7 +72,8 @@ describeWithOpenStack('an unshelve', () => {
         let requests = 0;
         site.apiChanges.findStatus = (headers) => {
           requests += 1;
-          return answer(requests, headers);
+          const isWritten = existsSync(join(site.root, 'instances', shelved.instance, 'disk.quarry'));
+          return answer({ number: requests, hasServiceToken: 'x-service-token' in headers, isWritten });
         };
         expect(await unshelve(shelved), what).toEqual({ isThin: true, cause });
         site.apiChanges.findStatus = undefined;

@@ -146,8 +146,8 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     expect(summary.counts).toEqual({ queued: 0, seeded: IMAGES, skipped: 0 });
     const second = await requested(changed);
     expect(second.data.toSorted()).toEqual([another, unfinished, unwanted].toSorted());
-    // whether the images that the list lacks are deleted
-    expect(second.others.toSorted()).toEqual(gone.map((id) => `/v2/images/${id}`).toSorted());
+    // Whether the images that the list lacks are deleted. A second 404 confirms the first.
+    expect(second.others.toSorted()).toEqual([...gone, ...gone].map((id) => `/v2/images/${id}`).toSorted());
     expect(second.lists).toBe(2); // those that are hidden are a list of their own
     const held = new Map((await seeder.client.call(listImages)).map((image) => [image.image, image.domain]));
     expect(held.size).toBe(IMAGES);

@@ -1,0 +1,44 @@
+// The check of a base image for an unshelve, and a seeder's check of a host's tokens.
+import { imageRef } from '@quarry/content';
+import { systemClock as clock } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { createUpstream, findAllowedImage, gatewayDefaults } from '../src/index.ts';
+import { startUploadGlance } from './upload/support/upload-glance.ts';
+
+const ACTIVE = { status: 'active', size: 1234, os_hash_algo: 'sha512', os_hash_value: 'ab'.repeat(64) };
+
+/** `findFault` returns the status for a request, 0 for a reset, or undefined for Glance's usual answer. */
+async function check(findFault: (number: number, hasServiceToken: boolean) => number | undefined) {
+  const glance = await startUploadGlance();
+  const upstream = createUpstream({ clock }, { url: glance.url });
+  onTestFinished(() => {
+    upstream.close();
+    return glance.stop();
+  });
+  glance.onShow = (response) => {
+    const { headers } = response.req;
+    const status = findFault(glance.requests.length, 'x-service-token' in headers) ?? (headers.range ? 416 : undefined);
+    if (status === 0) response.socket?.resetAndDestroy();
+    else if (status !== undefined) response.writeHead(status).end();
+    return status !== undefined;
+  };
+  const wanted = { ref: imageRef(glance.add(ACTIVE).id), rawHeaders: ['X-Auth-Token', 'a', 'X-Service-Token', 'b'] };
+  const { image } = await findAllowedImage({ upstream, clock, numbers: gatewayDefaults }, wanted, new AbortController());
+  return image !== undefined;
+}
+
+test.for([0, 502, 503, 504])('an image is allowed although three of four requests fail (%i)', async (status) => {
+  expect(await check((number) => (number % 4 === 0 ? undefined : status))).toBe(true);
+});
+
+test.for([0, 500, 503])('a Glance that keeps failing (%i) has not refused the image', async (status) => {
+  await expect(check(() => status)).rejects.toMatchObject({ code: 'GATEWAY_GLANCE_UNREACHABLE' });
+});
+
+test("the user's token is enough if the service token has expired", async () => {
+  expect(await check((_, hasServiceToken) => (hasServiceToken ? 401 : undefined))).toBe(true);
+});
+
+test.for([401, 403, 404])('an image is refused after a %i for either request', async (status) => {
+  expect([await check(() => status), await check((number) => (number > 1 ? status : undefined))]).toEqual([false, false]);
+});
