@@ -2,12 +2,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
+import type { GlanceMetadata } from './glance/image-metadata.ts';
 import type { Upstream } from './glance/upstream.ts';
 import type { UpstreamAnswer } from './glance/upstream-messages.ts';
-import { endToEndHeaders } from './headers.ts';
+import { endToEndHeaders, type RawHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
-import type { ShownRecords } from './shown-records.ts';
 import type { Spool } from './spool.ts';
 
 /** One request and its answer. */
@@ -70,6 +70,24 @@ export interface HandlerDeps extends GatewayDeps {
   readonly endedWaits: Map<string, unknown>;
   /** Running downloads that may be Nova's. The value is a promise while the other downloads of the image must wait. */
   readonly downloads: Map<Exchange, Promise<void> | undefined>;
+}
+
+/** See `shown-records.ts`. */
+export interface ShownRecords {
+  /** Replaces the record of this caller. Undefined: Glance's answer was no usable record. */
+  note(show: Exchange, record: GlanceMetadata | undefined): void;
+  /** Reports that Glance has deleted an image. */
+  noteDeletion(image: ImageRef): void;
+  /** Returns the caller's last record and forgets it. Undefined if it is older than `maxAgeMs`. */
+  take(exchange: Exchange, maxAgeMs: number): GlanceMetadata | undefined;
+  /** Reports the later records of this caller, and the deletion of the image, until the result is disposed. */
+  watch(exchange: Exchange, watcher: RecordWatcher): Disposable;
+}
+
+export interface RecordWatcher {
+  /** `rawHeaders` are those of the caller's request, with its current tokens. */
+  onShown(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): void;
+  onDeleted(): void;
 }
 
 /** Connects the requests of a download: Nova sends the same request id with each. Other clients send none. */

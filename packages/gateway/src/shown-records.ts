@@ -6,28 +6,9 @@
  * Law: an exchange gets only a record that Glance has sent for the same image, request id and user's token.
  */
 import { createHash } from 'node:crypto';
-import type { ImageRef } from '@quarry/content';
 import { setRecent, type Clock } from '@quarry/runtime';
-import { downloadKey, type Exchange } from './exchange.ts';
+import { downloadKey, type Exchange, type RecordWatcher, type ShownRecords } from './exchange.ts';
 import type { GlanceMetadata } from './glance/image-metadata.ts';
-import type { RawHeaders } from './headers.ts';
-
-export interface ShownRecords {
-  /** Replaces the record of this caller. Undefined: Glance's answer was no usable record. */
-  note(show: Exchange, record: GlanceMetadata | undefined): void;
-  /** Reports that Glance has deleted an image. */
-  noteDeletion(image: ImageRef): void;
-  /** Returns the caller's last record and forgets it. Undefined if it is older than `maxAgeMs`. */
-  take(exchange: Exchange, maxAgeMs: number): GlanceMetadata | undefined;
-  /** Reports the later records of this caller, and the deletion of the image, until the result is disposed. */
-  watch(exchange: Exchange, watcher: RecordWatcher): Disposable;
-}
-
-export interface RecordWatcher {
-  /** `rawHeaders` are those of the caller's request, with its current tokens. */
-  onShown(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): void;
-  onDeleted(): void;
-}
 
 /** Maximum number of records. The oldest one is dropped first. */
 const MAX_RECORDS = 4096;

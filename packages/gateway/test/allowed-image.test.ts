@@ -23,7 +23,11 @@ async function check(findFault: (number: number, hasServiceToken: boolean) => nu
     return status !== undefined;
   };
   const wanted = { ref: imageRef(glance.add(ACTIVE).id), rawHeaders: ['X-Auth-Token', 'a', 'X-Service-Token', 'b'] };
-  const { image } = await findAllowedImage({ upstream, clock, numbers: gatewayDefaults }, wanted, new AbortController());
+  const { image } = await findAllowedImage(
+    { upstream, clock, numbers: gatewayDefaults },
+    wanted,
+    new AbortController(),
+  );
   return image !== undefined;
 }
 
@@ -40,5 +44,8 @@ test("the user's token is enough if the service token has expired", async () => 
 });
 
 test.for([401, 403, 404])('an image is refused after a %i for either request', async (status) => {
-  expect([await check(() => status), await check((number) => (number > 1 ? status : undefined))]).toEqual([false, false]);
+  expect([await check(() => status), await check((number) => (number > 1 ? status : undefined))]).toEqual([
+    false,
+    false,
+  ]);
 });

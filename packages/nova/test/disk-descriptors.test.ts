@@ -30,8 +30,10 @@ const secret = noise(2 * DISK_BYTES, 2);
 async function start() {
   const host = await createNovaHost();
   const at = (name: string): string => join(host.nova.instancesPath, name);
-  const place: Placer['place'] = async ({ rawBytes, disk }) =>
-    void (disk && (await writeDisk({ path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {})));
+  const place: Placer['place'] = async ({ rawBytes, disk }) => {
+    if (disk) await writeDisk({ path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {});
+    return undefined;
+  };
   const server = createPlacerServer({ place } as Placer, silentLogger);
   await once(server.listen(at('socket')), 'listening');
   onTestFinished(() => server[Symbol.asyncDispose]().then(() => host.remove()));

@@ -103,7 +103,8 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
     const kind = canSend(deps, record, manifest) ? 'offer' : 'follow';
     const request = { kind, key: asImage(key), offer: record } as const;
     const outcome = await askSeeders(deps, request, { signal });
-    if (isOwnRecord(signer, record) && clock.wallMs() - record.publishedAtMs < (PASSING_MS[outcome] ?? -Infinity)) {
+    const passingMs = isOwnRecord(signer, record) ? PASSING_MS[outcome] : undefined;
+    if (passingMs !== undefined && clock.wallMs() - record.publishedAtMs < passingMs) {
       // Otherwise a seeder that finds the image in its list would read it from the store.
       swarm.reportUpload(request.key.ref);
       return 'unanswered';
