@@ -1,7 +1,7 @@
 import { text } from 'node:stream/consumers';
-import { codesOf, isCodedError, messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
+import { messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
-import { NovaError } from './nova-error.ts';
+import { BUSY_STATUSES, isNovaBusy, NovaError } from './nova-error.ts';
 
 /** What Nova reports about an instance. Users cannot write any of it. */
 export interface NovaInstance {
@@ -50,14 +50,6 @@ const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 export const NOVA_ANSWER_MS = 60_000;
 /** Maximum number of tries of a request that a busy API has reset, or that its proxy has given up. */
 const MAX_TRIES = 3;
-const BUSY_STATUSES: readonly unknown[] = [429, 502, 503, 504];
-const BUSY_CODES = ['RUNTIME_STALLED', 'ECONNRESET', 'UND_ERR_SOCKET'];
-
-/** Whether an error of `NovaApi`, or its timeout, shows an API that is slow or overloaded. */
-export function isNovaBusy(error: unknown): boolean {
-  if (isCodedError(error) && BUSY_STATUSES.includes(error.details.status)) return true;
-  return codesOf(error).some((code) => BUSY_CODES.includes(code));
-}
 
 export interface NovaApi {
   readonly url: string;

@@ -27,7 +27,7 @@ interface Offer {
   readonly inTurn: (round: () => Promise<Outcome>) => Promise<Outcome>;
 }
 
-/** `unasked`: a seeder could not ask Glance. */
+/** `unasked`: a seeder could not ask Glance, or has got a record without data. */
 type Outcome = SignAnswer['state'] | 'unanswered' | 'unasked';
 
 const FIRST_PAUSE_MS = 200;
@@ -35,9 +35,9 @@ const FIRST_PAUSE_MS = 200;
 const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, unasked: 600_000, refused: 600_000 } as const;
 /**
  * Time after an upload for which these outcomes count as no answer. Glance has shown the image to this host, so it is
- * only busy, or the seeder's request has reached a database that lags.
+ * only busy, or the seeder's request has reached a database that lags. A deleted image must not stay for long.
  */
-const PASSING_MS: Partial<Record<Outcome, number>> = { gone: 300_000, unasked: 1_800_000, unanswered: 1_800_000 };
+const PASSING_MS: Partial<Record<Outcome, number>> = { gone: 60_000, unasked: 1_800_000, unanswered: 1_800_000 };
 /** Time for the lookup of a record that a seeder has just signed. */
 const SEARCH_MS = 2000;
 /** Maximum number of rounds at once for the records of an earlier key. A host can have thousands of them. */

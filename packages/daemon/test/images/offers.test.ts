@@ -83,9 +83,14 @@ test.for(['silent', 'no seeder'] as const)('an offer survives a restart while th
   expect(await records()).toMatchObject([{ manifest: offer.manifest, publisher: seeder.signer.publicKey }]);
 });
 
-test.for(['ORIGIN_NOT_FOUND', 'ORIGIN_UNAVAILABLE', 'saving', 'queued'])(
-  'an offer is signed without the store although the seeder gets %s for two minutes',
-  async (fault) => {
+test.for([
+  ['ORIGIN_NOT_FOUND', 45],
+  ['ORIGIN_UNAVAILABLE', 600],
+  ['saving', 600],
+  ['queued', 600],
+] as const)(
+  'an offer is signed without the store although the seeder gets %s for %i s',
+  async ([fault, faultSeconds]) => {
     const { seeder, host, key, records, shelve, run, untilEnded } = await start({ image_type: 'snapshot' });
     const { glance } = seeder;
     const { presenceOf, showRecord } = glance.api;
@@ -96,7 +101,7 @@ test.for(['ORIGIN_NOT_FOUND', 'ORIGIN_UNAVAILABLE', 'saving', 'queued'])(
     glance.api.presenceOf = async () => ({ kind: 'absent' });
     await run();
     const offer = await shelve();
-    for (let seconds = 0; seconds < 120; seconds += 1) {
+    for (let seconds = 0; seconds < faultSeconds; seconds += 1) {
       await host.clock.advance(1000);
       await seeder.clock.advance(1000);
     }

@@ -7,7 +7,8 @@
  */
 import { join, relative } from 'node:path';
 import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
-import { isNovaBusy, NOVA_ANSWER_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
+import { NOVA_ANSWER_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
+import { isNovaBusy } from '../nova-error.ts';
 import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
 import { refused, type NewDisk, type Placement, type Unconfirmed } from './placer.ts';

@@ -1,7 +1,8 @@
 /** The causes of slow unshelves. Their names are the labels of a metric, and docs/troubleshooting.md lists them. */
 import type { SlowUnshelve } from '@quarry/download/records';
 import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
-import { isNovaBusy, type NovaApi } from '../nova-api.ts';
+import type { NovaApi } from '../nova-api.ts';
+import { isNovaBusy } from '../nova-error.ts';
 import type { PlacerStatus, Unconfirmed } from '../placer/placer.ts';
 
 export const REMEDIES = {

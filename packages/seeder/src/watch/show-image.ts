@@ -98,6 +98,8 @@ async function showOnce(
     const entry = entryOf(listing);
     const seen = table.find(key.ref);
     if (seen && isOutdated(entry.listed, seen)) return isOfImage(key)(seen) ? undefined : NOT_IN_GLANCE;
+    if (kind === 'offer' && !entry.listed.hash && ['queued', 'saving', 'active'].includes(entry.listed.status))
+      return { state: 'refused', reason: 'Glance shows no hash of the image yet', obstacle: 'origin' };
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.record.baseImage, { signal });
     deps.onShown(entry);

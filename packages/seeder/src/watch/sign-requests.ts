@@ -1,7 +1,7 @@
 /**
  * Answers the hosts that wait for an image, offer one, or have seen one deleted. A request only chooses the image about
  * which the seeder asks Glance. With a wrong size or hash, a host gets the same answer as for an unknown id, except
- * that an image which Glance hides from the seeder is refused for any key.
+ * that an image which Glance hides from the seeder is refused for any key, and so is the offer of one without a hash.
  */
 import { asImage, isGlanceId, isOfImage } from '@quarry/content';
 import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
