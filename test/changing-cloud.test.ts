@@ -49,7 +49,7 @@ function openClients(url: string, caFile: string | undefined): Record<string, ()
     'a download': async () => await buffer((await upstream.request({ ...get, isData: true })).body),
     'an upload': async () => await buffer((await upstream.request(put())).body),
     'a request of the gateway': async () => await buffer((await upstream.get(get)).body),
-    'a read of the seeder': async () => await buffer(await origin.open(await origin.describe(imageRef(ID)), {})),
+    'a read of the seeder': async () => await buffer(origin.open(await origin.describe(imageRef(ID)), {})),
     Keystone: () => keystone.token('token'),
     'the Nova API': () => nova.check({}),
   };

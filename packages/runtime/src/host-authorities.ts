@@ -6,7 +6,6 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 import type { SecureContext } from 'node:tls';
-import { codesOf } from './coded-error.ts';
 
 export interface Authorities {
   /** A file or directory with authorities (PEM). Empty or undefined: those that this host trusts. */
@@ -24,8 +23,6 @@ const HOST_BUNDLES = [
 ];
 /** In a directory, OpenSSL trusts only the names that `openssl rehash` makes. */
 const HASHED_NAME = /^[0-9a-f]{8}[.]\d+$/;
-/** The codes of OpenSSL and Node.js for a certificate that is not trusted. */
-const CERTIFICATE_ERROR = /CERT|UNABLE_TO_VERIFY|INVALID_CA/;
 
 /** Parsing the authorities of a host takes 0.1 s, so a context is kept until one of its files changes. */
 const contexts = new Map<string, { readonly stamp: string; readonly context: SecureContext }>();
@@ -52,11 +49,6 @@ export function secureContextOf({ caFile = '', includesHost = false }: Authoriti
     if (known) return known.context;
     throw error;
   }
-}
-
-/** Whether a connection has failed because this host does not trust the certificate of the server. */
-export function isCertificateError(error: unknown): boolean {
-  return codesOf(error).some((code) => CERTIFICATE_ERROR.test(code));
 }
 
 /**

@@ -22,7 +22,8 @@ export {
 } from './files.ts';
 export type { FileHole, FileRange } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
-export { isCertificateError, readAuthorities, secureContextOf } from './host-authorities.ts';
+export { readAuthorities, secureContextOf } from './host-authorities.ts';
+export { isCertificateError } from './is-certificate-error.ts';
 export { decompressed, isCompression } from './decompressed.ts';
 export { moveToFront } from './move-to-front.ts';
 export { withShortStrings } from './short-strings.ts';
