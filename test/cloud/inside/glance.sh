@@ -24,6 +24,8 @@ http = 127.0.0.1:19292
 http-auto-chunked = true
 http-chunked-input = true
 http-raw-body = true
+# Nova sends chunks of 1 MiB, and the default limit is too small for them.
+chunked-input-limit = 4194304
 socket-timeout = 30
 add-header = Connection: close
 buffer-size = 65535
