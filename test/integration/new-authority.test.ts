@@ -63,5 +63,6 @@ describeWith(['openssl'], 'a cloud with a private authority', () => {
     const files = ['--config', join(cluster.root, 'new.toml'), '--data', join(cluster.root, 'new')];
     const joined = await cluster.run('join', token, ...files, '--no-start', '--glance', front.url, '--fast-unshelve');
     expect(joined.err).toMatch(/does not trust the certificate.*\n.*ECONNREFUSED.*\n.*unable to verify/);
+    expect(joined.err + doctor.out).not.toContain('--use-system-ca');
   });
 });

@@ -54,7 +54,9 @@ const UNNAMED = new Map<unknown, string>([
 
 /** The message of an error, or the text of another value that was thrown. */
 export function messageOf(error: unknown): string {
-  return String(error instanceof Error ? error.message : error).trimEnd(); // OpenSSL ends with a line break
+  const message = String(error instanceof Error ? error.message : error).trimEnd(); // OpenSSL ends with a line break
+  // Node.js advises an option of its own for an unknown authority. That cannot help an operator of Quarry.
+  return message.replace(/; if the root CA is installed locally[^)]*--use-system-ca/, '');
 }
 
 function causesOf(error: Error, depth: number): string[] {

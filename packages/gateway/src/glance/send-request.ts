@@ -271,7 +271,7 @@ const REASONS: Readonly<Record<string, string>> = {
 
 function describeUnreachable(error: Error): string {
   if (isCertificateError(error))
-    return `has a certificate that this host does not trust (${error.message}). Check its name and its dates, and add its authority to origin.caFile, or without that setting to this host`;
+    return `has a certificate that this host does not trust (${messageOf(error)}). Check its name and its dates, and add its authority to origin.caFile, or without that setting to this host`;
   return `is not reachable (${REASONS[errorCode(error) ?? ''] ?? error.message}). ${LOOK_THERE}`;
 }
 
