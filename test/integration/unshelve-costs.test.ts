@@ -51,8 +51,8 @@ async function mainBytesOf({ pid }: RunningProcess): Promise<number> {
   return main.readBytes + main.writtenBytes;
 }
 
-async function storeBytesOf({ client }: Member): Promise<number> {
-  return Number(/^quarry_origin_egress_bytes_total (\S+)$/m.exec(await client.call(showMetrics))?.[1]);
+async function readMetric({ client }: Member, name: string): Promise<number> {
+  return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(await client.call(showMetrics))?.[1]);
 }
 
 async function sumInMiB(counts: readonly Promise<number>[]): Promise<number> {
@@ -74,7 +74,11 @@ describeWithOpenStack('an unshelve', () => {
       const count = async () => {
         reports += 1;
         return {
-          store: await sumInMiB([site.seeder.member(), site.node].map(storeBytesOf)),
+          // On a busy machine the seeder also sends chunks from its cache. Those do not come from the store.
+          store: await sumInMiB([
+            readMetric(site.seeder.member(), 'quarry_watch_read_bytes_total'),
+            readMetric(site.node, 'quarry_origin_egress_bytes_total'),
+          ]),
           written: await sumInMiB(processes.map(writtenBytesOf)),
           hashed: await sumInMiB(processes.map((process) => hashedBytesOf(process, reports))),
           main: await sumInMiB(processes.map(mainBytesOf)),
