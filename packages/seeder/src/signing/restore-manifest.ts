@@ -20,9 +20,14 @@ const REQUEST_MS = 20_000;
 /** Maximum number of requests to the host at once. It may take seconds to answer for a pack that it does not know. */
 const MAX_REQUESTS = 8;
 const MAX_REMEMBERED = 4096;
+/** Maximum number of reports of one host that wait or run. A host can have 256 lazy files. */
+const MAX_PENDING = 512;
 
 export interface Restorer {
-  /** Handles a report. Takes only records that a seeder has signed, and never throws. */
+  /**
+   * Handles the reports of each host one after another, in the order of their arrival. Takes only records that a seeder
+   * has signed, and never throws.
+   */
   readonly onNoSource: (record: ImageRecord, peer: PeerId) => void;
   /** The other manifests that this seeder serves now. Packs that no host has asked for may be absent. */
   restored(): FoundManifest[];
@@ -31,7 +36,8 @@ export interface Restorer {
 export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   const { cache, catalog, clock, logger } = deps;
   const { signal } = lifecycle;
-  const running = new Map<PeerId, Promise<void>>();
+  const pending = new Map<PeerId, Map<ManifestId, Promise<void>>>();
+  const inTurn = createKeyedSemaphore(1);
   const handled = createExpiringMap<string, true>(clock, { keepMs: RETRY_MS, maxWeight: MAX_REMEMBERED });
   const kept = new Map<ManifestId, FoundManifest & { readonly release: () => void }>();
   const lock = createKeyedSemaphore(1);
@@ -51,7 +57,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
     for (const { record, release } of kept.values()) if (record.ref === ref && records.length === 0) release();
   });
   lifecycle.onClose('copies for other manifests', async () => {
-    await Promise.all(running.values());
+    await Promise.all(pending.values().flatMap((reports) => reports.values()));
     stopWatching();
     handled.clear();
     for (const { release } of kept.values()) release();
@@ -81,15 +87,18 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
 
   const onNoSource: Restorer['onNoSource'] = (record, peer) => {
     const report = `${peer} ${record.manifest}`;
-    if (signal.aborted || running.has(peer) || handled.get(report)) return;
+    const reports = pending.get(peer) ?? new Map<ManifestId, Promise<void>>();
+    if (signal.aborted || reports.has(record.manifest) || reports.size >= MAX_PENDING || handled.get(report)) return;
     const logFailure = (error: unknown): void => {
       if (!signal.aborted) logger.warn('cannot serve another manifest of an image', { image: record.ref, error });
     };
     const finish = (): void => {
       handled.set(report, true);
-      running.delete(peer);
+      reports.delete(record.manifest);
+      if (reports.size === 0) pending.delete(peer);
     };
-    running.set(peer, restore(record, peer).catch(logFailure).finally(finish));
+    const restoring = inTurn(peer, () => restore(record, peer), { signal });
+    pending.set(peer, reports.set(record.manifest, restoring.catch(logFailure).finally(finish)));
   };
   return { onNoSource, restored: () => [...kept.values()] };
 }

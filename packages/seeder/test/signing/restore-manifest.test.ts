@@ -57,6 +57,18 @@ test('the seeder serves both manifests from its own chunks, for an hour, and sig
   expect((await seeder.read(ref)).equals(bytes)).toBe(true);
 });
 
+test('the seeder serves each manifest that a host reports at the same moment', async () => {
+  const { seeder, host, report } = await start();
+  const records = [];
+  for (let image = 2; image < 10; image += 1) {
+    const content = Buffer.concat(diskChunks(3, image));
+    await cut(seeder, content, RED, imageRef(`snapshot-${image}`));
+    records.push((await cut(host, content, RED, imageRef(`snapshot-${image}`))).record);
+  }
+  for (const record of records) report(record);
+  await expect.poll(() => seeder.logged(SERVED), { interval: 1 }).toHaveLength(records.length);
+});
+
 test('the copy is not kept after its image is deleted', async () => {
   const { seeder } = await startServing();
   await removeImage(seeder, ref);
@@ -73,10 +85,8 @@ test.for([
   report((await cut(host, content, domain, name)).record);
   // The seeder takes the next report of this host only after it has finished the first one.
   const same = await cut(seeder.addHost(), bytes, RED);
-  while (requests.length === 0) {
-    report(same.record);
-    await new Promise(setImmediate);
-  }
+  report(same.record);
+  await expect.poll(() => requests, { interval: 1 }).not.toEqual([]);
   expect(requests).toEqual([same.record]);
   expect(await strayPacks(seeder)).toEqual([]);
 });
