@@ -1,20 +1,31 @@
 // The gateway with a real Glance and Keystone. Each answer must equal that of Glance, whether Quarry serves the data or
 // relays it.
 import { createHash, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdtemp, rm, truncate } from 'node:fs/promises';
+import { connect, createServer, type AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
+import { pipeline } from 'node:stream';
+import { openSpool } from '@quarry/gateway';
+import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
 import { createUpstream } from '../../packages/gateway/src/glance/upstream.ts';
 import { gatewayDefaults } from '../../packages/gateway/src/options.ts';
 import { tokenExpires } from '../../packages/gateway/src/token-expiry.ts';
 import { patternBytes } from '../../packages/gateway/test/support/glance-images.ts';
 import { openBytes } from '../../packages/gateway/test/support/memory-images.ts';
-import { requestRaw, startGateway, type TestGateway } from '../../packages/gateway/test/support/start-gateway.ts';
+import {
+  query,
+  requestRaw,
+  startGateway,
+  type TestGateway,
+} from '../../packages/gateway/test/support/start-gateway.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
+import { until } from './support/until.ts';
 
+const MIB = 2 ** 20;
 const bytes = patternBytes(300_001);
 
 describeWithOpenStack('the gateway before a real Glance', () => {
@@ -51,7 +62,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
   /** The same bytes to both; what came back, without what is never the same twice. */
   async function requestBoth(request: string): Promise<{ readonly glance: string; readonly quarry: string }> {
     const text = `${request}\r\nHost: glance.example:9292\r\nUser-Agent: python-glanceclient\r\nAccept-Encoding: gzip, deflate\r\nConnection: close\r\n`;
-    const query = async (port: number): Promise<string> => {
+    const send = async (port: number): Promise<string> => {
       const answer = (await requestRaw(port, `${text}\r\n`))
         .replaceAll(/req-[0-9a-f-]{36}/g, 'req-ID')
         .replace(/Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n$/, '\r\n'); // uWSGI ends an empty body by closing
@@ -64,7 +75,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
       const body = Buffer.from(answer.slice(end), 'latin1');
       return head + (body.length < 4_000 ? body.toString() : createHash('sha256').update(body).digest('hex'));
     };
-    return { glance: await query(glancePort()), quarry: await query(gateway.port) };
+    return { glance: await send(glancePort()), quarry: await send(gateway.port) };
   }
 
   const requests = (): Readonly<Record<string, string>> => {
@@ -150,6 +161,31 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     upstream.close();
     expect(slept[0]).toBe(gatewayDefaults.reserveAfterMs);
     expect(slept[1]).toBeGreaterThan(0);
+  });
+
+  test('a download that waits beyond the end of its token, and longer than uWSGI does, still comes from Glance', async () => {
+    const large = patternBytes(48 * MIB);
+    const { id } = await cloud.as(cloud.alice).createImage({ name: 'large', diskFormat: 'raw', bytes: large });
+    let hasExpired = false;
+    await using proxy = createServer((client) => {
+      if (hasExpired) return void client.resume().end('HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n');
+      pipeline(client, connect(glancePort(), '127.0.0.1'), client, () => {});
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    const limits = { fileBytes: MIB, maxBytes: Infinity, minFree: 0, reserveBytes: 0 };
+    const overflow = await openSpool({ logger: silentLogger }, { directory: join(dir, 'spool'), ...limits });
+    const options = { overflow, reserveAfterMs: 0, reserveBeforeMs: Infinity };
+    const waiting = await startGateway(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`, options);
+    waiting.images.onOriginRead = async () => {
+      // At 1 MiB/s, this takes longer than the 10 s for which Glance's worker waits.
+      await until(() => overflow.usedBytes > 12 * MIB);
+      hasExpired = true;
+      return { take: async () => {}, release() {} };
+    };
+    const headers = { 'x-auth-token': cloud.alice.token };
+    const answer = await query(waiting.url, `/v2/images/${id}/file`, { headers }).finally(() => waiting.close());
+    expect([answer.isWhole, answer.body.equals(large)]).toEqual([true, true]);
+    await until(() => overflow.usedBytes === 0);
   });
 
   test('where the store has lost the end of an image, the download is cut, and not padded', async () => {

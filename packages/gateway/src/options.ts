@@ -1,8 +1,8 @@
 /** The default numbers of the gateway. Times are in milliseconds, sizes in bytes. */
 export const gatewayDefaults = {
   /**
-   * How long Glance may send nothing of a small answer, or not accept a connection. An upload pauses for at most this
-   * time for its ingest, and then goes on without it.
+   * How long Glance may send nothing of a small answer. An upload pauses for at most this time for its ingest, and then
+   * goes on without it.
    */
   stallMs: 30_000,
   /**
@@ -18,17 +18,20 @@ export const gatewayDefaults = {
    */
   acceptMs: 900_000,
   /**
-   * How long Glance may take to begin its answer to a request that can be repeated; as long as `cutMs` if it is not
-   * set. Without Quarry, Nova waits for a Glance that is overloaded. Other requests wait as long as the client does:
-   * storing an image takes its time.
+   * How long Glance may take to accept a connection, and to begin its answer to a request that can be repeated; as long
+   * as `cutMs` if it is not set. Without Quarry, Nova waits for a Glance that is overloaded. Other requests wait for
+   * their answer as long as the client does: storing an image takes its time.
    */
   answerMs: 300_000,
   /** How long a download lasts before the gateway finds out when its token expires. Most have ended by then. */
   reserveAfterMs: 2_000,
   /** Time before a token expires at which the data is requested from Glance. See ReservedAnswer. */
   reserveBeforeMs: 60_000,
-  /** Interval of small reads from a ReservedAnswer, so that proxies keep its connection open. */
-  reserveReadMs: 20_000,
+  /**
+   * Rate at which a ReservedAnswer is read. uWSGI closes a connection whose buffers stay full for 10 s, and a sender
+   * writes again only after the reader has taken some MiB.
+   */
+  reserveBytesPerSecond: 1_048_576,
   /** Smaller images pass through: the two questions that authorise a read cost Glance more than their data. */
   minImageBytes: 1_048_576,
   /**

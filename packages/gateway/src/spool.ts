@@ -3,10 +3,10 @@ import { join } from 'node:path';
 import { errorCode, type Logger } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
 
-/** Temporary files for uploads that pass the gateway faster than this host cuts them. See `Backlog`. */
+/** Temporary files for an upload that is ahead of its ingest, and for a `ReservedAnswer`. See `Backlog`. */
 export interface Spool {
   /**
-   * Creates a file for one part of an upload. Resolves to undefined if there is no room now.
+   * Creates a file for one part of a stream. Resolves to undefined if there is no room now.
    * @throws GatewayError GATEWAY_NO_SPOOL if the directory cannot be used
    */
   create(): Promise<SpoolFile | undefined>;

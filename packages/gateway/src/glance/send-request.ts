@@ -105,7 +105,7 @@ async function whileAnswering<Answer>(
   let isConnected = false;
   const onSilent = (): void =>
     silent.abort(failed(glance, { method, isConnected }, 'GATEWAY_STALLED', silence(isConnected)));
-  let cancel = clock.after(limits.stallMs, onSilent);
+  let cancel = clock.after(limits.answerMs, onSilent);
   try {
     return await send({
       lookup: glance.lookup,
@@ -169,7 +169,7 @@ export function sendRequest(
       glance.closing.removeEventListener('abort', onAbort);
     };
     const silent = (): void => end(fail('GATEWAY_STALLED', silence(isConnected)));
-    let watch = createStallWatch(clock, limits.stallMs, silent);
+    let watch = createStallWatch(clock, limits.answerMs, silent);
     watch.expect();
     signal.addEventListener('abort', onAbort, { once: true });
     glance.closing.addEventListener('abort', onAbort, { once: true });

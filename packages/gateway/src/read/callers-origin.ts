@@ -8,8 +8,8 @@ import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceOrigin } from '../ports.ts';
 import { freeBuffer } from '../tee.ts';
-import type { ReservedAnswer } from '../token-expiry.ts';
 import { isEncoded, isExpected, type AllowedRead } from './decide-read.ts';
+import type { ReservedAnswer } from './reserved-answer.ts';
 
 /** One image in Glance, read with the headers of the client that asked for it. */
 export interface CallersOrigin extends GlanceOrigin {

@@ -8,12 +8,12 @@ import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { Preparation, Served } from '../ports.ts';
 import { writeBody } from '../ranges/write-body.ts';
-import { reserveAnswer } from '../token-expiry.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';
 import { downloadClientOf } from './download-client.ts';
+import { reserveAnswer } from './reserved-answer.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
 type Allowed = AllowedRead & { readonly requestId: string | undefined };
@@ -92,7 +92,6 @@ export class FileRequest {
   async #download(allowed: Allowed): Promise<void> {
     const reserved = reserveAnswer(this.#deps, this.#exchange, {
       ...allowed.range,
-      sentBytes: () => this.#audit.sentBytes,
       isExpected: (answer) => isExpected(answer, allowed),
     });
     const origin = createCallersOrigin(this.#deps, this.#exchange, allowed, reserved);

@@ -9,6 +9,7 @@ import {
   type GatewayObserver,
   type GatewayOptions,
   type PreparedDisks,
+  type Spool,
 } from '../../src/index.ts';
 import { createMemoryImages, type MemoryImages } from './memory-images.ts';
 
@@ -30,12 +31,14 @@ export async function startGateway(
   {
     clock = systemClock,
     preparedDisks,
+    overflow,
     download,
     ...options
   }: {
     readonly download?: Parameters<typeof createMemoryImages>[1];
     readonly clock?: Clock;
     readonly preparedDisks?: PreparedDisks;
+    readonly overflow?: Spool;
   } & Partial<GatewayOptions> = {},
 ): Promise<TestGateway> {
   const images = createMemoryImages(clock, download);
@@ -55,6 +58,7 @@ export async function startGateway(
     logger: recordingLogger(log),
     observer,
     preparedDisks,
+    overflow,
   };
   const gateway = createGateway(deps, { minImageBytes: 1, ...options, glance: { url: glanceUrl, ...options.glance } });
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });
