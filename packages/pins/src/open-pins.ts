@@ -1,6 +1,7 @@
 import type { Lifecycle } from '@quarry/runtime';
 import { guardKeys } from './guard-keys.ts';
 import type { KeyGuardDeps } from './guard-keys.ts';
+import { backgroundSwarm } from './host/background-swarm.ts';
 import { createImageWork } from './host/fill-work.ts';
 import { createLazyWork } from './host/lazy-work.ts';
 import type { LazyDeps } from './host/lazy-work.ts';
@@ -8,7 +9,6 @@ import { createLocalWork } from './host/local-work.ts';
 import { PinService } from './host/pin-service.ts';
 import type { PinServiceDeps } from './host/pin-service.ts';
 import { SnapshotWork, type SnapshotDeps } from './host/snapshot-work.ts';
-import { sparingStore } from './host/sparing-store.ts';
 import { openPinCalls } from './pin-calls.ts';
 import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
 
@@ -21,8 +21,8 @@ export async function openPins(
 ): Promise<{ readonly pins: PinService; readonly requestPins: RequestPins }> {
   const works: PinServiceDeps['works'] = {
     operator: createLocalWork(deps),
-    prefetch: createImageWork(deps),
-    shelve: new SnapshotWork({ ...deps, swarm: sparingStore(deps.swarm) }),
+    prefetch: createImageWork({ ...deps, swarm: backgroundSwarm(deps.swarm, { isPublicOnly: false }) }),
+    shelve: new SnapshotWork({ ...deps, swarm: backgroundSwarm(deps.swarm, { isPublicOnly: true }) }),
     lazy: createLazyWork(deps),
   };
   const pins = new PinService({ ...deps, works });

@@ -167,7 +167,10 @@ export function createWorld() {
       askSeeder: async (_, { kind }) => ({ state: signing.answer(kind), reason: '', workedBytes: 0 }),
       findManifest: async (id) => manifests.get(id),
       findDescriptor: async (pack) => sampleOf(pack).descriptor,
-      reportNoSource: () => void (state.noSourceReports += 1),
+      reportNoSource(_, options) {
+        if (!options?.isPrefetch) throw new Error('a pin must not look like a download that waits');
+        state.noSourceReports += 1;
+      },
       async fetch(wants, options) {
         await state.beforeFetch(options?.signal);
         if (state.isSourceLost) {

@@ -94,9 +94,9 @@ export interface Swarm {
   awaitSignature(image: ImageKey, options: SignatureWait): Promise<void>;
   /**
    * Reports that no host has some chunks of a signed manifest. A seeder that has the same image with another manifest
-   * then serves both. May be called often.
+   * then serves both. May be called often. `isPrefetch`: no download waits, so a read of the store takes its turn.
    */
-  reportNoSource(record: ImageRecord): void;
+  reportNoSource(record: ImageRecord, options?: { readonly isPrefetch: boolean }): void;
 }
 
 /** Why a host gets no signature or no raw image from a seeder. */

@@ -126,7 +126,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     reportUpload: images.reportUpload,
     requestManifest: (...request) => images.requestManifest(...request),
     requestDescriptor: (...request) => images.requestDescriptor(...request),
-    reportNoSource: (record) => images.reportNoSource(record),
+    reportNoSource: (record, options) => images.reportNoSource(record, options),
     awaitSignature: (image, options) => explainUnsigned(deps.warnings, images.awaitSignature(image, options)),
     fetch: (wants, options) => fetcher.fetch(wants, options),
     runningStreams: () => fetcher.runningStreams(),

@@ -8,7 +8,7 @@ export function rememberDescriptors(swarm: FileSwarm): FileSwarm {
   const received = new Map<PackId, PackDescriptor>();
   return {
     fetch: (wants, options) => swarm.fetch(wants, options),
-    reportNoSource: (record) => swarm.reportNoSource(record),
+    reportNoSource: (record, options) => swarm.reportNoSource(record, options),
     async findDescriptor(pack, options) {
       const descriptor = received.get(pack) ?? (await swarm.findDescriptor(pack, options));
       if (descriptor) received.set(pack, descriptor);

@@ -113,14 +113,15 @@ export function createSeederCalls(
       const nameOf = (peer: PeerId): string => tracker.members().get(peer)?.host || peer;
       return awaitSignature({ clock, seedersFor, askSeeder, nameOf }, key, options);
     },
-    reportNoSource(record) {
-      if (closing.aborted || reported.get(record.manifest)) return;
-      reported.set(record.manifest, true);
+    reportNoSource(record, { isPrefetch } = { isPrefetch: false }) {
+      const name = `${record.manifest} ${isPrefetch}`;
+      if (closing.aborted || reported.get(name)) return;
+      reported.set(name, true);
       const image = asImage(record);
       const key = imageKeyOf(image);
       const [first] = seedersFor(image.ref);
       // A seeder that has lost the image reads it again.
-      if (key && first) askSeeder(first, { kind: 'refill', key }, { signal: closing }).catch(logFailure);
+      if (key && first) askSeeder(first, { kind: 'refill', key, isPrefetch }, { signal: closing }).catch(logFailure);
       report(image.ref, { noSource: record });
     },
     reportUpload: (ref) => report(ref, { upload: ref }),

@@ -29,7 +29,7 @@ export interface SignRequest {
   readonly proof?: Uint8Array | undefined;
   /** With `adopt` and `copy`: a seeder has read the image unasked, so no seeder may do that again. */
   readonly wasReadUnasked?: boolean | undefined;
-  /** With `await`: no download waits, so a read of the store takes its turn among the unasked ones. */
+  /** With `await` and `refill`: no download waits, so a read of the store takes its turn among the unasked ones. */
   readonly isPrefetch?: boolean | undefined;
 }
 
