@@ -137,5 +137,20 @@ describeWithOpenStack('deletions in a real Glance', () => {
     [uploader, other] = await Promise.all([startHost('uploader'), startHost('other')]);
     for (const image of [missed, unseen]) await untilDeleted(image);
     expect([await idsOn(uploader), await isOnDisk(uploader, kept.bytes)]).toEqual([[kept.id], true]);
+    if (account === 'bob') return;
+
+    // An image that comes back is signed again, although its tombstone is valid for a day.
+    await cloud.as(cloud.nova).deactivate(kept.id);
+    await seeder.member().client.call(listNow);
+    await untilDeleted(kept);
+    await cloud.as(cloud.nova).reactivate(kept.id);
+    await seeder.member().client.call(listNow);
+    for (const host of [other, uploader]) {
+      const answer = await fetch(`${host.url}/v2/images/${kept.id}/file`, {
+        headers: { 'x-auth-token': cloud.alice.token },
+      });
+      expect(kept.bytes.equals(await answer.bytes())).toBe(true);
+      await hasSigned(host, [kept.id]);
+    }
   });
 });

@@ -41,7 +41,7 @@ export function createRecordFinder(context: ImagesContext, secrets: Secrets): Sw
   return async (ref, { imageBytes, hash, domain, signal, secret: given } = {}) => {
     const key = imageBytes === undefined ? undefined : imageKeyOf({ ref, imageBytes, hash });
     const isOfPublic = domain && isPublic({ domain });
-    if (isOfPublic === false && (!key || tombstones.covers(key))) return [];
+    if (isOfPublic === false && !key) return [];
     const topic = key ? imageLocator(key) : topicOfRef(ref);
     const secret = key && !isOfPublic ? (given ?? (await secrets.find(key, { signal }))) : undefined;
     if (isOfPublic === false && !secret) return [];

@@ -8,7 +8,7 @@ import { isPublic, topicsOf } from './records.ts';
 
 const MAX_TOMBSTONES = 65_536;
 
-/** The tombstones that seeders have signed. Each one deletes all records of its image. */
+/** The tombstones that seeders have signed. Each one deletes the earlier records of its image. */
 export interface Tombstones {
   /** Verifies and applies a tombstone. */
   receive(key: ImageKey, signed: Uint8Array): void;
@@ -27,8 +27,9 @@ export function createTombstones(
   const covers: Tombstones['covers'] = (image) => {
     const key = imageKeyOf(image);
     const tombstone = key && table.get(imageLocator(key));
-    // A public image may be published again. A snapshot never comes back: its record can only be late.
-    const sinceMs = 'publisher' in image && isPublic(image) ? image.publishedAtMs : 0;
+    // An image can come back, for example when it is reactivated. Of a private one, only a seeder's record shows that.
+    const isSigned = 'publisher' in image && (isPublic(image) || isTrusted(trust, image));
+    const sinceMs = isSigned ? image.publishedAtMs : 0;
     return tombstone !== undefined && isValid(tombstone) && tombstone.deletedAtMs >= sinceMs;
   };
 

@@ -78,14 +78,24 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
     expect([back.tombstoned, requester.tombstoned]).toEqual([[report], [report]]);
   });
 
-  test('can be published again only if it is public', async () => {
+  test('can be published again by a seeder', async () => {
     const { world, seeder, requester } = await setUp(image);
     await seeder.images.publishTombstone(key);
     await world.settle();
     await give(seeder, image, await recordOf(image, seeder.signer, Math.floor(world.clock.wallMs())));
     await world.settle();
-    expect(await world.run(resolve(requester, image))).toEqual(isPrivate ? NOT_FOUND : partsOf(image));
+    expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
   });
+
+  if (isPrivate)
+    test('is not brought back by a later offer', async () => {
+      const { world, seeder, holder } = await setUp(image);
+      await seeder.images.publishTombstone(key);
+      await world.settle();
+      expect(holder.images.hasTombstone(await recordOf(image, holder.signer, Math.floor(world.clock.wallMs())))).toBe(
+        true,
+      );
+    });
 
   test('does not affect another image with the same reference', async () => {
     const { world, seeder, holder } = await setUp(image);

@@ -89,12 +89,14 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
       return record !== undefined && isSame(record, image) && (await keep(image.ref, image, need));
     },
     async seed(image, { onRead, ...options }) {
-      refuseTombstoned(deps, image);
+      const confirm = (): Promise<void> => confirmReturn(deps, image, options);
+      await confirm();
       await dropOther(image);
       using room = openReservation(image);
       const { manifest, way } = await signing.signImage(origin, image, {
         ...options,
         room,
+        confirm,
         async pace(bytes) {
           if (!options.isAwaited()) await rate.take(bytes, options);
           onRead(bytes);
@@ -144,10 +146,14 @@ async function isDeleted(
   }
 }
 
-/** The tombstone of a private image would delete it again after each read, also if Glance has reactivated it. */
-function refuseTombstoned({ swarm }: SeedServiceDeps, image: OriginImage): void {
+/**
+ * A record that is younger than a tombstone counts again. So while an image has a tombstone, Glance must show it anew.
+ * @throws as `Origin.describe`; SeederError SEEDER_WITHDRAWN
+ */
+async function confirmReturn({ swarm, origin }: SeedServiceDeps, image: OriginImage, { signal }: Abortable) {
   const key = imageKeyOf(image);
-  if ((image.domain ?? publicDomain) === publicDomain || !key || !swarm.hasTombstone(key)) return;
-  const message = 'the image was deactivated or withdrawn. The seeder reads it again within a day';
-  throw new SeederError('SEEDER_WITHDRAWN', message, { details: { image: image.ref } });
+  if (!key || !swarm.hasTombstone(key) || isOfImage(key)(await origin.describe(image.ref, { signal }))) return;
+  throw new SeederError('SEEDER_WITHDRAWN', 'Glance has another image with this id now', {
+    details: { image: image.ref },
+  });
 }

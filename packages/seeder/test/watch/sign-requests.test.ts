@@ -260,6 +260,23 @@ test('a deactivated image is withdrawn if it is private, and stays if it is publ
   expect(await ask(awaiting(keys[0]))).toMatchObject({ state: 'refused' });
 });
 
+test.for(['active', 'deactivated'])(
+  'an image with a tombstone is signed only if Glance shows it anew (%s)',
+  async (status) => {
+    const { glance, watcher, ask, tombstoned, catalog } = await startGlanceSeeder();
+    const key = glance.add(bytesOf(1));
+    await watcher.passNow();
+    tombstoned.push(key.ref);
+    const asking = await ask(awaiting(key));
+    glance.change(key.ref, { status });
+    await idle(watcher);
+    expect([asking.state, (await catalog.findRecords(key.ref)).length]).toEqual([
+      'working',
+      status === 'active' ? 1 : 0,
+    ]);
+  },
+);
+
 test.for([PUBLIC, SNAPSHOT])(
   'lost chunks are read again, private ones only for a host without Glance (%#)',
   async (kind) => {

@@ -1,5 +1,5 @@
 // How a watching seeder updates its cache when the list or the policy changes. Runs in memory with a virtual clock.
-import { domain, imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicDomain } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -14,11 +14,7 @@ const DAY_MS = 86_400_000;
 const MONTH = parsePolicy({ rule: [{ name: 'young', maxAge: '30d' }] }, 'policy.toml');
 
 /** A store with images of several days, and a seeder that watches it and has room for `roomForImages`. */
-function seeder(
-  roomForImages: number,
-  hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => [],
-  whose = publicDomain,
-) {
+function seeder(roomForImages: number, hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => []) {
   const deps = createTestSeeder();
   const { clock, cache } = deps;
   const origin = createMemoryOrigin();
@@ -45,7 +41,7 @@ function seeder(
             properties: {},
             updatedAtMs: createdAtMs,
           },
-          image: { ...image, domain: whose },
+          image: { ...image, domain: publicDomain },
         };
       }
     },
@@ -89,21 +85,6 @@ test('an image that no rule takes any more makes room for one that a rule takes'
   await clock.advance(11 * DAY_MS);
   expect(await pass(watcher)).toEqual({ old: 'skipped', middle: 'seeded', young: 'seeded' });
   expect(cache.usage().presentBytes).toBe(2 * IMAGE_BYTES);
-  await watcher.close();
-});
-
-test('a private image is not read while its tombstone is valid, and is read afterwards', async () => {
-  const { clock, watcher, put, cache, tombstoned } = seeder(2, undefined, domain('project:a'));
-  put('reactivated', 1);
-  tombstoned.push('reactivated');
-  for (let hour = 0; hour < 24; hour += 1) {
-    expect(await pass(watcher)).toEqual({ reactivated: 'queued' });
-    await clock.advance(DAY_MS / 24);
-  }
-  expect(cache.usage().presentBytes).toBe(0);
-  tombstoned.pop();
-  await clock.advance(DAY_MS / 24);
-  expect(await pass(watcher)).toEqual({ reactivated: 'seeded' });
   await watcher.close();
 });
 

@@ -121,6 +121,11 @@ function createGlance() {
         if (sent.length < bytes.length) throw new CodedError('ORIGIN_TRUNCATED', 'it broke', { canRetry: true });
       }
     },
+    async describe(ref) {
+      const { image } = await listingOf(ref);
+      if (!image) throw new CodedError('ORIGIN_FORBIDDEN', 'it is not active');
+      return image;
+    },
     canRange: () => link.hasRanges,
     async showRecord(ref) {
       use.questions += 1;
