@@ -9,9 +9,9 @@ export interface Call {
   readonly signal: AbortSignal;
   /**
    * Settles like `work`. Rejects with the signal's reason, or with ORIGIN_STALLED after the idle timeout. It does not
-   * stop `work`.
+   * stop `work`. `isQueued`: the work is a request that may wait for a worker of the server.
    */
-  wait<T>(work: Promise<T>, what: string): Promise<T>;
+  wait<T>(work: Promise<T>, what: string, options?: { readonly isQueued: boolean }): Promise<T>;
 }
 
 /** All calls of an origin. They end with ORIGIN_CLOSED when it is closed. */
@@ -25,12 +25,19 @@ export interface CallScope {
   close(): void;
 }
 
+/**
+ * A request may wait this many idle timeouts for its answer. It can wait a minute for a worker of a busy Glance, and a
+ * new request would begin at the end of that queue.
+ */
+export const QUEUED_TIMEOUTS = 3;
+
 export function createCallScope(clock: Clock, idleTimeoutMs: number, kind: string): CallScope {
   const closing = new AbortController();
   const callUnder = (signal: AbortSignal): Call => ({
     signal,
-    wait: (work, what) =>
+    wait: (work, what, options) =>
       new Promise((resolve, reject) => {
+        const timeoutMs = idleTimeoutMs * (options?.isQueued ? QUEUED_TIMEOUTS : 1);
         const settle = (): void => {
           cancelTimer();
           signal.removeEventListener('abort', onAbort);
@@ -39,9 +46,9 @@ export function createCallScope(clock: Clock, idleTimeoutMs: number, kind: strin
           settle();
           reject(signal.reason);
         };
-        const cancelTimer = clock.after(idleTimeoutMs, () => {
+        const cancelTimer = clock.after(timeoutMs, () => {
           settle();
-          const message = `${what}: no data for ${idleTimeoutMs / 1000} s. Check the load of the origin and its storage`;
+          const message = `${what}: no data for ${timeoutMs / 1000} s. Check the load of the origin and its storage`;
           reject(new OriginError('ORIGIN_STALLED', message, { details: { idleTimeoutMs }, canRetry: true }));
         });
         if (signal.aborted) onAbort();

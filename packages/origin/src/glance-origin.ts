@@ -54,12 +54,6 @@ export interface GlanceOriginOptions {
 }
 
 /**
- * A question about one image may take this many idle timeouts. It can wait a minute for a worker of a busy Glance, and
- * a new request would begin at the end of that queue.
- */
-const QUESTION_TIMEOUTS = 3;
-
-/**
  * Glance's image API v2. Some stores support ranges (file, cinder). For others Glance returns 400, and the whole image
  * is read. Each range takes about 18 ms, so callers should request megabytes.
  */
@@ -68,7 +62,6 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   const kind = 'glance';
   const client = createHttpClient(options.url.replace(/\/v2\/*$/, ''), { caFile: options.caFile });
   const scope = createCallScope(clock, idleTimeoutMs, kind);
-  const questions = createCallScope(clock, QUESTION_TIMEOUTS * idleTimeoutMs, kind);
   const ranges = createRangeMemory();
 
   /** Returns the headers for authentication. `refused`: headers that Glance has rejected. */
@@ -112,9 +105,9 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   return {
     kind,
     describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
-    showRecord: (ref, { signal } = {}) => questions.run(signal, async (call) => listingOf(await show(ref, call))),
+    showRecord: (ref, { signal } = {}) => scope.run(signal, async (call) => listingOf(await show(ref, call))),
     presenceOf: (ref, { signal } = {}) =>
-      questions.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
+      scope.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
     list: ({ signal, onSkipped } = {}) =>
       scope.stream(signal, async function* list(call) {
         for await (const record of records({ status: 'active' }, call, onSkipped)) {
@@ -157,7 +150,6 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
     canRange,
     async close() {
       scope.close();
-      questions.close();
       await client.close();
     },
   };

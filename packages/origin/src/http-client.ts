@@ -85,7 +85,7 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
           headers: Object.entries({ host: base.host, ...headers }).flat(),
           signal: AbortSignal.any([ending.signal, closing.signal]),
         });
-        const answer = await call.wait(requested, what);
+        const answer = await call.wait(requested, what, { isQueued: true });
         if (answer) return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, exchange);
       }
       const connect: buildConnector.connector = (...call) =>
@@ -100,7 +100,7 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
         ...(sentBody !== undefined && { body: sentBody }),
         highWaterMark: originDefaults.bodyBufferBytes,
       });
-      const { statusCode, headers: answered, body } = await call.wait(sent, what);
+      const { statusCode, headers: answered, body } = await call.wait(sent, what, { isQueued: true });
       body.on('error', () => {}); // the reader of the body gets this error
       return responseOf(statusCode, answered, body, exchange);
     } catch (cause) {

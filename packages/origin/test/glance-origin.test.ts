@@ -3,6 +3,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type OriginImage } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { QUEUED_TIMEOUTS } from '../src/call-scope.ts';
 import { createGlanceOrigin, type GlanceOriginOptions, originDefaults } from '../src/index.ts';
 import { createGlanceLike, glanceRecord } from './support/glance-like.ts';
 import {
@@ -128,13 +129,13 @@ describe('a connection to Glance', () => {
     expect(new Set(server.requests.map(({ socket }) => socket)).size).toBeLessThanOrEqual(2);
   });
 
-  test('that is silent before the headers stalls after the idle timeout, not before', async () => {
+  test('that is silent before the headers stalls only after a minute in the queue of a busy Glance', async () => {
     const { origin, server, clock } = originAt(await startHttpServer(() => {}));
     const describing = failureOf(origin.describe(REF));
     let isOver = false;
     void describing.then(() => (isOver = true));
     await server.requested(1);
-    await clock.advance(originDefaults.idleTimeoutMs - 1);
+    await clock.advance(QUEUED_TIMEOUTS * originDefaults.idleTimeoutMs - 1);
     expect(isOver).toBe(false);
     await clock.advance(1);
     expect(await describing).toMatchObject({ code: 'ORIGIN_STALLED', canRetry: true });

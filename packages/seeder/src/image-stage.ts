@@ -4,7 +4,7 @@ import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
 import { isPrivate, type ListedImage, type WatchedImage } from './watch-state.ts';
 
-/** Failed reads after which an image is skipped. */
+/** An image is skipped after it has caused this many failed reads. */
 export const MAX_ATTEMPTS = 8;
 /** After this many failed reads of an awaited image, hosts wait only while it is being read. */
 export const AWAITED_ATTEMPTS = 3;
@@ -29,15 +29,19 @@ export interface ReadFailure {
 
 export function afterFailure(image: WatchedImage, failure: ReadFailure): WatchedImage {
   const { message, isItsOwn, awaitsStore = false, isForbidden, wallMs } = failure;
-  const attempts = Math.min(isItsOwn ? MAX_ATTEMPTS : MAX_ATTEMPTS - 1, image.attempts + 1);
-  if (attempts >= MAX_ATTEMPTS)
-    return { ...image, attempts, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
+  const ownFailures = (image.attempts > 0 ? (image.ownFailures ?? 0) : 0) + Number(isItsOwn);
+  if (ownFailures >= MAX_ATTEMPTS)
+    return { ...image, attempts: MAX_ATTEMPTS, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
+  // The attempts in an outage of the store do not count against the reads after it.
+  const earlier = image.awaitsStore && isItsOwn ? ownFailures - 1 : image.attempts;
+  const attempts = Math.min(MAX_ATTEMPTS - 1, earlier + 1);
   const usualMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
   const doHostsWait = awaitsStore || (image.isAwaited && attempts < AWAITED_ATTEMPTS);
   const delayMs = doHostsWait ? attempts * AWAITED_BACK_OFF_MS : usualMs;
   return {
     ...image,
     attempts,
+    ownFailures,
     awaitsStore,
     isForbidden,
     reason: `reading failed: ${message}`,

@@ -91,6 +91,8 @@ export interface WatchedImage {
   readonly isAwaited?: boolean | undefined;
   /** Failed reads since it was queued, or since a download began to wait for it. */
   readonly attempts: number;
+  /** Number of those `attempts` whose failure the image has caused. */
+  readonly ownFailures?: number | undefined;
   /** Number of attempts in which hosts did not send what they had offered. */
   readonly lateOffers?: number | undefined;
   /** See `ReadFailure`. */

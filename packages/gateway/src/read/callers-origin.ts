@@ -47,7 +47,6 @@ export function createCallersOrigin(
     const answer = await requestFromGlance(deps, requesting, true);
     if (isExpected(answer, allowed)) {
       firstAnswer = answer;
-      reserved.noteOwnAnswer(answer);
       return { answer, skipBytes: 0 };
     }
     deps.upstream.discardAnswer(answer);
@@ -62,6 +61,7 @@ export function createCallersOrigin(
       opened = await (isAsRequested && !exchange.response.headersSent
         ? requestFirst(requesting)
         : requestRange(deps, requesting, allowed, { ...range, isToEnd }));
+      if (opened && isToEnd) reserved.noteOwnAnswer(opened.answer);
       if (opened && (opened.answer.status === 206 || range.length === allowed.image.imageBytes)) return opened;
     } catch (error) {
       if (!(error instanceof GatewayError) || error.details.status !== 401) throw error;

@@ -18,7 +18,7 @@ export interface ReservedAnswer {
    * much of its body lies before that range.
    */
   take(range: ByteRange): Promise<{ readonly answer: UpstreamAnswer; readonly skipBytes: number } | undefined>;
-  /** Glance has answered the client's own request. A reserved answer that is open would hold a second worker, so it ends. */
+  /** Glance sends the rest of the download. A reserved answer that is open would hold a second worker, so it ends. */
   noteOwnAnswer(answer: UpstreamAnswer): void;
   /** Ends the request, unless its answer was taken. */
   close(): void;
@@ -40,7 +40,7 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
   const signal = AbortSignal.any([exchange.signal, closing.signal]);
   const backlog = new Backlog({ spool: deps.overflow, onDone() {} });
   let requesting: Promise<UpstreamAnswer | undefined> | undefined;
-  /** Resolves to whether the client's own answer was read to its end. */
+  /** Resolves to whether the answer of `noteOwnAnswer` was read to its end. */
   let ownAnswer: Promise<boolean> | undefined;
   const close = (): void => {
     if (taking.signal.aborted) return;

@@ -105,6 +105,9 @@ export function createSeedQueue(
     cancelWake();
     if (signal.aborted) return;
     for (const requests of [offers, waiters]) requests.remove((ref) => !table.queued.has(ref));
+    // Other hosts will need a public image, so it stays in the queue. But it has no priority any more.
+    for (const image of table.queued.values())
+      if (image.isAwaited && !isPrivate(image) && waiters.find(image.ref) === 'ended') table.left(image.ref);
     const busy = new Set(reads.keys());
     const slots = { busy, maxAtOnce, isOnlyUrgent: !mayRead(), expectsOffer: offers.isExpected };
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {

@@ -129,10 +129,10 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   if (kind === 'adopt') return isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer');
   if (kind !== 'leave' || ['never', 'copy', 'ended'].includes(waiters.find(ref))) return false;
   waiters.leave(ref, peer);
-  // Other hosts will need a public image.
-  if (waiters.find(ref) !== 'ended' || !isPrivate(image)) return false;
+  if (waiters.find(ref) !== 'ended') return false;
   table.left(ref);
-  onHandled(key);
+  // Other hosts will need a public image.
+  if (isPrivate(image)) onHandled(key);
   return true;
 }
 

@@ -11,7 +11,7 @@ export type Wait = 'never' | 'copy' | 'ended' | 'signature' | 'chunks';
 export interface Waiters {
   /** Notes a poll. `needsChunks`: see the request `refill`. */
   poll(ref: ImageRef, peer: PeerId, wait: { readonly needsChunks: boolean; readonly isPrefetch: boolean }): void;
-  /** The images for which a host has polled, and not only a prefetch. */
+  /** The images for which a download waits now, and not only a prefetch. */
   downloads(): readonly ImageRef[];
   leave(ref: ImageRef, peer: PeerId): void;
   /** Notes the request `copy`. It needs no polls, so a read goes on when another seeder begins to decide. */
@@ -24,30 +24,40 @@ export interface Waiters {
 /** A host polls every two seconds. */
 const POLL_LASTS_MS = 30_000;
 
+interface Polls {
+  /** The time of each host's last poll, and of its last one for a download. */
+  readonly polledAtMs: Map<PeerId, number>;
+  readonly downloadsAtMs: Map<PeerId, number>;
+  needsChunks: boolean;
+}
+
 export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
-  const images = new Map<ImageRef, { readonly polledAtMs: Map<PeerId, number>; needsChunks: boolean }>();
-  const downloads = new Set<ImageRef>();
+  const images = new Map<ImageRef, Polls>();
   const copies = new Set<ImageRef>();
+  const hasLivePoll = (times: Map<PeerId, number>): boolean =>
+    times.values().some((atMs) => clock.now() - atMs < POLL_LASTS_MS);
   return {
     noteCopy: (ref) => void copies.add(ref),
-    downloads: () => [...downloads],
+    downloads: () => [...images].flatMap(([ref, { downloadsAtMs }]) => (hasLivePoll(downloadsAtMs) ? ref : [])),
     poll(ref, peer, { needsChunks, isPrefetch }) {
-      if (!isPrefetch) downloads.add(ref);
-      const image = images.get(ref) ?? { polledAtMs: new Map<PeerId, number>(), needsChunks };
+      const image = images.get(ref) ?? { polledAtMs: new Map(), downloadsAtMs: new Map(), needsChunks };
       image.polledAtMs.set(peer, clock.now());
+      if (!isPrefetch) image.downloadsAtMs.set(peer, clock.now());
       image.needsChunks ||= needsChunks;
       images.set(ref, image);
     },
-    leave: (ref, peer) => void images.get(ref)?.polledAtMs.delete(peer),
+    leave(ref, peer) {
+      images.get(ref)?.polledAtMs.delete(peer);
+      images.get(ref)?.downloadsAtMs.delete(peer);
+    },
     find(ref) {
       const image = images.get(ref);
       if (!image) return copies.has(ref) ? 'copy' : 'never';
-      if (image.polledAtMs.values().every((atMs) => clock.now() - atMs >= POLL_LASTS_MS)) return 'ended';
+      if (!hasLivePoll(image.polledAtMs)) return 'ended';
       return image.needsChunks ? 'chunks' : 'signature';
     },
     remove(which) {
       for (const ref of images.keys()) if (which(ref)) images.delete(ref);
-      for (const ref of downloads) if (which(ref)) downloads.delete(ref);
       for (const ref of copies) if (which(ref)) copies.delete(ref);
     },
   };

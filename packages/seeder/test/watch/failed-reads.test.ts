@@ -30,6 +30,39 @@ test.for([0, 2])('a fault of Glance of two seconds refuses no host, after %i ear
   expect([...states]).toEqual(['working', 'signed']);
 });
 
+test.for([10, 70, 600])('one broken read after an outage of %i s refuses no host', async (outageSeconds) => {
+  const { glance, watcher, ask, clock } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1), PUBLIC);
+  Object.assign(glance.link, { hasRanges: false, breaksAfter: [IMAGE_BYTES / 2] });
+  glance.faults.read = UNAVAILABLE;
+  const states = new Set<string>();
+  for (let seconds = 0; seconds < outageSeconds + 60; seconds += 1) {
+    if (seconds === outageSeconds) delete glance.faults.read;
+    states.add((await ask({ kind: 'await', key })).state);
+    await idle(watcher);
+    await clock.advance(1000);
+  }
+  expect([...states]).toEqual(['working', 'signed']);
+});
+
+test.for(['leave', 'fall silent'])('the reads for hosts that %s take turns', async (how) => {
+  const { glance, watcher, ask, clock } = await startGlanceSeeder();
+  const keys = [1, 2, 3, 4].map((seed) => glance.add(bytesOf(seed), PUBLIC));
+  glance.faults.read = UNAVAILABLE;
+  for (const key of keys) await ask({ kind: 'await', key });
+  await idle(watcher);
+  if (how === 'leave') for (const key of keys) await ask({ kind: 'leave', key });
+  else for (let seconds = 0; seconds < 30; seconds += 1) await clock.advance(1000).then(() => idle(watcher));
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  delete glance.faults.read;
+  glance.use.opened.length = 0;
+  for (let seconds = 0; seconds < 700; seconds += 5) await clock.advance(5000).then(() => new Promise(setImmediate));
+  const opened = glance.use.opened.length;
+  gate.resolve();
+  expect(opened).toBe(1);
+});
+
 test('hosts wait for a read that runs, however many have failed before', async () => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1), PUBLIC);

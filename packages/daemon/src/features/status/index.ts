@@ -9,8 +9,9 @@ import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
 import { statusLine, statusText, type StatusReport } from './status-text.ts';
 
-/** Glance may be slow to answer a health check. */
-const HEALTH_MS = 3000;
+/** The health checks end within this time, also if Glance is slow. `--watch` shows them in a later round instead. */
+const HEALTH_MS = 12_000;
+const WATCHED_HEALTH_MS = 3000;
 const REDRAW_MS = 1000;
 /** Interval of `--watch` if the output is a file or a pipe. */
 const LINE_MS = 10_000;
@@ -41,13 +42,13 @@ function addCommands(cli: Cli): void {
     const toText = (report: StatusReport): string =>
       statusText(printableData(report), { isVerbose: options.verbose === true });
     if (!options.watch) {
-      const report = await readStatus(session);
+      const report = await readStatus(session, HEALTH_MS);
       return terminal.result(report.status, () => toText(report));
     }
     const signal = AbortSignal.any([session.signal, outputFailed]);
     try {
       for (;;) {
-        const report = await readStatus(session);
+        const report = await readStatus(session, WATCHED_HEALTH_MS);
         const time = new Date(clock.wallMs()).toISOString().slice(0, 19);
         if (terminal.canRedraw) terminal.redraw(toText(report));
         else terminal.result(report.status, () => `${time}Z ${statusLine(printableData(report))}`);
@@ -72,14 +73,14 @@ async function askDaemon(session: Session): Promise<DaemonStatus> {
 }
 
 /** Reads the status, and for people also the result of the health checks. */
-async function readStatus(session: Session): Promise<StatusReport> {
+async function readStatus(session: Session, healthMs: number): Promise<StatusReport> {
   const { send, terminal, clock, signal } = session;
   const status = await askDaemon(session);
   if (terminal.isJson) return { status, health: undefined };
   try {
     return {
       status,
-      health: await within(clock, HEALTH_MS, signal, (abortOptions) => send(api.showHealth, {}, abortOptions)),
+      health: await within(clock, healthMs, signal, (abortOptions) => send(api.showHealth, {}, abortOptions)),
     };
   } catch (error) {
     if (isTimeout(error)) return { status, health: undefined };

@@ -189,14 +189,15 @@ describe('the doctor', () => {
 
   test('finds a Glance that hangs, and does not hang with it', async () => {
     const url = await ward.serve(() => {});
-    const clock = { ...systemClock, after: (ms: number, then: () => void) => systemClock.after(ms / 50, then) };
+    // Only the limit for Glance is short.
+    const after = (ms: number, then: () => void) => systemClock.after(ms < 10_000 ? ms / 50 : 10 * ms, then);
+    const clock = { ...systemClock, after };
     const patient = ward.patient({ 'origin.kind': 'glance', 'origin.url': url }, { clock });
-    const { findings, level } = await examine(patient, { isThorough: false });
-    expect(level).toBe('error');
-    expect(findings.find(({ check }) => check === 'glance')).toMatchObject({
-      level: 'error',
-      message: expect.stringContaining('took longer'),
-    });
+    const { findings } = await examine(patient, { isThorough: false });
+    expect(findings.filter(({ check }) => ['glance', 'clock'].includes(check))).toMatchObject([
+      { check: 'clock', level: 'ok' },
+      { level: 'warning', message: expect.stringContaining('has not answered') },
+    ]);
     expect(findings.find(({ check }) => check === 'key')).toMatchObject({ level: 'ok' });
   });
 

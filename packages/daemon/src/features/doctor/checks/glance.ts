@@ -21,6 +21,9 @@ import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import { checkAccount, seesOtherProjects, type RequestGlance } from './signing.ts';
 
+/** Shorter than the time limit of a check, so that a busy Glance gets a finding of its own. */
+const ANSWER_MS = 9000;
+
 type Tls = { readonly secureContext: SecureContext } | undefined;
 
 interface FrontPage {
@@ -32,6 +35,7 @@ interface FrontPage {
 
 export type GlanceProbe =
   | { readonly kind: 'none' }
+  | { readonly kind: 'slow'; readonly url: string }
   | { readonly kind: 'silent'; readonly url: string; readonly why: string }
   /** The gateway has answered with an error of its own, which Nova gets too. */
   | { readonly kind: 'failed'; readonly status: number; readonly why: string }
@@ -55,9 +59,18 @@ export type GlanceProbe =
  * this host has a token of its own.
  */
 export async function describeGlance(host: ExaminedHost, { signal }: Abortable): Promise<GlanceProbe> {
-  const { config, clock } = host;
-  const url = config.gateway.glance || config.origin.url;
+  const url = host.config.gateway.glance || host.config.origin.url;
   if (url === '') return { kind: 'none' };
+  try {
+    return await within(host.clock, ANSWER_MS, signal, (options) => probeGlance(host, url, options));
+  } catch (error) {
+    if (signal.aborted || !isTimeout(error)) throw error;
+    return { kind: 'slow', url };
+  }
+}
+
+async function probeGlance(host: ExaminedHost, url: string, { signal }: Abortable): Promise<GlanceProbe> {
+  const { config, clock } = host;
   try {
     const { caFile } = withAuthorities(config).origin;
     const tls = url.startsWith('https:') ? { secureContext: secureContextOf({ caFile }) } : undefined;
@@ -80,6 +93,13 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
 export function checkGlance(seen: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('glance');
   if (seen.kind === 'none') return [];
+  if (seen.kind === 'slow')
+    return [
+      warning(
+        `Glance at ${seen.url} has not answered within ${ANSWER_MS / 1000} s`,
+        'Nova waits as long. All workers of Glance may be busy. If this lasts, check that the service runs and that its port is open.',
+      ),
+    ];
   if (seen.kind === 'failed')
     return [
       error(
