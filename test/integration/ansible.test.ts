@@ -58,39 +58,51 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
     }
   });
 
-  test('approves its own node but no other host with that name, and reports only real changes', async () => {
+  test('joins without a token of the operator, approves its own node but no other host with that name, and reports only real changes', async () => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     const path = (name: string): string => join(cluster.root, name);
     await writeFile(path('image'), 'an image');
     const seeder = await cluster.startSeeder([path('image')]);
     const { token } = await seeder.client.call(showJoinToken, {});
-    for (const name of ['node', 'stranger']) {
-      await writeFile(path(`${name}.toml`), '');
-      const flags = ['--config', path(`${name}.toml`), '--data', path(name), '--listen', '/ip4/127.0.0.1/tcp/0'];
-      expect(await cluster.run('join', token, '--no-start', ...flags)).toMatchObject({ code: 0 });
-    }
-    const node = await startDaemon('node', nodeCommand(daemonScript, 'node', '--json', '--config', path('node.toml')), {
-      onStart: (started) => onTestFinished(() => started.stop()),
-    });
+    for (const name of ['quarry', 'stranger'])
+      await writeFile(path(`${name}.toml`), '[network]\nlisten = ["/ip4/127.0.0.1/tcp/0"]\n');
+    const flags = ['--config', path('stranger.toml'), '--data', path('stranger')];
+    expect(await cluster.run('join', token, '--no-start', ...flags)).toMatchObject({ code: 0 });
     const inventory = [
       await addHost('node', path('node')),
       '[quarry_seeders]',
       await addHost('seeder', seeder.directory),
     ];
     await writeFile(path('inventory'), inventory.join('\n'));
-    const tasks = ['', 'bank', ''].map((group) => ({
-      include_role: { name: join(dirname(playbook), 'roles/quarry'), tasks_from: 'approve' },
-      vars: { quarry_group: group },
-    }));
-    await writeFile(path('play.yml'), JSON.stringify([{ hosts: 'node', gather_facts: false, tasks }]));
+    const play = async (file: string, variables: readonly object[]): Promise<string> => {
+      const tasks = variables.map((vars) => ({
+        include_role: { name: join(dirname(playbook), 'roles/quarry'), tasks_from: file },
+        vars,
+      }));
+      // The role's handler would restart a service of this machine.
+      const end = { meta: 'end_play' };
+      await writeFile(
+        path('play.yml'),
+        JSON.stringify([{ hosts: 'node', gather_facts: false, tasks: [...tasks, end] }]),
+      );
+      const words = ['-i', path('inventory'), '-e', `quarry_config_directory=${cluster.root}`, path('play.yml')];
+      const env = { ...process.env, ANSIBLE_NOCOLOR: 'true', ANSIBLE_STDOUT_CALLBACK: 'default' };
+      return (await promisify(execFile)('/usr/bin/ansible-playbook', words, { env })).stdout;
+    };
 
-    const { stdout } = await promisify(execFile)(
-      '/usr/bin/ansible-playbook',
-      ['-i', path('inventory'), path('play.yml')],
+    const joining = await play('join', [{}, {}]);
+    expect([joining.match(/^changed:/gm)?.length, joining.includes('qjoin1_')]).toEqual([1, false]);
+    const node = await startDaemon(
+      'node',
+      nodeCommand(daemonScript, 'node', '--json', '--config', path('quarry.toml')),
       {
-        env: { ...process.env, ANSIBLE_NOCOLOR: 'true', ANSIBLE_STDOUT_CALLBACK: 'default' },
+        onStart: (started) => onTestFinished(() => started.stop()),
       },
+    );
+    const stdout = await play(
+      'approve',
+      ['', 'bank', ''].map((group) => ({ quarry_group: group })),
     );
     expect(stdout.match(/\w+(?=: \[node -> seeder)/g)).toEqual(['changed', 'changed', 'ok']);
     const nodes = (await seeder.client.call(listHosts)).filter(({ role }) => role === 'node');

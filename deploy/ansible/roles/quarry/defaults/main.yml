@@ -4,10 +4,12 @@ quarry_role: node
 quarry_deb: ""
 # for a seeder: the cluster key there (`quarry key`); keep it in a vault
 quarry_cluster_key_file: ""
-# for a node that has not joined yet: what `quarry join --show` prints on a seeder
+# for a node: the seeder in the inventory that makes its join token
+quarry_seeder: "{{ groups['quarry_seeders'] | default([]) | first | default('') }}"
+# for a node, if no seeder is in the inventory: what `quarry join --show` prints on a seeder
 quarry_join_token: ""
 # for a node: the seeder in the inventory that approves it. If empty, run `quarry hosts approve` yourself
-quarry_approve_on: "{{ groups['quarry_seeders'] | default([]) | first | default('') }}"
+quarry_approve_on: "{{ quarry_seeder }}"
 # for a node: its group (docs/hosts.md). If empty, a host keeps its group, and a new one gets "default"
 quarry_group: ""
 # settings as quarry.toml has them: section, key, value

@@ -9,7 +9,7 @@
 - name: Approve the node on a seeder
   ansible.builtin.command:
     argv: "{{ ['quarry', 'hosts', 'approve', '--yes', '--json'] + quarry_group_option + ['--', quarry_peer] }}"
-  delegate_to: "{{ quarry_approve_on }}"
+  delegate_to: "{{ quarry_approve_on or inventory_hostname }}"
   # By default, sshd drops connections if more than ten begin at once.
   throttle: 5
   vars:

@@ -53,15 +53,9 @@
     validate: "{{ omit if ansible_check_mode else '/usr/bin/quarry config check --config %s' }}"
   notify: Restart Quarry
 
-# The token goes through standard input, so the host does not keep it.
 - name: Join the cluster
-  ansible.builtin.command:
-    argv: [quarry, join, --no-start, --json, --token-file, "-"]
-    stdin: "{{ quarry_join_token }}"
-  register: quarry_joined
-  changed_when: (quarry_joined.stdout | from_json).isChanged
-  when: quarry_role == "node" and quarry_join_token | length > 0 and not ansible_check_mode
-  notify: Restart Quarry
+  ansible.builtin.import_tasks: join.yml
+  when: quarry_role == "node" and not ansible_check_mode
 
 # This also reads the files in quarry.d or seeder.d. If it fails, no handler restarts the daemon.
 - name: Check all settings
