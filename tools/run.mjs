@@ -19,6 +19,7 @@ const TASKS = {
   test: { command: ['tools/test.ts'], about: 'run the quick tests; `-- <filter>` runs some' },
   'test:all': { command: ['tools/test.ts', '--all'], about: 'run all tests' },
   'test:cloud': { command: ['test/cloud/run.sh'], about: 'scenarios in a real OpenStack cloud; root, Debian 12' },
+  'test:vm': { command: ['test/vm/run.sh'], about: 'checks with AppArmor, NFS and cgroups in a virtual machine; root' },
   coverage: { command: ['tools/test.ts', '--coverage'], about: 'tests with line coverage; `-- --all` runs all' },
   check: { command: ['tools/check.ts'], about: 'types, lint, format, unused code, architecture, links' },
   demo: {
