@@ -26,13 +26,11 @@ test.each(examples.filter((name) => name.startsWith('examples/seeder')))(
   },
 );
 
-test('the documentation, the units of a compute host and "quarry doctor" name the same memory', () => {
+test('the documentation and the units of a compute host name the same memory', () => {
   const read = (path: string): string => readFileSync(join(deploy, '..', path), 'utf8');
-  const [, doctorMiB] =
-    /BUSY_BYTES = (\d+) /.exec(read('packages/daemon/src/features/doctor/checks/resources.ts')) ?? [];
+  const [memory = 'no figure'] = /\d+ MiB of memory/.exec(read('README.md')) ?? [];
   const units = ['node', 'placer', 'files'].map((name) => `deploy/systemd/quarry-${name}.service`);
-  for (const path of ['README.md', 'docs/sizing.md', 'benchmarks/README.md', ...units])
-    expect(read(path), path).toContain(`${doctorMiB} MiB of memory`);
+  for (const path of ['docs/sizing.md', 'benchmarks/README.md', ...units]) expect(read(path), path).toContain(memory);
 });
 
 test('every role has an example', () => {

@@ -33,16 +33,7 @@ describe('quarry doctor', () => {
   test('looks at the running daemon from its process, and leaves nothing behind', async () => {
     const outcome = await runQuarry(['doctor', '--json', '--data', node.directory]);
     const health = seen(outcome);
-    const ofMachine = [
-      'disk-speed',
-      'disk-space',
-      'disk-inodes',
-      'cpu',
-      'memory',
-      'file-descriptors',
-      'file-system',
-      'kernel',
-    ];
+    const ofMachine = ['disk-space', 'file-descriptors', 'file-system'];
     expect(health.findings.filter(({ check, level }) => level !== 'ok' && !ofMachine.includes(check))).toMatchObject([
       { check: 'key', message: expect.stringContaining('this node has the cluster key') },
     ]);
@@ -56,11 +47,11 @@ describe('quarry doctor', () => {
     expect((await readdir(node.directory)).filter((name) => name.startsWith('.doctor'))).toEqual([]);
   });
 
-  test('tells the console the same, but for what writes or knocks at others', async () => {
+  test('tells the console the same, but for what connects to other hosts', async () => {
     const displayed = await node.client.call(showHealth);
     const { findings } = seen(await runQuarry(['doctor', '--quick', '--json', '--data', node.directory]));
     expect(displayed.findings.map(({ check }) => check)).toEqual(findings.map(({ check }) => check));
-    expect(displayed.findings.map(({ check }) => check)).not.toContain('disk-speed');
+    expect(displayed.findings.map(({ check }) => check)).not.toContain('reachability');
   });
 
   test('says in words what is wrong where no daemon runs, what to do, and returns 2', async () => {

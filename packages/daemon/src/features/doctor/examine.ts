@@ -1,10 +1,10 @@
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { checkDisk, checkDiskSpeed, checkFileSystem } from './checks/disk.ts';
+import { checkDisk, checkFileSystem } from './checks/disk.ts';
 import { checkBudget, checkGlance, checkOrigin, describeGlance } from './checks/glance.ts';
 import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';
-import { checkClock, checkKernel, checkPorts, checkResources } from './checks/resources.ts';
+import { checkClock, checkPorts, checkResources } from './checks/resources.ts';
 import { checkDeletions } from './checks/signing.ts';
 import { checkExposure, checkKey } from './checks/trust.ts';
 import { findingsOf, healthOf } from './host.ts';
@@ -21,7 +21,6 @@ const quickChecks: Readonly<Record<string, Check>> = {
   disk: checkDisk,
   'file-system': checkFileSystem,
   resources: checkResources,
-  kernel: checkKernel,
   ports: checkPorts,
   members: checkMembers,
   versions: checkVersions,
@@ -30,9 +29,8 @@ const quickChecks: Readonly<Record<string, Check>> = {
   deletions: checkDeletions,
 };
 
-/** Checks that write to the disk or connect to other hosts. Only `quarry doctor` runs them. */
+/** Checks that connect to other hosts. Only `quarry doctor` runs them. */
 const thoroughChecks: Readonly<Record<string, Check>> = {
-  'disk-speed': checkDiskSpeed,
   reachability: checkReachability,
 };
 

@@ -89,17 +89,7 @@ describe('the doctor', () => {
       'limits.originBytesPerSecond': '100MB/s',
     };
     const { level, findings } = await examine(ward.patient(flags, { daemon, role: 'node' }), { isThorough: true });
-    // the disk, the processor and the kernel belong to this machine
-    const ofMachine = [
-      'disk-speed',
-      'disk-space',
-      'disk-inodes',
-      'cpu',
-      'memory',
-      'file-descriptors',
-      'file-system',
-      'kernel',
-    ];
+    const ofMachine = ['disk-space', 'file-descriptors', 'file-system'];
     const ill = findings.filter((finding) => finding.level !== 'ok' && !ofMachine.includes(finding.check));
     expect(ill).toEqual([]);
     expect(['ok', 'warning']).toContain(level);
@@ -109,7 +99,7 @@ describe('the doctor', () => {
       expect(advice === '').toBe(its === 'ok');
     }
     expect(findings.map(({ check }) => check)).toEqual(
-      expect.arrayContaining(['clock', 'key', 'disk-speed', 'file-system', 'glance', 'members', 'versions']),
+      expect.arrayContaining(['clock', 'key', 'file-system', 'glance', 'members', 'versions']),
     );
   });
 
@@ -348,39 +338,6 @@ describe('the doctor', () => {
     expect(await checkBudget(ward.patient({}, { daemon }))).toMatchObject([
       { level, message: expect.stringContaining(text) },
     ]);
-  });
-
-  test('finds a kernel that keeps TCP windows too small for the link', async () => {
-    const root = join(ward.directory, 'small-windows');
-    await mkdir(join(root, 'proc/sys/net/ipv4'), { recursive: true });
-    for (const [name, text] of [
-      ['tcp_rmem', '4096 87380 262144'],
-      ['tcp_wmem', '4096 16384 4194304'],
-    ] as const)
-      await writeFile(join(root, 'proc/sys/net/ipv4', name), `${text}\n`);
-    expect(await findingsFor(ward.patient({}, { root }), 'kernel')).toMatchObject([
-      {
-        level: 'warning',
-        message: expect.stringContaining('net.ipv4.tcp_rmem'),
-        advice: expect.stringContaining('sysctl -w'),
-      },
-    ]);
-  });
-
-  test.for([1000, 10_000, 25_000, 400_000])('accepts the defaults of the kernel at %i Mbit/s', async (mbits) => {
-    const root = join(ward.directory, `defaults-${mbits}`);
-    const write = async (file: string, text: string): Promise<void> => {
-      await mkdir(join(root, file, '..'), { recursive: true });
-      await writeFile(join(root, file), `${text}\n`);
-    };
-    await write('proc/net/route', 'eth0 00000000 0100000A 0003 0 0 0 00000000');
-    await write('sys/class/net/eth0/speed', String(mbits));
-    await write('proc/sys/net/ipv4/tcp_rmem', '4096 131072 6291456');
-    await write('proc/sys/net/ipv4/tcp_wmem', '4096 16384 4194304');
-    expect(await findingsFor(ward.patient({}, { root }), 'kernel')).toMatchObject([{ level: 'ok' }]);
-    await write('proc/sys/net/ipv4/tcp_wmem', '4096 16384 2097152');
-    const level = mbits > 1000 ? 'warning' : 'ok';
-    expect(await findingsFor(ward.patient({}, { root }), 'kernel')).toMatchObject([{ level }]);
   });
 
   test('finds an origin that is not there', async () => {

@@ -126,3 +126,18 @@ test('a file that cannot be read is reported, and not taken for a missing settin
   await write('nova-compute.conf', '');
   expect(await check()).toMatchObject([{ level: 'warning', advice: expect.stringContaining('as root') }]);
 });
+
+test.for([
+  { settings: '', level: 'warning' },
+  { settings: 'reserved_host_disk_mb = 1023', level: 'warning' },
+  { settings: 'reserved_host_disk_mb = 1024', level: undefined },
+  { settings: '[libvirt]\nimages_type = rbd', level: undefined },
+])("a cache beside the instances needs room in Nova's scheduler: $settings", async ({ settings, level }) => {
+  await write('../../proc/7/cmdline', 'nova-compute\0');
+  await write('../../proc/7/environ', '');
+  await write('../../proc/7/status', 'Uid:\t0\t0\n');
+  await write('../../proc/7/root/etc/nova/nova.conf', `[glance]\n${ADVICE}\n[DEFAULT]\n${settings}`);
+  for (const directory of ['nova/instances', 'quarry']) await write(`../../var/lib/${directory}/file`, '');
+  const findings = await check({ ...GATEWAY, 'cache.maxBytes': '1GiB', 'node.dataDirectory': '/var/lib/quarry' });
+  expect(findings.find(({ advice }) => advice.includes('"reserved_host_disk_mb = 1024"'))?.level).toBe(level);
+});

@@ -1,14 +1,13 @@
 import { randomUUID } from 'node:crypto';
-import { open, stat, statfs, rm, writeFile } from 'node:fs/promises';
+import { stat, statfs, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
-import { errorCode, formatBytes, formatRate, type Abortable } from '@quarry/runtime';
+import { errorCode, formatBytes } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
 const MIN_FREE_BYTES = 2 ** 30;
 const MIN_FREE_PART = 0.03;
-const MIN_FREE_INODES = 10_000;
 
 /** A running node with a gateway still gets Nova its images if the disk fails. */
 function levelOfFault({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 'warning' | 'error' {
@@ -19,7 +18,7 @@ function levelOfFault({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 
 export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise<readonly Finding[]> {
   const space = findingsOf('disk-space');
   const directory = await existing(config.node.dataDirectory);
-  const { bavail, blocks, bsize, files, ffree } = await statfs(directory);
+  const { bavail, blocks, bsize } = await statfs(directory);
   const freeBytes = bavail * bsize;
   const allBytes = blocks * bsize;
   const findings: Finding[] = [];
@@ -50,16 +49,6 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
       ),
     );
   }
-  const inodes = findingsOf('disk-inodes');
-  // Some file systems (btrfs) have no fixed number and report 0.
-  if (files > 0 && ffree < MIN_FREE_INODES)
-    findings.push(
-      inodes.warning(
-        `only ${ffree} inodes are free at ${directory}`,
-        'Delete small files of other programs, or create the file system with more inodes.',
-      ),
-    );
-  else findings.push(inodes.ok(files > 0 ? `${ffree} inodes are free` : 'this file system does not run out of inodes'));
   return findings;
 }
 
@@ -74,55 +63,7 @@ export async function existing(path: string): Promise<string> {
   }
 }
 
-const SAMPLE_BYTES = 32 * 2 ** 20;
 const BLOCK_BYTES = 2 ** 20;
-const SLOW_BYTES_PER_SECOND = 100e6;
-const BAD_BYTES_PER_SECOND = 20e6;
-/** Time after which the measurement stops early. */
-const ENOUGH_MS = 3000;
-
-/** Writes at most 32 MiB beside the cache, syncs and deletes them. */
-export async function checkDiskSpeed(
-  { config, clock, random }: ExaminedHost,
-  { signal }: Abortable,
-): Promise<readonly Finding[]> {
-  const { ok, warning, error } = findingsOf('disk-speed');
-  const path = join(
-    await existing(config.node.dataDirectory),
-    `.doctor-speed-${Buffer.from(random.bytes(6)).toString('hex')}`,
-  );
-  const block = random.bytes(BLOCK_BYTES); // zeros would be left out by some disks
-  let written = 0;
-  const beganMs = clock.now();
-  try {
-    await using file = await open(path, 'wx', 0o600);
-    while (written < SAMPLE_BYTES && clock.now() - beganMs < ENOUGH_MS) {
-      signal.throwIfAborted();
-      await file.write(block, 0, BLOCK_BYTES, written);
-      written += BLOCK_BYTES;
-    }
-    await file.datasync();
-  } finally {
-    await rm(path, { force: true });
-  }
-  const rate = (written * 1000) / Math.max(1, clock.now() - beganMs);
-  const message = `the disk of the cache writes ${formatRate(rate)} (test with ${written / BLOCK_BYTES} MiB)`;
-  if (rate < BAD_BYTES_PER_SECOND)
-    return [
-      error(
-        message,
-        'Downloads cannot be faster than this disk. Check whether it is failing ("smartctl -a") or throttled (IOWriteBandwidthMax of the unit).',
-      ),
-    ];
-  if (rate < SLOW_BYTES_PER_SECOND)
-    return [
-      warning(
-        message,
-        'A link of 1 Gbit/s receives 125 MB/s. Move node.dataDirectory to a faster disk, or accept slower downloads.',
-      ),
-    ];
-  return [ok(message)];
-}
 
 /** statfs(2), `f_type`. */
 const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }> = new Map([

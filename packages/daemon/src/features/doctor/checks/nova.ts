@@ -2,9 +2,10 @@ import { existsSync } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
-import { errorCode, isTimeout, messageOf, type Abortable } from '@quarry/runtime';
+import { errorCode, formatBytes, isTimeout, messageOf, type Abortable } from '@quarry/runtime';
 import { findNovaProcesses, isDirectoryOfNova, parseNovaConfig } from '@quarry/nova/host';
 import { readFilesOfProcess, readNovaFiles, type NovaFiles, type NovaProcess } from '@quarry/nova/host';
+import { isSameDisk } from '../../../common/is-same-disk.ts';
 import {
   ANY_ADDRESS,
   glanceSettingsIn,
@@ -21,6 +22,8 @@ import type { ExaminedHost } from '../host.ts';
 type Host = Pick<ExaminedHost, 'config' | 'root' | 'clock'>;
 
 const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
+/** With these values of `images_type`, the scheduler counts another disk. */
+const NOT_IN_FILES = ['rbd', 'lvm'];
 
 /**
  * Checks that nova-compute sends its requests for images to the gateway. A running one shows its own files, also in a
@@ -39,11 +42,28 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
     const nova = { files: await readFilesOfProcess(process), root: join(process.directory, 'root') };
     findings.push(...(await checkSettings(host, gateway, nova, { signal })));
     findings.push(...(await checkDirectory(instancesPath, process, nova.files)));
+    findings.push(...(await checkReservation(host, instancesPath, nova.files)));
     findings.push(...(await checkRestart(root, process)));
   }
   // Each of its children has the same findings.
   if (processes.length > 0) return [...new Map(findings.map((finding) => [finding.message, finding])).values()];
   return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
+}
+
+/** A stopped node cannot evict. So Nova's scheduler must not give the room of the cache to instances. */
+async function checkReservation({ config, root }: Host, instancesPath: string, files: NovaFiles): Promise<Finding[]> {
+  const { ok, warning } = findingsOf('nova');
+  const { imagesType, reservedDiskMib } = parseNovaConfig(files.texts);
+  const isShared = await isSameDisk(instancesPath, join(root, config.node.dataDirectory));
+  if (files.unreadable.length > 0 || !isShared || NOT_IN_FILES.includes(imagesType)) return [];
+  const cacheMib = Math.ceil(config.cache.maxBytes / 2 ** 20);
+  if (reservedDiskMib >= cacheMib) return [ok("Nova's scheduler leaves room for the cache")];
+  return [
+    warning(
+      `the cache may take ${formatBytes(config.cache.maxBytes)} on the disk of the instances, but Nova's scheduler leaves only ${formatBytes(reservedDiskMib * 2 ** 20)}. While the node is stopped, guests could find the disk full`,
+      `Set "reserved_host_disk_mb = ${cacheMib}" or more in the section [DEFAULT] of nova.conf, and restart nova-compute. Or lower cache.maxBytes.`,
+    ),
+  ];
 }
 
 async function checkRestart(root: string, process: NovaProcess): Promise<Finding[]> {

@@ -1,47 +1,22 @@
-import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
-import { availableParallelism } from 'node:os';
-import { join } from 'node:path';
 import process from 'node:process';
 import type { Finding } from '@quarry/summaries';
 import { digestBackend } from '@quarry/content';
-import { errorCode, formatBytes, openFileLimit, type Abortable } from '@quarry/runtime';
+import { errorCode, openFileLimit, type Abortable } from '@quarry/runtime';
 import { probePort, showTcp, tcpOf } from '../../../cluster/explain-connection.ts';
 import type { TcpAddress } from '../../../cluster/explain-connection.ts';
-import { findLinkSpeed } from '../../../cluster/open-network.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import type { GlanceProbe } from './glance.ts';
 
-/** Memory of all of Quarry's processes on a busy compute host. See benchmarks/README.md. */
-const BUSY_BYTES = 400 * 2 ** 20;
 /** Enough for two connections and a pack or two for each of a hundred nodes. */
 const MIN_FDS = 4096;
 const FEW_FDS = 16_384;
 
-/** Checks memory, cores, the native library and file descriptors of this process, which is the daemon if one runs. */
+/** Checks the native library and the file descriptors of this process, which is the daemon if one runs. */
 export async function checkResources({ root, daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const findings: Finding[] = [];
-  const memory = findingsOf('memory');
-  // respects the memory limit of the cgroup, if there is one
-  const available = process.availableMemory() + (daemon ? process.memoryUsage.rss() : 0);
-  const needs = `Quarry needs ${formatBytes(BUSY_BYTES)}, plus 1 MiB for each GiB that it downloads at once`;
-  findings.push(
-    available < BUSY_BYTES
-      ? memory.warning(
-          `${formatBytes(available)} of memory are available, but ${needs}`,
-          'Raise MemoryMax= of the unit, or raise reserved_host_memory_mb of Nova.',
-        )
-      : memory.ok(`${formatBytes(available)} of memory are available. ${needs}`),
-  );
-  const cpu = findingsOf('cpu');
-  const cores = availableParallelism();
-  findings.push(
-    cores < 2
-      ? cpu.warning('this host has only one processor core', 'Expect downloads with at most 100 MB/s.')
-      : cpu.ok(`${cores} cores`),
-  );
   const hashing = findingsOf('hashing');
   findings.push(
     digestBackend.kind === 'portable'
@@ -62,41 +37,6 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
     else findings.push(fds.ok(message));
   }
   return findings;
-}
-
-/** Assumed round trip between racks. Within a rack it is a tenth. */
-const ROUND_TRIP_SECONDS = 0.002;
-/** Smallest useful window. A node has dozens of connections. */
-const LEAST_WINDOW_BYTES = 2 ** 20;
-/** The default of Linux for `tcp_wmem`. It also fits faster links, because several connections share them. */
-const DEFAULT_WINDOW_BYTES = 4 * 2 ** 20;
-
-/** Checks whether the TCP windows were made too small for the link. */
-export async function checkKernel({ root }: ExaminedHost): Promise<readonly Finding[]> {
-  const { ok, warning } = findingsOf('kernel');
-  const read = async (name: string): Promise<string | undefined> =>
-    // A container may hide these files. The finding below mentions that.
-    (await readFile(join(root, 'proc/sys/net/ipv4', name), 'utf8').catch(() => undefined))?.trim();
-  const [rmem, wmem] = await Promise.all(['tcp_rmem', 'tcp_wmem'].map(read));
-  if (rmem === undefined && wmem === undefined) return [ok('this system does not show its TCP settings')];
-  const linkBytesPerSecond = (await findLinkSpeed(root)) ?? 125e6;
-  const wanted = Math.max(LEAST_WINDOW_BYTES, linkBytesPerSecond * ROUND_TRIP_SECONDS * 2);
-  const needed = Math.min(DEFAULT_WINDOW_BYTES, wanted);
-  const findings: Finding[] = [];
-  for (const [name, text] of [
-    ['tcp_rmem', rmem],
-    ['tcp_wmem', wmem],
-  ] as const) {
-    const most = Number(text?.split(/\s+/)[2] ?? Number.NaN);
-    if (!(most < needed)) continue;
-    findings.push(
-      warning(
-        `net.ipv4.${name} allows ${formatBytes(most)} per connection, but this link needs ${formatBytes(needed)}`,
-        `Run: sysctl -w net.ipv4.${name}="4096 131072 ${Math.ceil(needed / 2 ** 20) * 2 ** 20}". Add the value to /etc/sysctl.d/ to keep it.`,
-      ),
-    );
-  }
-  return findings.length > 0 ? findings : [ok('TCP windows are large enough for this link')];
 }
 
 /** Messages of other nodes can be delayed by this time, and Glance's `Date` only has whole seconds. */
