@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { pipeline } from 'node:stream';
 import { openSpool } from '@quarry/gateway';
 import { silentLogger, systemClock } from '@quarry/runtime';
-import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createUpstream } from '../../packages/gateway/src/glance/upstream.ts';
 import { gatewayDefaults } from '../../packages/gateway/src/options.ts';
 import { tokenExpires } from '../../packages/gateway/src/token-expiry.ts';
@@ -183,7 +183,8 @@ describeWithOpenStack('the gateway before a real Glance', () => {
       return { take: async () => {}, release() {} };
     };
     const headers = { 'x-auth-token': cloud.alice.token };
-    const answer = await query(waiting.url, `/v2/images/${id}/file`, { headers }).finally(() => waiting.close());
+    onTestFinished(() => waiting.close());
+    const answer = await query(waiting.url, `/v2/images/${id}/file`, { headers });
     expect([answer.isWhole, answer.body.equals(large)]).toEqual([true, true]);
     await until(() => overflow.usedBytes === 0);
   });

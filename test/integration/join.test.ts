@@ -29,7 +29,7 @@ import { until } from './support/until.ts';
 const WITHIN_MS = 60_000;
 
 /** Checks of `quarry doctor` whose result depends on the machine that runs the tests. */
-const OF_MACHINE = ['disk-space', 'disk-inodes', 'cpu', 'memory', 'file-descriptors', 'file-system', 'kernel'];
+const OF_MACHINE = ['disk-space', 'file-descriptors', 'file-system'];
 
 /** A daemon that one command has started. */
 interface Host {

@@ -22,10 +22,11 @@ import { createPlainHosts, createQuarryHost, MODES } from '../oracle/start-hosts
 import type { Mode } from '../oracle/start-hosts.ts';
 import { startNovaCompute } from '../oracle/start-nova-compute.ts';
 import { startServersApi } from '../oracle/start-servers-api.ts';
+import { mountTightDisk, playOnTightDisk } from '../oracle/tight-disk.ts';
 import { World } from '../oracle/world.ts';
 import type { Site } from '../oracle/world.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster } from './support/cluster.ts';
+import { createCluster, type Cluster } from './support/cluster.ts';
 import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
@@ -43,6 +44,11 @@ const seedsOf = (mode: Mode): readonly number[] =>
 const NOVA_ALONE_EVERY = 5;
 /** A sequence uses one core. Runs with at least this number of sequences play two at a time. */
 const MIN_FOR_TWO_SITES = 12;
+
+const TIGHT_HOSTS = [
+  { name: 'a gateway', flags: ['--min-free', '0.01', '--unshelve-nova', ''], prepared: 0 },
+  { name: 'fast unshelves, while the reserve is not free', flags: ['--min-free', '0.4'], prepared: 1 },
+];
 
 const REPAIRS = {
   'from Glance after all data directories were wiped': withSnapshot('wipe-all'),
@@ -120,10 +126,11 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     const startedInMode = stoppedAfterAll();
     const isFull = mode === 'joined' || process.env.QUARRY_ORACLE_FULL === '1';
     let withQuarry: Site;
+    let cluster: Cluster;
 
     beforeAll(async () => {
       const { cloud, api } = novaAlone;
-      const cluster = startedInMode(await createCluster());
+      cluster = startedInMode(await createCluster());
       const flags = isFull ? ['--cache-size', '1KiB'] : [];
       const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token, flags });
       const options = { mode, glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse };
@@ -160,6 +167,29 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     });
 
     if (seedsOf(mode) !== USUAL_SEEDS.whole) return;
+    test.for(missingForFuse.length === 0 ? TIGHT_HOSTS : [])(
+      'whatever fits on the disk with Nova alone, fits with Quarry: $name',
+      { concurrent: false },
+      async ({ flags, prepared }, { onTestFinished }) => {
+        const { cloud, api, mounts, seeder, hosts } = withQuarry;
+        if (!seeder) throw new Error('the site has no seeder');
+        const disk = await mountTightDisk(cluster, mounts.prefix);
+        onTestFinished(() => disk.stop());
+        const options = { mode: 'joined', glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse } as const;
+        const host = await createQuarryHost(disk.cluster, 'tight', options);
+        onTestFinished(() => host.stop());
+        await host.start(['--cache-size', '512MiB', ...flags]);
+        const snapshotPath = join(disk.cluster.root, 'snapshot');
+        // The cache has no room for the snapshot, so a shelve does not wait for it.
+        const tightHost = { ...host, cached: async () => {} };
+        const world = new World({ ...withQuarry, hosts: [tightHost, hosts[1]], snapshotPath });
+        onTestFinished(() => world.clear());
+        const tally = newTally();
+        await playOnTightDisk(world, disk, tally);
+        expect(tally.prepared).toBe(prepared);
+      },
+    );
+
     test('an action that begins in any outage of the node ends as with Nova alone', { concurrent: false }, async () => {
       const tally = newTally();
       const calm = drawSteps(11).map((step) => ({ ...step, fault: undefined }));

@@ -182,7 +182,7 @@ async function spawn(step: StepOf<'create' | 'rebuild'>, attempt: Try): Promise<
 
 async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: Try): Promise<Outcome> {
   const { world } = attempt;
-  const { cloud, hosts, scratch } = world.site;
+  const { cloud, hosts, snapshotPath: scratch = world.site.scratch } = world.site;
   const { instance } = step;
   const { owner, image: base, content } = itemOf(world.model.instances, instance);
   const [id, host] = [randomUUID(), hostOf(world, step)];

@@ -26,6 +26,8 @@ export interface Site {
   readonly mounts: Mounts;
   /** Path for temporary files. */
   readonly scratch: string;
+  /** Path of the file that Nova makes for a snapshot. Default: `scratch`. */
+  readonly snapshotPath?: string;
 }
 
 /** Where the disk of an instance is. The model does not have this, because it depends on which tries fail. */

@@ -134,7 +134,7 @@ async function fill(
   for (let i = 0; i < count; i += 1)
     if (isMissing(i)) bytes += chunkOffset(descriptor, first + i + 1) - chunkOffset(descriptor, first + i);
   if (bytes === 0) return;
-  await parts.freeSpace.reserve(bytes);
+  await parts.freeSpace.reserve(bytes, [pack.id]);
 
   const overlaps = ({ pieces }: ThreadHandle): boolean =>
     pieces !== undefined &&

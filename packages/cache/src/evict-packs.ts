@@ -34,7 +34,7 @@ export function createSpaceCalls(parts: PackCacheParts, calls: Calls): SpaceCall
         const pack = known.find(id);
         if (pack) known.touch(pack);
       }
-      return protections.reference(ids);
+      return protections.reference(ids, options);
     },
     pin: (packs, reason, options) =>
       calls.run(undefined, () => protections.pin(packs, reason, options?.isWeak ?? false)),

@@ -1,4 +1,5 @@
 import { statfs } from 'node:fs/promises';
+import type { PackId } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import { CacheError, ioError } from './errors.ts';
 
@@ -9,10 +10,10 @@ import { CacheError, ioError } from './errors.ts';
  */
 export interface FreeSpace {
   /**
-   * Evicts packs if writing `bytes` would use the reserve.
+   * Evicts packs if writing `bytes` would use the reserve. `packs` are those that get the bytes.
    * @throws CacheError CACHE_DISK_FULL if that is not enough
    */
-  reserve(bytes: number): Promise<void>;
+  reserve(bytes: number, packs?: readonly PackId[]): Promise<void>;
   /** Like `reserve` for the description of a pack, which may use the space for other programs. */
   reserveForRecord(bytes: number): Promise<void>;
 }
@@ -22,6 +23,8 @@ export interface FreeSpaceOptions {
   readonly reserveBytes: number;
   /** Part of the file system, 0 to 1. The larger reserve counts. */
   readonly reservePart: number;
+  /** Whether chunks of this pack must leave only `reserveBytes`. */
+  readonly mayUseReserve: (pack: PackId) => boolean;
   /** Evicts unused packs with a total size of at least `bytes`, or all unused packs if they are smaller. */
   readonly evict: (bytes: number) => Promise<void>;
 }
@@ -30,7 +33,8 @@ const RECHECK_BYTES = 16 * 2 ** 20;
 /** Additional space to free, as a part of the file system, so that the next writes need no eviction. */
 const SLACK_PART = 0.01;
 
-export function createFreeSpace({ directory, reserveBytes, reservePart, evict }: FreeSpaceOptions): FreeSpace {
+export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
+  const { directory, reserveBytes, reservePart, mayUseReserve, evict } = options;
   let freeBytes = 0;
   let reserved = reserveBytes;
   let slackBytes = 0;
@@ -65,7 +69,7 @@ export function createFreeSpace({ directory, reserveBytes, reservePart, evict }:
     trustedBytes -= bytes;
   };
   return {
-    reserve: (bytes) => reserve(bytes, () => reserved),
+    reserve: (bytes, packs = []) => reserve(bytes, () => (packs.some(mayUseReserve) ? reserveBytes : reserved)),
     reserveForRecord: (bytes) => reserve(bytes, () => reserveBytes),
   };
 }

@@ -207,7 +207,8 @@ async function finishFile(
   const countLosses = (): number => packs.reduce((sum, { presence }) => sum + presence.lossCount, 0);
   const lossesBefore = countLosses();
   checkPresent(job);
-  if (await isBesideCache(parts, path)) await parts.freeSpace.reserve(findMissingBytes(job, path));
+  if (await isBesideCache(parts, path))
+    await parts.freeSpace.reserve(findMissingBytes(job, path), [...job.packs.keys()]);
   // A handle of its own, because the kernel reports a failed write once to each handle, and a flush must see it too.
   await using file = await open(path, 'r+');
   const isVerified = ownInode === (await inodeOf(file));

@@ -52,6 +52,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
     directory: directory.path,
     reserveBytes: settings.reserveBytes,
     reservePart: settings.reservePart,
+    mayUseReserve: (id) => protections.mayUseReserve(id),
     async evict(bytes) {
       if (settings.reservePart === 0) return;
       const report = await evictPacks(

@@ -60,7 +60,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     const { descriptor, piece, mask } = verified;
     const { presence } = pack;
     const absent = absentMask(presence, descriptor, piece, mask);
-    await freeSpace.reserve(maskedBytes(descriptor, piece, absent));
+    await freeSpace.reserve(maskedBytes(descriptor, piece, absent), [pack.id]);
     for (let waiting; (waiting = unwritable(pack)); ) await waiting;
     return await asWriter(pack, writeNow(pack, verified));
   };

@@ -17,7 +17,9 @@ export interface PinsAndReferences {
   keepsDescriptor(id: PackId): boolean;
   /** The packs with a pin, also a weak one. */
   pinnedPacks(): ReadonlySet<PackId>;
-  reference(ids: ReadonlySet<PackId>): PackReference;
+  /** See `PackCache.reference`. */
+  mayUseReserve(id: PackId): boolean;
+  reference(ids: ReadonlySet<PackId>, options?: { readonly mayUseReserve?: boolean }): PackReference;
   referenceDescriptors(ids: ReadonlySet<PackId>): PackReference;
   pin(packs: Iterable<PackId>, reason: string, isWeak: boolean): Promise<void>;
   unpin(reason: string): Promise<void>;
@@ -36,6 +38,7 @@ export async function openPinsAndReferences(deps: {
   const { database, exclusively, onUnleased } = deps;
   const references = new Map<PackId, number>();
   const descriptorReferences = new Map<PackId, number>();
+  const reserveReferences = new Map<PackId, number>();
   const pinCounts = new Map<PackId, number>();
   const weakPinCounts = new Map<PackId, number>();
   const pinned = new Map<string, readonly PackId[]>();
@@ -59,7 +62,17 @@ export async function openPinsAndReferences(deps: {
     isProtected: (id) => pinCounts.has(id) || references.has(id),
     keepsDescriptor: (id) => descriptorReferences.has(id) && !weakPinCounts.has(id),
     pinnedPacks: () => new Set([...pinCounts.keys(), ...weakPinCounts.keys()]),
-    reference: (ids) => addReference(references, ids, onUnleased),
+    mayUseReserve: (id) => reserveReferences.has(id),
+    reference(ids, options) {
+      const ofReserve = options?.mayUseReserve ? addReference(reserveReferences, ids) : undefined;
+      const reference = addReference(references, ids, onUnleased);
+      return {
+        release() {
+          ofReserve?.release();
+          reference.release();
+        },
+      };
+    },
     referenceDescriptors: (ids) => addReference(descriptorReferences, ids),
     pin: (packs, reason, isWeak) =>
       exclusively(async () => {

@@ -90,7 +90,7 @@ export class Driver {
       if (this.#closed) throw new Error('the download was closed');
       const isEmpty = this.#range.from === this.#range.to;
       if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
-      if (!this.source || this.#meter.silentMs >= numbers.trialMs) this.#leaveLostCache();
+      this.#leaveLostCache();
       const offer = this.#observe(waitedMs);
       const step = isEmpty ? undefined : (this.#fromCache() ?? this.#fromOrigin(offer));
       if (step) return this.#deliver(step);
@@ -157,6 +157,9 @@ export class Driver {
   #leaveLostCache(): void {
     const loss = this.#deps.cacheLoss?.();
     if (!loss?.aborted) return;
+    // A source that still delivers may stay, unless its chunks take room that Nova needs.
+    const isDelivering = this.source !== undefined && this.#meter.silentMs < this.#deps.numbers.trialMs;
+    if (isDelivering && errorCode(loss.reason) !== 'CACHE_DISK_FULL') return;
     if (this.source) this.#drop(loss.reason);
     this.#resolver.hasMissed = true;
     this.#resolver.stopWaiting();

@@ -4,7 +4,8 @@ export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findi
 export { createNovaApi, findNovaUrl } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
 export { openBaseFile } from './open-base-file.ts';
-export { parseNovaConfig } from './placer/nova-config.ts';
+export { findUnfitFileSystem, parseNovaConfig } from './placer/nova-config.ts';
+export { createPlacerClient } from './placer/placer-client.ts';
 export { isDirectoryOfNova } from './placer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';
 export { createDiskGuard } from './prepare/disk-guard.ts';

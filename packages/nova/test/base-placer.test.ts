@@ -65,16 +65,15 @@ afterEach(() => placer.close().then(() => host.remove()));
 
 test('the doctor names what keeps a host from whole or lazy base files', async () => {
   const check = async (isLazy: boolean, changes = {}, preparesDisks = false): Promise<string> => {
-    const { baseDirectory, instancesPath: root } = host.nova;
-    const settings = { isLazy, preparesDisks, baseDirectory, root };
+    const settings = { isLazy, preparesDisks, baseDirectory: host.nova.baseDirectory };
     const findings = await checkBaseFiles(open(changes), settings, {});
     return findings.map(({ message }) => message).join('\n');
   };
   expect(await check(false, { usesRsync: true })).toBe('this host is fit for whole base files');
-  expect(await check(false, {}, true)).toBe('this host is fit for whole base files');
+  expect(await check(false, {}, true)).toMatch(/fit for whole .* takes longer: quarry-files.service does not run/);
   expect(await check(false, { usesRsync: true }, true)).toMatch(/fit for whole .* takes longer: .*rsync/);
   expect(await check(false, { locksFiles: false })).toMatch(/disable_process_locking/);
-  expect(await check(true, { usesRsync: true })).toMatch(/rsync.*\n.*no FUSE\n.*nothing is mounted/);
+  expect(await check(true, { usesRsync: true })).toMatch(/rsync.*\n.*quarry-files.service does not run/);
 });
 
 test('the daemon can change no name outside of its directory, and not the mount point', async () => {

@@ -5,6 +5,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
 import { checkDisks } from '../src/doctor/check-disks.ts';
 import { createNovaApi, findNovaUrl } from '../src/nova-api.ts';
+import { findProblems } from '../src/placer/nova-config.ts';
 import { createPlacerClient } from '../src/placer/placer-client.ts';
 import type { PlacerStatus } from '../src/placer/placer.ts';
 import { createNovaHost } from './support/nova-host.ts';
@@ -31,12 +32,22 @@ test('the doctor warns if the placer has a problem or does not run, and says how
   const silent = createPlacerClient({ socketPath: `${host.nova.instancesPath}/none` });
   for (const placer of [
     silent,
-    statusOf({ problems: [{ message: 'images_type is rbd', advice: 'Use qcow2.' }] }),
+    statusOf({ problems: [{ message: 'disable_process_locking is on', advice: 'Remove it.' }] }),
     { ...statusOf(), checkApi: () => Promise.reject(new Error('the placer has no nova.url')) },
   ])
     expect(await checkDisks({ placer, nova }, {})).toMatchObject([{ level: 'warning' }]);
   const [finding] = await checkBaseFiles(silent, { ...host.nova, preparesDisks: true, isLazy: false }, {});
   expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-placer.socket') });
+});
+
+test.for([true, false])('a host that cannot have base files gets its reason once, and no warning', async (isLazy) => {
+  const config = { ...host.nova, imagesType: 'rbd', locksFiles: false };
+  const lazyProblems = [{ message: 'quarry-files.service does not run', advice: 'Start it.' }];
+  const placer = statusOf({ problems: await findProblems(config), lazyProblems });
+  expect([
+    ...(await checkBaseFiles(placer, { ...host.nova, preparesDisks: true, isLazy }, {})),
+    ...(await checkDisks({ placer, nova }, {})),
+  ]).toMatchObject([{ level: 'ok', message: expect.stringContaining('images_type is rbd') }]);
 });
 
 test('the Nova API is found on the host of Glance only if it answers as Nova', async () => {

@@ -2,8 +2,10 @@ import { rmdir, symlink, writeFile } from 'node:fs/promises';
 import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { findConfigProblems, findLazyProblems, findProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
+import { findLazyProblems } from '../src/placer/lazy-problems.ts';
+import { findConfigProblems, findProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
 import type { NovaConfig } from '../src/placer/nova-config.ts';
+import { followNova } from '../src/placer/running-nova.ts';
 import { createNovaHost } from './support/nova-host.ts';
 
 const problemsOf = (...texts: readonly string[]): readonly string[] =>
@@ -24,6 +26,7 @@ test('the defaults are those of Nova, and fit', () => {
     forceRawImages: true,
     verifiesSignatures: false,
     locksFiles: true,
+    reservedDiskMib: 0,
     usesRsync: false,
     limitsVmdk: false,
     limitsDownloads: false,
@@ -70,6 +73,6 @@ test.for([
   const nova = await createNova();
   const times = { here: 1e9, there: 1e9 - other.hoursAgo * 3600 };
   await writeFile(join(nova.instancesPath, 'compute_nodes'), JSON.stringify(times));
-  const problems = await findLazyProblems(nova);
+  const problems = await findLazyProblems(followNova(nova));
   expect(problems.some(({ message }) => message.startsWith('other hosts use'))).toBe(other.isShared);
 });

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { findLazyMount, findReaderProblems } from '../src/placer/lazy-mount.ts';
+import { findLazyProblems } from '../src/placer/lazy-problems.ts';
 import { findConfigProblems, readNovaConfig } from '../src/placer/nova-config.ts';
 import { followNova, type RunningNova } from '../src/placer/running-nova.ts';
 
@@ -132,4 +133,23 @@ test.for([
   const mount = await findLazyMount(join(volume, '_base'), root);
   const problems = mount && (await findReaderProblems(running, mount));
   expect(problems).toMatchObject(problem ? [{ message: expect.stringContaining(problem) }] : []);
+});
+
+const VIRTD = 'system_u:system_r:virtd_t:s0';
+
+test.for([
+  { label: 'libvirtd (enforce)', selinux: undefined, problem: 'AppArmor' },
+  { label: 'unconfined', selinux: undefined, problem: undefined },
+  { label: VIRTD, selinux: '1', problem: 'SELinux' },
+  { label: VIRTD, selinux: undefined, problem: 'SELinux' },
+  { label: VIRTD, selinux: '0', problem: undefined },
+])('libvirt with the label $label and the mode $selinux rules out lazy files of guests: $problem', async (host) => {
+  await startNova(7, '');
+  await write('9/status', 'Name:\tlibvirtd\nUid:\t0\t0\n');
+  await write('9/attr/current', `${host.label}\n`);
+  if (host.selinux) await write('../sys/fs/selinux/enforce', host.selinux);
+  const running = await follow();
+  await running.learnFrom('7');
+  const problems = (await findLazyProblems(running, root)).filter(({ isOnlyForGuests }) => isOnlyForGuests);
+  expect(problems).toMatchObject(host.problem ? [{ message: expect.stringContaining(host.problem) }] : []);
 });

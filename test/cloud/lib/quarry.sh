@@ -50,6 +50,7 @@ install_quarry() {
   on controller /shared/inside/seeder.sh
   POLL_SECONDS=2 wait_until 120 has_join_command
   on_each "${COMPUTES[*]}" join_cluster
+  on_each "${COMPUTES[*]}" reserve_disk
   use_mode prepared
 }
 
@@ -62,6 +63,13 @@ restart_nova() {
   starts=$(nova_starts "$1")
   on "$1" systemctl restart nova-compute
   wait_until 200 has_nova_started "$1" "$starts"
+}
+
+# reserve_disk HOST: gives reserved_host_disk_mb the value that the doctor advises, if it advises one.
+reserve_disk() {
+  local mib
+  mib=$({ on "$1" quarry doctor --quick || true; } | sed -n 's/.*"reserved_host_disk_mb = \([0-9]*\)".*/\1/p')
+  [ -z "$mib" ] || on "$1" crudini --set "$(nova_directory "$1")/nova.conf" DEFAULT reserved_host_disk_mb "$mib"
 }
 
 # set_endpoint HOST URL: an empty URL lets Nova use Glance directly.

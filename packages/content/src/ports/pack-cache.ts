@@ -84,8 +84,12 @@ export interface PackCache {
    * with the process. Marks the packs as used.
    * `keepsOnlyDescriptors`: a cache on a disk still evicts the chunks, but the packs stay known. That does not hold
    * for a pack with a weak pin, or with chunks in an image file. Such a reference has no other effect.
+   * `mayUseReserve`: chunks of these packs may take the disk space that the cache leaves to other programs.
    */
-  reference(packs: Iterable<PackId>, options?: { readonly keepsOnlyDescriptors: boolean }): PackReference;
+  reference(
+    packs: Iterable<PackId>,
+    options?: { readonly keepsOnlyDescriptors?: boolean; readonly mayUseReserve?: boolean },
+  ): PackReference;
   /**
    * Prevents eviction of packs, also after a restart. A pack with several reasons remains pinned until all reasons are
    * removed. `isWeak`: `evict` removes the packs after all others, but not with `only`, and `discard` removes them.

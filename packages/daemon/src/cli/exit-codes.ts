@@ -13,6 +13,7 @@ export const exitCodes = {
   },
   conflict: { code: 6, doc: 'a conflict: Quarry or its cache is in use, the destination exists, or the port is taken' },
   disk: { code: 7, doc: 'the local disk is full, or a file may not be read or written' },
+  unfit: { code: 8, doc: 'this host cannot mount lazy files. systemd does not start the service again' },
   interrupted: { code: 130, doc: 'stopped by Ctrl-C or SIGTERM before the work was done' },
 } as const;
 
@@ -20,6 +21,7 @@ type ExitName = keyof typeof exitCodes;
 
 /** Maps error codes to exit codes. The first matching pattern wins. */
 const patterns: readonly (readonly [RegExp, ExitName])[] = [
+  [/^MOUNT_UNUSABLE$/, 'unfit'],
   [/^CLI_IN_USE$/, 'conflict'],
   [/^CLI_OUTPUT_LOST$/, 'disk'],
   [/^CLI_(INCOMPLETE|NOT_CONNECTED)$/, 'unavailable'],

@@ -3,11 +3,12 @@ import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@
 import { createDownload, findManifest, findPublicRawImage, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
-import { ingestImage, type Compute, type IngestDeps } from '@quarry/image';
+import { dataBytesOf, ingestImage, type Compute, type IngestDeps } from '@quarry/image';
 import { errorCode, messageOf, unlessAborted, within, type Abortable, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
+import { createDownloadRoom, type DownloadRoomDeps } from './download-room.ts';
 
-interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
+interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, Omit<DownloadRoomDeps, 'clock'> {
   readonly compute: Compute;
   readonly reads: ImageReads;
   /** Called when an image is asked for. */
@@ -18,12 +19,13 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
   readonly forget: (image: GlanceImage) => Promise<void>;
   /** The result is aborted while the cache cannot be used. */
   readonly cacheLoss?: (() => AbortSignal) | undefined;
-  readonly stayWithinBudget: () => Promise<void>;
   /** Both are called every `INGEST_TICK_MS` while an upload is cut. */
   readonly growHeap: () => void;
   readonly reportUpload: (ref: ImageRef) => void;
   /** Whether this node should have peers, and is not connected to any. */
   readonly isLonely: () => boolean;
+  /** Whether an operator has pinned or prefetched the image, so that the cache keeps its chunks anyway. */
+  readonly isPinned: (ref: ImageRef) => boolean;
   /** Whether a seeder is a member of the cluster now. */
   readonly hasSeeder: () => boolean;
 }
@@ -44,20 +46,25 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
   const parts = { ...deps, reads };
   const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, searchMs: SEARCH_MS };
   const download = createDownload(parts, numbers);
+  const withRoom = createDownloadRoom(deps);
 
   return {
     open(image, { offset, length, ...options }) {
       deps.onRequested(image);
-      return download.open(
-        originImageOf(image),
-        { offset, length },
-        {
-          ...options,
-          cacheLoss: deps.cacheLoss,
-          find: (abortOptions) =>
-            findManifest(parts, image, { ...abortOptions, searchMs: deps.isLonely() ? SEARCH_MS : 0 }),
-        },
-      );
+      const lengthBytes = length ?? image.imageBytes - (offset ?? 0);
+      const isConverted = lengthBytes === image.imageBytes && image.diskFormat !== 'raw';
+      return withRoom({ lengthBytes, isConverted }, ({ admit, signal: withdrawn }) => {
+        const cacheLoss = (): AbortSignal => (withdrawn.aborted ? withdrawn : (deps.cacheLoss?.() ?? withdrawn));
+        const find = async (abortOptions: Abortable) => {
+          const found = await findManifest(parts, image, {
+            ...abortOptions,
+            searchMs: deps.isLonely() ? SEARCH_MS : 0,
+          });
+          if (found) await admit(deps.isPinned(image.ref) ? 0 : dataBytesOf(found.manifest));
+          return found;
+        };
+        return download.open(originImageOf(image), { offset, length }, { ...options, cacheLoss, find });
+      });
     },
     limit: (bytes, { signal, caller }) =>
       limitedBytes(reads, { signal, caller: caller?.headers['x-auth-token'] }, () => bytes),
@@ -103,7 +110,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       } finally {
         cancelTick();
         reference?.release();
-        await deps.stayWithinBudget();
+        await deps.stayWithinBudget(0);
       }
     },
     noteCaller: (ref, { headers }) =>

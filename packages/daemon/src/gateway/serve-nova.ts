@@ -10,6 +10,8 @@ import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { reportDeleted } from '../cluster/report-deleted.ts';
 import { unlessCutOff } from '../cluster/unless-cut-off.ts';
+import { isSameDisk } from '../common/is-same-disk.ts';
+import { novaSectionOf } from '../config/nova-section.ts';
 import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
 import type { StartingGateway } from './open-gateway.ts';
@@ -38,6 +40,9 @@ export function serveNova(
         signer: disk.signer,
         growHeap: cluster.growHeap,
         stayWithinBudget: images.stayWithinBudget,
+        isPinned: (ref) => images.pins.imagesOf('operator', 'prefetch').has(ref),
+        reachableBytes: () => images.cacheBudget.reachableBytes(),
+        isSharedDisk: () => isSameDisk(novaSectionOf(base.config).instancesPath, base.config.node.dataDirectory),
         reportUpload(ref) {
           images.cacheBudget.noteUpload();
           swarm.reportUpload(ref);

@@ -12,6 +12,8 @@ interface CacheLimits {
   readonly maxBytes: number;
   /** Part of the file system, 0 to 1, that is left to other programs. */
   readonly minFree: number;
+  /** The same in bytes. The larger value counts. */
+  readonly minFreeBytes?: number;
 }
 
 export interface DiskRoom {
@@ -20,38 +22,46 @@ export interface DiskRoom {
 }
 
 const EVERY_MS = 10_000;
+/** Between those checks, the free space is read so often that a program with this speed cannot take it all unnoticed. */
+const FASTEST_BYTES_PER_MS = 4 * 2 ** 20;
+const MIN_LOOK_MS = 20;
+const MAX_LOOK_MS = 1000;
 /** Time after an upload or its offer in which a seeder pins the snapshot, and ends the copies that are worth less. */
 const DECISION_MS = 30_000;
 
+function reserveOf({ totalBytes }: DiskRoom, { minFree, minFreeBytes = 0 }: CacheLimits): number {
+  return Math.max(minFree * totalBytes, minFreeBytes);
+}
+
 /** How many bytes the cache may take now. */
-export function allowedBytes(cachedBytes: number, { freeBytes, totalBytes }: DiskRoom, limits: CacheLimits): number {
-  return Math.max(0, Math.min(limits.maxBytes, cachedBytes + freeBytes - limits.minFree * totalBytes));
+export function allowedBytes(cachedBytes: number, room: DiskRoom, limits: CacheLimits): number {
+  return Math.max(0, Math.min(limits.maxBytes, cachedBytes + room.freeBytes - reserveOf(room, limits)));
+}
+
+interface CacheBudgetDeps {
+  readonly cache: Pick<PackCache, 'usage' | 'evict' | 'evictable'>;
+  readonly metrics: Metrics;
+  readonly warnings: Warnings;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly readRoom: () => Promise<DiskRoom>;
+  /** See `PinService.makeRoom`. */
+  readonly makeRoom?: (allowedBytes: number) => Promise<void>;
+  readonly cacheLoss?: (() => AbortSignal) | undefined;
 }
 
 /** Evicts images when the cache takes more than its limit, or when others need room on its file system. */
-export function createCacheBudget(
-  deps: {
-    readonly cache: Pick<PackCache, 'usage' | 'evict' | 'evictable'>;
-    readonly metrics: Metrics;
-    readonly warnings: Warnings;
-    readonly clock: Clock;
-    readonly logger: Logger;
-    readonly readRoom: () => Promise<DiskRoom>;
-    /** See `PinService.makeRoom`. */
-    readonly makeRoom?: (allowedBytes: number) => Promise<void>;
-    readonly cacheLoss?: (() => AbortSignal) | undefined;
-  },
-  limits: CacheLimits,
-) {
+export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   const { cache, metrics, warnings, clock, logger } = deps;
   let isClosed = false;
   let cancelCheck = (): void => {};
   let checking: Promise<void> | undefined;
   let decidedAtMs = -Infinity;
+  let dueAtMs = -Infinity;
+  let freeAtLastLook = 0;
 
   /** The cache evicts by last use, so one tenant's uploads would take the copies of all others. The seeder is fair. */
-  const evict = async (allowed: number, room: DiskRoom): Promise<EvictionReport> => {
-    const hasDiskRoom = room.freeBytes >= limits.minFree * room.totalBytes;
+  const evict = async (allowed: number, hasDiskRoom: boolean): Promise<EvictionReport> => {
     // With `only`, the cache keeps the packs of weak pins.
     if (hasDiskRoom && clock.now() < decidedAtMs)
       return await cache.evict(0, { only: new Set(cache.evictable(allowed)) });
@@ -59,15 +69,17 @@ export function createCacheBudget(
     return await cache.evict(allowed);
   };
 
-  const keep = async (): Promise<void> => {
+  /** `neededBytes`: another program is about to write this much. */
+  const keep = async (neededBytes = 0): Promise<void> => {
     if (deps.cacheLoss?.().aborted) return;
     const room = await deps.readRoom();
     const { cachedBytes } = cache.usage();
-    const allowed = allowedBytes(cachedBytes, room, limits);
-    const minFreeBytes = limits.minFree * room.totalBytes;
+    const raised = { ...limits, minFreeBytes: (limits.minFreeBytes ?? 0) + neededBytes };
+    const allowed = allowedBytes(cachedBytes, room, raised);
+    const minFreeBytes = reserveOf(room, limits);
     let { freeBytes } = room;
     if (cachedBytes > allowed) {
-      const { evictedBytes, keptBytes, protectedBytes } = await evict(allowed, room);
+      const { evictedBytes, keptBytes, protectedBytes } = await evict(allowed, freeBytes >= reserveOf(room, raised));
       metrics.count('quarry_cache_evicted_bytes_total', evictedBytes);
       if (evictedBytes > 0 && allowed < limits.maxBytes)
         logger.warn('other programs need disk space, so images that were not used recently were deleted', {
@@ -90,13 +102,28 @@ export function createCacheBudget(
       isShort ? `the disk of the cache is nearly full: ${sizes}. Quarry caches no new images. ${remedy}` : undefined,
     );
   };
-  const checkLater = (): void => {
-    if (!isClosed) cancelCheck = clock.after(EVERY_MS, check);
+  /** Resolves to the time until the next look. */
+  const look = async (): Promise<number> => {
+    if (deps.cacheLoss?.().aborted) return EVERY_MS;
+    const room = await deps.readRoom();
+    const isFilling = room.freeBytes < Math.min(freeAtLastLook, reserveOf(room, limits));
+    freeAtLastLook = room.freeBytes;
+    const hasChunks = cache.usage().cachedBytes > 0;
+    const isDue = clock.now() >= dueAtMs;
+    if (isDue) dueAtMs = clock.now() + EVERY_MS;
+    if (isDue || (isFilling && hasChunks)) await keep();
+    if (!hasChunks) return MAX_LOOK_MS;
+    return Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, room.freeBytes / FASTEST_BYTES_PER_MS));
   };
   const check = (): void => {
-    checking = keep()
-      .catch((error: unknown) => logger.error('eviction failed', { error }))
-      .finally(checkLater);
+    checking = look()
+      .catch((error: unknown) => {
+        logger.error('eviction failed', { error });
+        return EVERY_MS;
+      })
+      .then((pauseMs) => {
+        if (!isClosed) cancelCheck = clock.after(pauseMs, check);
+      });
   };
   return {
     keep,
@@ -113,6 +140,12 @@ export function createCacheBudget(
       const room = await deps.readRoom();
       return allowedBytes(cachedBytes, { ...room, freeBytes: room.freeBytes - otherBytes }, limits) - cachedBytes;
     },
+    /** Bytes that other files can take on the disk of the cache, if that evicts all that it can. */
+    async reachableBytes(): Promise<number> {
+      const { freeBytes } = await deps.readRoom();
+      const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing, and only counts
+      return freeBytes + keptBytes - protectedBytes - (limits.minFreeBytes ?? 0);
+    },
     /** Whether the disk has room for the start of an image, if the cache evicts others. True if that is unknown. */
     async hasRoom(imageBytes: number): Promise<boolean> {
       const room = await deps.readRoom().catch(() => undefined); // `keep` reports a disk that does not answer
@@ -120,7 +153,7 @@ export function createCacheBudget(
       return !room || allowedBytes(cache.usage().cachedBytes, room, { ...limits, maxBytes }) >= maxBytes;
     },
     /**
-     * Checks every few seconds from now on: downloads fill the cache without asking, and other programs fill its disk.
+     * Checks regularly from now on: downloads fill the cache without asking, and other programs fill its disk.
      * Call it when this process holds the images that it must not evict. A second call has no effect.
      */
     start(): void {

@@ -75,6 +75,8 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     /** Undefined on a node. */
     clusterKey,
     cacheDirectory,
+    /** The free space below which the cache writes nothing. */
+    reserveBytes: cacheDefaults.reserveBytes,
     placer,
     fileNames,
     cache: cache.packs,

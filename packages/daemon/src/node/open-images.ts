@@ -57,12 +57,12 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const makeRoom = (allowedBytes: number): Promise<void> => pinning.pins.makeRoom(allowedBytes);
   const cacheBudget = createCacheBudget(
     { ...base, cache: disk.cache, cacheLoss: disk.cacheLoss, metrics: cluster.metrics, readRoom, makeRoom },
-    config.cache,
+    { ...config.cache, minFreeBytes: disk.reserveBytes },
   );
   lifecycle.onClose('the cache budget', () => cacheBudget.close());
-  /** Evicts images after a download. Never rejects. */
-  const stayWithinBudget = (): Promise<void> =>
-    cacheBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
+  /** Evicts images after a download, or before another program writes `neededBytes`. Never rejects. */
+  const stayWithinBudget = (neededBytes?: number): Promise<void> =>
+    cacheBudget.keep(neededBytes).catch((error: unknown) => logger.error('eviction failed', { error }));
   const freeBytes = (otherBytes?: number): Promise<number> => cacheBudget.freeBytes(otherBytes);
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
   const labels = await openImageLabels(base, lifecycle);

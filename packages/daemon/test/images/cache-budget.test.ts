@@ -47,7 +47,7 @@ test('images are evicted while other programs fill the disk, and a disk that sta
   expect(cachedBytes).toBe(200);
 
   disk.freeBytes = 30;
-  await clock.advance(20_000);
+  await clock.advance(100);
   expect({ cachedBytes, ...disk }).toMatchObject({ cachedBytes: 130, freeBytes: 100 });
   expect(warnings.all).toEqual([]);
 

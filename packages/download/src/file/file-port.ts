@@ -83,7 +83,8 @@ export interface ImageFileOptions {
   readonly origin?: FileOrigin | undefined;
   /**
    * Arriving chunks are written into a file, for `link`. `directory` is absolute, on any file system. The cache owns
-   * the names `*.image` and `*.taken` in it. Default: a directory of the cache.
+   * the names `*.image` and `*.taken` in it. Default: a directory of the cache. A file in another directory replaces
+   * one that its owner would write itself, so it may take the space that the cache leaves to other programs.
    */
   readonly cacheFile?: { readonly directory: string | undefined } | undefined;
   /** Whether the record and the manifest go into the catalog of this host. Default: true. */

@@ -59,7 +59,7 @@ class OpenFile implements ImageFile {
     this.#packs = createFilePacks(deps, this, options, this.#closing);
     this.originPass = options.origin && new OriginPass({ cache, clock, numbers: downloadDefaults, ...options.origin });
     this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, this.originPass);
-    this.#reference = cache.reference(manifest.packs);
+    this.#reference = cache.reference(manifest.packs, { mayUseReserve: options.cacheFile?.directory !== undefined });
     this.#buffers = createBuffers(deps);
   }
 

@@ -22,7 +22,7 @@ import { openReaderTable } from './reader-table.ts';
 const SWEEP_EVERY_MS = 2000;
 
 type MountErrorCode =
-  /** Mounting needs Linux, root and /dev/fuse. */
+  /** Mounting needs Linux, root, /dev/fuse, and instances on a local file system with POSIX ACLs. */
   | 'MOUNT_UNUSABLE'
   /** Another process serves the lazy files already. */
   | 'MOUNT_EXISTS';
@@ -53,7 +53,7 @@ export interface KeptMount {
 
 export const isUnderSystemd = (): boolean => (process.env.NOTIFY_SOCKET ?? '') !== '';
 
-function notify(message: string, fd?: number): void {
+export function notify(message: string, fd?: number): void {
   if (isUnderSystemd()) notifySystemd(process.env.NOTIFY_SOCKET ?? '', message, fd);
 }
 

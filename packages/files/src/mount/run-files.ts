@@ -2,12 +2,14 @@
 import { closeSync, constants, openSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import process from 'node:process';
+import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { callLibc } from '@quarry/runtime/linux';
 import { removeDeadMounts } from '../fuse/fuse-mount.ts';
 import { createBaseDirectory, ensureDirectory } from '../protocol/create-base-directory.ts';
 import { lazyMountPath, lazySocketPath, novaLazyDirectory } from '../protocol/lazy-protocol.ts';
-import { createMount, inheritMount, isUnderSystemd, MountError, refuseUnfitHost, serveMount } from './kept-mount.ts';
+import { createMount, inheritMount, isUnderSystemd, MountError, notify } from './kept-mount.ts';
+import { refuseUnfitHost, serveMount } from './kept-mount.ts';
 import type { KeptMount, MountSource } from './kept-mount.ts';
 
 export interface FilesDeps {
@@ -15,6 +17,8 @@ export interface FilesDeps {
   readonly logger: Logger;
   /** An error stops only a new mount, and no restart for which guests wait. */
   readonly readSettings: () => FilesSettings;
+  /** Why the file system of this directory of instances can have no lazy files. Undefined: it can. */
+  readonly findUnfitReason: (instancesPath: string) => Promise<string | undefined>;
 }
 
 export interface FilesSettings {
@@ -25,16 +29,20 @@ export interface FilesSettings {
   readonly user: MountSource['user'];
 }
 
+/** The disk of the instances may be mounted late, or be full for a moment. Stopped guests may need their lazy files. */
+const PASSING_ERRORS = new Set<string | undefined>(['ENOENT', 'ENOSPC', 'EDQUOT', 'EROFS', 'EIO', 'ENOMEM']);
+/** systemd restarts this service at once, because guests wait after a crash. */
+const RESTART_PAUSE_MS = 10_000;
+
 /**
  * Serves until the signal aborts. It never unmounts, because a restart must not disturb the guests.
  * @throws MountError
  */
 export async function runFiles(deps: FilesDeps, { signal }: Abortable): Promise<void> {
-  const { clock, logger, readSettings } = deps;
-  refuseUnfitHost();
+  const { clock, logger } = deps;
   const inherited = inheritMount();
   if (inherited) enter(inherited.source.directory);
-  const mount = inherited ? withCurrentDaemon(inherited, deps) : await mountAnew(readSettings());
+  const mount = inherited ? withCurrentDaemon(inherited, deps) : await mountOrGiveUp(deps, { signal });
   const { directory, user } = mount.source;
   const path = lazyMountPath(directory);
   const owner = statSync('.').uid;
@@ -72,6 +80,27 @@ function dropRoot({ uid, gid }: MountSource['user'], owner: number): void {
   process.setgroups?.([]);
   process.setgid?.(gid);
   callLibc('int setresuid(unsigned int, unsigned int, unsigned int)', uid, uid, owner === 0 ? uid : owner);
+}
+
+/** @throws MountError MOUNT_UNUSABLE if a restart cannot end the cause */
+async function mountOrGiveUp(deps: FilesDeps, options: Abortable): Promise<KeptMount> {
+  const { clock, readSettings, findUnfitReason } = deps;
+  try {
+    refuseUnfitHost();
+    const settings = readSettings();
+    const unfit = await findUnfitReason(resolve(settings.instancesPath));
+    if (unfit === undefined) return await mountAnew(settings);
+    notify('READY=1'); // nothing needs a repair, so the service must not count as failed
+    throw new MountError('MOUNT_UNUSABLE', `this host has no lazy files, because ${unfit}. Nova works without them`);
+  } catch (cause) {
+    if (cause instanceof MountError) throw cause;
+    if (isUnderSystemd() && PASSING_ERRORS.has(errorCode(cause))) {
+      await clock.sleep(RESTART_PAUSE_MS, options);
+      throw cause;
+    }
+    const message = `cannot mount lazy files: ${messageOf(cause)}. After the repair, start this service again`;
+    throw new MountError('MOUNT_UNUSABLE', message, { cause });
+  }
 }
 
 async function mountAnew({ instancesPath, controlSocket, user }: FilesSettings): Promise<KeptMount> {

@@ -51,6 +51,12 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
   await setOwner(directory, { uid: nova.uid === ROOT ? uid : nova.uid, gid: nova.gid }, DIRECTORY_MODE);
 }
 
+/** Whether `createBaseDirectory` has succeeded for this directory. The mode is its last step. */
+export async function isProvided(directory: string): Promise<boolean> {
+  const found = await stat(directory).catch(() => undefined); // it is missing before the first start
+  return found !== undefined && (found.mode & 0o777) === DIRECTORY_MODE;
+}
+
 /** A copy to a new disk drops the list of a file, and a `chmod` limits it. A base file (two names) needs none. */
 async function shareFile(path: string, nova: Owner, uid: number): Promise<void> {
   // The placer may have removed the file meanwhile.

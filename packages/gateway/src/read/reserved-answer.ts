@@ -74,7 +74,10 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
       if (skipBytes < 0 || skipBytes + length > download.length) return undefined;
       taking.abort(new Error('the answer is used'));
       const answer = await reserving;
-      if (!answer) return void backlog.clear();
+      if (!answer) {
+        backlog.clear();
+        return undefined;
+      }
       const body = Readable.from(replay(backlog, answer.body));
       body.once('close', () => {
         answer.body.destroy();

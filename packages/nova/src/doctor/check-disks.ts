@@ -19,6 +19,7 @@ export async function checkDisks(
     findings.push({ check: 'unshelve', level: 'warning', message, advice });
   };
   const status = await placer.status(options).catch(() => undefined); // the check of base files has the reason
+  if (status?.problems.some(({ isPermanent }) => isPermanent)) return [];
   if (status?.problems.length !== 0) warn('the placer cannot write base files', 'Repair the check "base files".');
   await nova.check(options).catch((error: unknown) => {
     const { reason, remedy } = slowByNovaError(error);

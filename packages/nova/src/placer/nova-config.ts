@@ -2,12 +2,12 @@ import { constants } from 'node:fs';
 import { access, readFile, realpath, stat, statfs } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join, sep } from 'node:path';
+import { isProvided } from '@quarry/files/protocol';
 import { errorCode } from '@quarry/runtime';
-import { fromJson } from '@quarry/runtime/schema';
-import * as v from 'valibot';
+import { supportsAcls } from '@quarry/runtime/linux';
 import type { NovaProcess } from '../nova-process.ts';
 import { parseNovaSettings, readNovaFiles } from '../nova-settings.ts';
-import { ignoreMissing } from './instance-files.ts';
+import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
 import type { HostProblem } from './placer.ts';
 
@@ -27,6 +27,8 @@ export interface NovaConfig extends NovaPaths {
   readonly limitsVmdk: boolean;
   /** Whether Nova's downloads wait for each other, with the locks of their files held. */
   readonly limitsDownloads: boolean;
+  /** Disk space that Nova does not offer to instances. */
+  readonly reservedDiskMib: number;
   /** Why files could not be read. The settings in them are unknown. */
   readonly unreadable: readonly string[];
   /** Whether any file was read. Otherwise the settings are only defaults and overrides. */
@@ -88,6 +90,7 @@ export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unr
     locksFiles: !isOn('oslo_concurrency.disable_process_locking', isOn('DEFAULT.disable_process_locking', false)),
     usesRsync: textOf('libvirt.remote_filesystem_transport', 'ssh') === 'rsync',
     limitsVmdk: settings.has('compute.vmdk_allowed_types'),
+    reservedDiskMib: Number(textOf('DEFAULT.reserved_host_disk_mb', '0')),
     limitsDownloads: Number(textOf('compute.max_concurrent_disk_ops', '0')) > 0,
   };
 }
@@ -108,6 +111,11 @@ const NETWORK_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
 ]);
 const SERVICE = 'quarry-placer.service';
 
+function permanent(message: string): HostProblem {
+  const advice = 'Nothing needs a repair. Nova still gets its images through the gateway, and converts them itself.';
+  return { message, advice, isPermanent: true };
+}
+
 /** Why no base file and no disk can be written on a host with these settings of Nova. */
 export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   const { imagesType, forceRawImages, verifiesSignatures, locksFiles, unreadable } = nova;
@@ -115,10 +123,7 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
   // File modes stop Nova from taking an empty download, and from writing into a file of Quarry's cache.
   if (nova.process?.ignoresModes)
-    add(
-      'nova-compute runs as root or with CAP_DAC_OVERRIDE, so it ignores file modes',
-      'Run it as the user "nova", without capabilities.',
-    );
+    problems.push(permanent('nova-compute runs as root or with CAP_DAC_OVERRIDE, so it ignores file modes'));
   if (unreadable.length > 0)
     add(
       `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
@@ -129,12 +134,9 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
       `nova-compute keeps base files in its ${nova.otherDirectory}, which is not ${nova.baseDirectory} of the placer`,
       'Give the placer that directory of instances: mount it, or name it with "--nova-set instances_path=PATH".',
     );
-  if (imagesType !== 'qcow2')
-    add(`images_type is ${imagesType}`, 'Only hosts with images_type=qcow2 in the section [libvirt] can do this.');
-  if (!forceRawImages)
-    add('force_raw_images is False', 'Only hosts whose base images are raw can do this: the default of Nova.');
-  if (verifiesSignatures)
-    add('Nova verifies signatures of images', 'Hosts with verify_glance_signatures need the data of each image.');
+  if (imagesType !== 'qcow2') problems.push(permanent(`images_type is ${imagesType}`));
+  if (!forceRawImages) problems.push(permanent('force_raw_images is False'));
+  if (verifiesSignatures) problems.push(permanent('Nova verifies signatures of images'));
   if (!locksFiles)
     add(
       'disable_process_locking is on',
@@ -153,26 +155,7 @@ export async function findHashProblems(root = '/'): Promise<readonly HostProblem
   // Only kernels that have this mode have the file.
   const fips = await readFile(join(root, 'proc/sys/crypto/fips_enabled'), 'utf8').catch(() => '');
   if (!fips.startsWith('1')) return [];
-  return [{ message: 'this host is in FIPS mode, so Nova has no MD5', advice: 'Only other hosts can do this.' }];
-}
-
-/** Why base files cannot be links on this host. */
-export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig): Promise<readonly HostProblem[]> {
-  const problems: HostProblem[] = [];
-  const add = (message: string, advice: string): void => void problems.push({ message, advice });
-  if (usesRsync)
-    add('Nova copies base files with rsync, which skips links', 'Set remote_filesystem_transport=ssh in [libvirt].');
-  // Each nova-compute that uses the directory writes its name and the time in seconds to this file.
-  const times = await readFile(join(instancesPath, 'compute_nodes'), 'utf8')
-    .then((text) => Object.values(fromJson(v.record(v.string(), v.number()))(text)))
-    .catch(() => []); // Nova has not written the list yet, or is writing it
-  if (times.filter((time) => time > Math.max(...times) - 24 * 3600).length > 1)
-    add(`other hosts use ${instancesPath}`, 'Only hosts that do not share their instances can do this.');
-  // A host without SELinux has no such files.
-  const selinux = (name: string): Promise<string> => readFile(`/sys/fs/selinux/${name}`, 'utf8').catch(() => '');
-  if ((await selinux('enforce')).startsWith('1') && (await selinux('booleans/virt_use_fusefs')).startsWith('0'))
-    add('SELinux does not let QEMU read FUSE files', 'Run "setsebool -P virt_use_fusefs on".');
-  return problems;
+  return [permanent('this host is in FIPS mode, so Nova has no MD5')];
 }
 
 /** The name of the file system of this path, if other hosts may write to it. */
@@ -180,12 +163,20 @@ export async function findNetworkFileSystem(path: string): Promise<string | unde
   return NETWORK_FILE_SYSTEMS.get((await statfs(path)).type);
 }
 
+/** Why the file system of the instances can hold no files of Quarry, as a clause. Rejects with the system's errors. */
+export async function findUnfitFileSystem({ instancesPath, baseDirectory }: NovaPaths): Promise<string | undefined> {
+  const network = await findNetworkFileSystem(instancesPath);
+  if (network !== undefined) return `${instancesPath} is on ${network}`;
+  // A daemon with Nova's user has got its directory without an access control list.
+  if (supportsAcls(instancesPath) || (await isProvided(ownDirectoryIn(baseDirectory)))) return undefined;
+  return `the file system of ${instancesPath} has no POSIX ACLs`;
+}
+
 async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {
   const problem = (message: string, advice: string): readonly HostProblem[] => [{ message, advice }];
   try {
-    const network = await findNetworkFileSystem(instancesPath);
-    if (network !== undefined)
-      return problem(`${instancesPath} is on ${network}`, 'Only hosts with instances on a local disk can do this.');
+    const unfit = await findUnfitFileSystem({ instancesPath, baseDirectory });
+    if (unfit !== undefined) return [permanent(unfit)];
     const { uid } = await stat(instancesPath);
     const ownUid = process.getuid?.();
     if (uid !== ownUid)

@@ -12,8 +12,8 @@ import { baseFilesOf, exists, findInstancesOn, findSuspects, ignoreMissing } fro
 import { instanceFilesOf, lazyNameAt, listBaseFiles, listInstances } from './instance-files.ts';
 import { readDiskInfo, removeUnfinished } from './instance-files.ts';
 import { mayFetchKernel } from './kernels.ts';
-import { findLazyMount, findReaderProblems } from './lazy-mount.ts';
-import { findLazyProblems, findProblems, type NovaConfig } from './nova-config.ts';
+import { findLazyProblems } from './lazy-problems.ts';
+import { findProblems, type NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
 import type { PlaceDeps } from './place-download.ts';
@@ -89,9 +89,7 @@ export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): Plac
     async status() {
       const { instancesPath, baseDirectory } = nova;
       const config = await running.search();
-      const mount = await findLazyMount(baseDirectory);
-      const ofReaders = mount ? await findReaderProblems(running, mount) : [];
-      const lazyProblems = [...(await findLazyProblems(config)), ...ofReaders];
+      const lazyProblems = await findLazyProblems(running);
       const problems = await findProblems(config);
       return { instancesPath, baseDirectory, host: config.host, problems, lazyProblems };
     },
@@ -134,6 +132,7 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
   const isLimited = diskFormat === 'vmdk' && limitsVmdk;
   const downloadObstacle = await findDownloadObstacle(deps, files);
   const obstacle = downloadObstacle ?? (isLimited ? LIMITED_VMDK : undefined);
+  const lazyProblems = await findLazyProblems(running);
   return {
     ...known,
     stage: 'locked',
@@ -143,15 +142,9 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
     isDownloading: (await exists(files.part)) || (await exists(files.converted)),
     mayBeKernel: obstacle === undefined && (await mayFetchKernel(nova, clock)),
     isInstanceHere: instance !== undefined && (await exists(instanceFilesOf(nova, instance).directory)),
-    lazyObstacle: await findLazyObstacle(deps),
+    lazyObstacle: lazyProblems.find(({ isOnlyForGuests }) => !isOnlyForGuests)?.message,
+    guestObstacle: lazyProblems[0]?.message,
   };
-}
-
-async function findLazyObstacle({ nova, running }: PlaceDeps): Promise<string | undefined> {
-  const [problem] = await findLazyProblems(running.config());
-  if (problem) return problem.message;
-  const mount = await findLazyMount(nova.baseDirectory);
-  return mount ? (await findReaderProblems(running, mount))[0]?.message : 'quarry-files.service does not run';
 }
 
 async function lookAtBaseImage(

@@ -94,6 +94,8 @@ export interface BaseOutlook {
   readonly isInstanceHere?: boolean;
   /** Why no base file can be lazy on this host. */
   readonly lazyObstacle?: string | undefined;
+  /** Why no guest may start on a lazy file on this host. The file of a snapshot has no guest. */
+  readonly guestObstacle?: string | undefined;
 }
 
 export interface BaseFile {
@@ -185,13 +187,20 @@ export interface PlacerStatus {
   /** Reasons why the placer can write neither base files nor disks on this host. */
   readonly problems: readonly HostProblem[];
   /** Further reasons why base files cannot be lazy. */
-  readonly lazyProblems: readonly HostProblem[];
+  readonly lazyProblems: readonly LazyProblem[];
 }
 
 export interface HostProblem {
   /** A clause without a full stop. */
   readonly message: string;
   readonly advice: string;
+  /** Whether the host is built this way. No repair ends the problem, so it is no warning. */
+  readonly isPermanent?: boolean;
+}
+
+export interface LazyProblem extends HostProblem {
+  /** Whether a file that no guest opens can still be lazy. */
+  readonly isOnlyForGuests?: boolean;
 }
 
 export type PlacerErrorCode =

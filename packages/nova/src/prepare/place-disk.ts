@@ -2,7 +2,8 @@
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
-import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
+import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges, selectRanges } from '@quarry/image';
+import type { ImageRange } from '@quarry/image';
 import { codesOf, type Abortable, type FileRange } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { asErrorOfBaseImage, slowBecause } from '../slow/causes.ts';
@@ -19,7 +20,9 @@ import type { PreparerDeps } from './preparer-deps.ts';
 import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
 
 interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
+  /** See `BaseOutlook`. The guest opens the file of the base image, and not that of the snapshot. */
   readonly lazyObstacle: string | undefined;
+  readonly guestObstacle?: string | undefined;
   /** Called with the cause if the snapshot names a base image, and the disk must hold all data. */
   readonly onFlat?: (cause: SlowUnshelve) => void;
 }
@@ -48,7 +51,12 @@ const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHU
  * @throws as `BaseImages.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export function placeDisk(deps: DiskDeps, unshelve: Unshelve, place: Place, options: Abortable): Promise<number> {
-  return freeingSpace(deps.cache, unshelve.rawImage.manifest, () => fetchAndPlace(deps, unshelve, place, options));
+  const { manifest } = unshelve.rawImage;
+  return freeingSpace(deps.cache, manifest, async () => {
+    // Nova's own way needs more room than the changes and the disk together.
+    const reference = deps.cache.reference(manifest.packs, { mayUseReserve: await deps.room.isShared() });
+    return await fetchAndPlace(deps, unshelve, place, options).finally(() => reference.release());
+  });
 }
 
 async function fetchAndPlace(
@@ -94,13 +102,14 @@ async function fetchAndPlace(
  */
 async function provideBacking(
   { baseImages, hasSeeder, logger }: DiskDeps,
-  { image, rawImage, baseImage, lazyObstacle, onFlat }: Unshelve,
+  { image, rawImage, baseImage, onFlat, ...obstacles }: Unshelve,
   { signal }: Abortable,
 ): Promise<BackingFile | undefined> {
   if (!baseImage) {
     if (downloadOf(image).baseImage !== undefined) onFlat?.(BASE_GONE);
     return undefined;
   }
+  const lazyObstacle = obstacles.guestObstacle ?? obstacles.lazyObstacle;
   const below = { snapshot: image.ref, maxBytes: rawImage.manifest.imageBytes, lazyObstacle, signal };
   try {
     return await baseImages.provide(baseImage, below);
@@ -150,6 +159,7 @@ async function placeChanges(
   const neededBytes = bytesInRanges(findAbsentRanges(deps.cache, manifest, changed)) + bytesInRanges(outsideBase);
   using reservation = unshelve.lazyObstacle === undefined ? await deps.room.reserveInCache(neededBytes) : undefined;
   const lazyObstacle = reservation ? undefined : (unshelve.lazyObstacle ?? NO_ROOM);
+  await deps.room.evictFor(bytesInRanges(changed) + (reservation ? neededBytes : dataBytesOf(manifest)));
   if (reservation) {
     await takeFromCopy(deps, snapshot, { copy, ranges: outsideBase }, { signal });
     // The lazy file reads its head at once, and cannot use Glance.

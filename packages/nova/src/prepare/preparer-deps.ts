@@ -33,12 +33,19 @@ export type PreparerDeps = ImageFileDeps &
     readonly planMs: number;
   };
 
-/** The space of this host. Chunks that the cache can evict count as free. */
+/**
+ * The space of this host. Chunks that the cache can evict count as free. On the disk of the instances, so does the space
+ * that the cache leaves to other programs, because Nova would need more of it without Quarry.
+ */
 export interface PreparerRoom {
+  /** Whether the cache is on the file system of Nova's base files. */
+  isShared(): Promise<boolean>;
   /** Sets room aside for chunks that will be pinned, until the result is disposed. Undefined: they do not fit. */
   reserveInCache(bytes: number): Promise<Disposable | undefined>;
   /** Whether Quarry may write this many more bytes to the file system of Nova's base files. */
   fitsOnDisk(bytes: number): Promise<boolean>;
+  /** Evicts images until that file system has this many bytes free, as far as that is possible. Never rejects. */
+  evictFor(bytes: number): Promise<void>;
 }
 
 interface PreparerSettings {

@@ -30,7 +30,7 @@ interface Plan {
   readonly rawImage: FoundManifest;
   readonly lazyObstacle: string | undefined;
   /** Undefined: Nova gets only the base file. */
-  readonly disk?: DiskPlan;
+  readonly disk?: DiskPlan & Pick<BaseOutlook, 'guestObstacle'>;
 }
 
 interface Client {
@@ -168,7 +168,8 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
         const onHost = { ...requester, host: outlook.host };
         const disk = await planDisk({ ...traced, planMs }, image, onHost, { novaStep, signal });
         trace.hasDisk = true;
-        return asPreparation({ disk, rawImage: disk.rawImage, lazyObstacle: outlook.lazyObstacle });
+        const { lazyObstacle, guestObstacle } = outlook;
+        return asPreparation({ disk: { ...disk, guestObstacle }, rawImage: disk.rawImage, lazyObstacle });
       }
     } catch (error) {
       trace.error ??= error;
@@ -217,8 +218,8 @@ async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOut
   if (await deps.isBroughtWithoutRawImage(image.ref, rawImage.manifest))
     throw new Error('the image is prefetched or pinned here, and its raw image is not');
   // If this is an unshelve, Nova's rebase reads the whole file at once.
-  const lazyObstacle = outlook.isInstanceHere ? 'it is the snapshot of an instance on this host' : outlook.lazyObstacle;
-  return { rawImage, lazyObstacle };
+  if (outlook.isInstanceHere) return { rawImage, lazyObstacle: 'it is the snapshot of an instance on this host' };
+  return { rawImage, lazyObstacle: outlook.guestObstacle ?? outlook.lazyObstacle };
 }
 
 function findHostObstacle({ settings }: PreparerDeps, outlook: BaseOutlook): Error | undefined {

@@ -54,7 +54,7 @@ function findHostCause({ placerError, status, baseDirectory }: CauseFacts): Slow
       'instances-path',
       `the placer has its base files in ${status.baseDirectory}, but nova.instancesPath leads to ${baseDirectory}`,
     );
-  const [problem] = status.problems;
+  const problem = status.problems.find(({ isPermanent }) => isPermanent) ?? status.problems[0];
   return problem && { ...slowBecause('nova-settings', problem.message), remedy: problem.advice };
 }
 

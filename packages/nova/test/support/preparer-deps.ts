@@ -22,7 +22,12 @@ export function preparerDepsOf(
     fileNames: createFileNames(),
     nova: undefined,
     hasSeeder: () => true,
-    room: { reserveInCache: async () => ({ [Symbol.dispose]() {} }), fitsOnDisk: async () => true },
+    room: {
+      isShared: async () => true,
+      reserveInCache: async () => ({ [Symbol.dispose]() {} }),
+      fitsOnDisk: async () => true,
+      evictFor: async () => {},
+    },
     isBroughtWithoutRawImage: async () => false,
     observer: { placedBase() {}, preparedDisk() {}, declined() {} },
     planMs: 100_000,

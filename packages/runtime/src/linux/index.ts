@@ -9,6 +9,6 @@ export { detachSocket, receiveDescriptor, sendMessage } from './pass-descriptors
 export { readMounts, type Mount } from './read-mounts.ts';
 export { denyReading } from './sandbox/deny-reading.ts';
 export { NO_SANDBOX_EXIT_CODE, sandboxCommand } from './sandbox/sandbox-command.ts';
-export { setAcl } from './set-acl.ts';
+export { setAcl, supportsAcls } from './set-acl.ts';
 export { hasReflinks, shareBlocks } from './share-blocks.ts';
 export { tryLock } from './try-lock.ts';

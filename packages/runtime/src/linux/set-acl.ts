@@ -1,4 +1,5 @@
 /** POSIX access control lists, in the format of linux/posix_acl_xattr.h. See acl(5). */
+import { errorCode } from '../coded-error.ts';
 import { callLibc } from './libc.ts';
 
 const VERSION = 2;
@@ -36,4 +37,14 @@ export function setAcl(fd: number, kind: 'access' | 'default', { mode, uid, perm
     at = value.writeUInt32LE(id, at);
   }
   callLibc('int fsetxattr(int, str, const void *, size_t, int)', fd, `system.posix_acl_${kind}`, value, at, 0);
+}
+
+/** Whether the file system of this path has POSIX ACLs. True if that cannot be found out. */
+export function supportsAcls(path: string): boolean {
+  try {
+    callLibc('long getxattr(str, str, void *, size_t)', path, 'system.posix_acl_access', null, 0);
+    return true;
+  } catch (error) {
+    return errorCode(error) !== 'ENOTSUP';
+  }
 }

@@ -1,7 +1,9 @@
 /** Connects `quarry files` to the settings and the log. */
 import { statSync } from 'node:fs';
+import { join } from 'node:path';
 import { runFiles } from '@quarry/files/run-files';
 import type { FilesSettings } from '@quarry/files/run-files';
+import { findUnfitFileSystem } from '@quarry/nova/host';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import { findUser } from '../../common/find-user.ts';
@@ -20,5 +22,7 @@ export async function serveFiles({ clock, signal, config }: Session, user: strin
       user: { uid, gid },
     };
   };
-  await runFiles({ clock, logger: createLog(LOG), readSettings }, { signal });
+  const findUnfitReason = (instancesPath: string): Promise<string | undefined> =>
+    findUnfitFileSystem({ instancesPath, baseDirectory: join(instancesPath, '_base') });
+  await runFiles({ clock, logger: createLog(LOG), readSettings, findUnfitReason }, { signal });
 }

@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { groupByPeer } from '@quarry/network';
-import { findNovaUrl } from '@quarry/nova/host';
+import { createPlacerClient, findNovaUrl } from '@quarry/nova/host';
 import { codesOf, errorCode, isCertificateError, makeDirectory, messageOf, replaceFile, within } from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
@@ -159,7 +159,7 @@ async function start(
   if (file === packagedConfig.node && (await hasService())) {
     terminal.note(`Starting the service ${NODE_SERVICE} ...`);
     await startService({ isRestart: isRunning && isChanged });
-    if (needsPlacer) await startNovaServices(session);
+    if (needsPlacer) await startNovaServices(session, novaSectionOf(session.configIn(file)).placer);
   } else if (isRunning && isChanged) {
     throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon that runs on this host');
   } else if (!isRunning) {
@@ -244,12 +244,18 @@ async function startService({ isRestart }: { readonly isRestart: boolean }): Pro
 }
 
 /** Starts the services for base files and disks, now and at each boot. */
-async function startNovaServices({ terminal }: Session): Promise<void> {
+async function startNovaServices({ terminal, signal }: Session, socketPath: string): Promise<void> {
   terminal.note('Starting quarry-placer.socket and quarry-files ...');
   await run('systemctl', ['enable', '--now', 'quarry-placer.socket']).catch((cause: unknown) => {
     const message = 'this host has joined, but the placer did not start. Run "systemctl status quarry-placer.socket"';
     throw new CliError('CLI_INCOMPLETE', message, { cause });
   });
+  // `quarry doctor` reports a placer that does not answer.
+  const status = await createPlacerClient({ socketPath })
+    .status({ signal })
+    .catch(() => signal.throwIfAborted());
+  const unfit = status?.problems.find(({ isPermanent }) => isPermanent);
+  if (unfit) return terminal.note(`This host cannot have fast unshelves, because ${unfit.message}. ${unfit.advice}`);
   // Without FUSE, systemd skips the service and reports success.
   await run('systemctl', ['enable', '--now', 'quarry-files'])
     .then(() => run('systemctl', ['is-active', 'quarry-files']))

@@ -87,8 +87,8 @@ async function openPreparer(
     nova,
     hasSeeder: (image: ImageRef) => cluster.swarm.seedersFor(image).length > 0,
     room: createPreparerRoom(
-      { cache: disk.cache, cacheBudget: images.cacheBudget },
-      { instancesPath, minFree: base.config.cache.minFree },
+      { cache: disk.cache, cacheBudget: images.cacheBudget, stayWithinBudget: images.stayWithinBudget },
+      { instancesPath, dataDirectory: base.config.node.dataDirectory, maxBytes: base.config.cache.maxBytes },
     ),
     isBroughtWithoutRawImage: (image: ImageRef, rawImage: Manifest) => isBroughtWithoutRawImage(node, image, rawImage),
     observer: observerOf(node, use),

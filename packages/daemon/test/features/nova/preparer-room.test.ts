@@ -13,9 +13,15 @@ test('unshelves share the part of a full cache that is not pinned', async () => 
     for (const piece of pack.pieces()) await cache.writePiece(piece);
   }
   await cache.pin([pinned.descriptor.id], 'test');
-  const cacheBudget = { freeBytes: async () => 0 };
-  const room = createPreparerRoom({ cache, cacheBudget }, { instancesPath: tmpdir(), minFree: 0 });
   const roomBytes = unused.bytes.length;
+  const room = createPreparerRoom(
+    {
+      cache,
+      cacheBudget: { reachableBytes: async () => Infinity, freeBytes: async () => 0 },
+      stayWithinBudget: async () => {},
+    },
+    { instancesPath: tmpdir(), dataDirectory: tmpdir(), maxBytes: pinned.bytes.length + roomBytes },
+  );
 
   expect(await room.reserveInCache(roomBytes + 1)).toBeUndefined();
   const [first, second] = await Promise.all([room.reserveInCache(roomBytes), room.reserveInCache(1)]);
@@ -23,4 +29,13 @@ test('unshelves share the part of a full cache that is not pinned', async () => 
   first?.[Symbol.dispose]();
   expect(await room.reserveInCache(roomBytes)).toBeDefined();
   expect(cache.usage().cachedBytes).toBe(pinned.bytes.length + roomBytes);
+});
+
+test('a disk that Nova does not use keeps its reserve', async () => {
+  const cacheBudget = { reachableBytes: async () => 100, freeBytes: async () => 10 };
+  const room = createPreparerRoom(
+    { ...createTestNode(), cacheBudget, stayWithinBudget: async () => {} },
+    { instancesPath: '/proc', dataDirectory: tmpdir(), maxBytes: 1000 },
+  );
+  expect([await room.reserveInCache(11), await room.reserveInCache(10)]).toEqual([undefined, expect.anything()]);
 });
