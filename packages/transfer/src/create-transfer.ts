@@ -1,3 +1,4 @@
+import { availableParallelism } from 'node:os';
 import type { HostsByAddress } from '@quarry/network/messages';
 import { createArrivals } from './arrivals.ts';
 import { createClientTable } from './client-table.ts';
@@ -37,6 +38,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const threads = createTransferThreads({
     clock,
     logger,
+    cores: options.cores ?? availableParallelism(),
     start: () => ({ keys, listen, rates, hosts, host, allCounters }),
     totalBytes: () => traffic.plainBytes(),
     onMessage(thread, message) {

@@ -30,9 +30,12 @@ export function loadAt(before: Load, atMs: number, totalBytes: number): Load {
   return { atMs, totalBytes, recentBytes, heavyAtMs: recentBytes >= HEAVY_BYTES ? atMs : before.heavyAtMs };
 }
 
-/** Number of threads up to which new ones start now. A stream stays on its thread, so one stream needs only one. */
-export function threadsWanted({ recentBytes }: Load, streams: number): number {
-  return recentBytes >= HEAVY_BYTES ? Math.min(MAX_THREADS, streams) : 1;
+/**
+ * Number of threads up to which new ones start now. A stream stays on its thread, so one stream needs only one.
+ * Half of the cores remain for the guests and for Nova.
+ */
+export function threadsWanted({ recentBytes }: Load, streams: number, cores: number): number {
+  return recentBytes >= HEAVY_BYTES ? Math.max(1, Math.min(MAX_THREADS, streams, Math.floor(cores / 2))) : 1;
 }
 
 /** Whether new work goes to all threads. */

@@ -54,6 +54,8 @@ export interface TransferOptions {
   readonly rates?: TransferRates | undefined;
   /** Speed of this host's link, if it is known. It is no limit, but the sender compresses if it is low. */
   readonly linkBytesPerSecond?: number | undefined;
+  /** Number of processor cores. Default: those of this machine. */
+  readonly cores?: number | undefined;
 }
 
 /** Limits for all streams together, in bytes on the wire. Infinity means no limit. */

@@ -33,6 +33,7 @@ export interface TransferThreads {
 export interface ThreadsDeps {
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly cores: number;
   /** Returns the arguments for a new thread. */
   readonly start: () => Omit<ThreadStart, 'index' | 'toFirst'>;
   /** Returns the plain bytes that all threads have sent and received. */
@@ -127,7 +128,7 @@ class ThreadSet implements TransferThreads {
     this.#load = loadAt(this.#load, clock.now(), totalBytes());
     const threads = [...this.#states.keys()];
     const streams = threads.reduce((sum, thread) => sum + thread.streams, 0);
-    for (let index = 1; index < threadsWanted(this.#load, streams); index += 1)
+    for (let index = 1; index < threadsWanted(this.#load, streams, this.#deps.cores); index += 1)
       if (!threads.some((thread) => thread.index === index)) this.#startFurther(index);
     for (const [thread, state] of this.#states)
       if (state === 'ready' && thread !== this.#first && mayEnd(this.#load, thread)) void this.#stop(thread);

@@ -14,16 +14,17 @@ function loadsAt(bytesPerSecond: number, gaps: readonly number[]): Load[] {
 }
 
 test('a link of 100 Mbit/s starts no thread, however seldom the load is measured', () => {
-  fc.assert(fc.property(gapsMs, (gaps) => loadsAt(100e6 / 8, gaps).every((load) => threadsWanted(load, 12) === 1)));
+  fc.assert(fc.property(gapsMs, (gaps) => loadsAt(100e6 / 8, gaps).every((load) => threadsWanted(load, 12, 64) === 1)));
 });
 
 test('a small image starts no thread, however fast it arrives', () => {
-  expect(threadsWanted(loadAt(loadAt(NO_LOAD, 0, 0), 1, 30 * MIB), 4)).toBe(1);
+  expect(threadsWanted(loadAt(loadAt(NO_LOAD, 0, 0), 1, 30 * MIB), 4, 64)).toBe(1);
 });
 
 test('a link of 1 Gbit/s starts a thread for each stream within half a second, up to four', () => {
   const load = loadsAt(1e9 / 8, [100, 100, 100, 100]).at(-1) ?? NO_LOAD;
-  expect([1, 3, 4, 100].map((streams) => threadsWanted(load, streams))).toEqual([1, 3, 4, 4]);
+  expect([1, 3, 4, 100].map((streams) => threadsWanted(load, streams, 64))).toEqual([1, 3, 4, 4]);
+  expect([1, 2, 5, 8].map((cores) => threadsWanted(load, 100, cores))).toEqual([1, 1, 2, 4]);
 });
 
 test('a thread gets no new work for longer than a handshake takes before it ends, and never ends while it is used', () => {

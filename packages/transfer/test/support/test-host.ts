@@ -46,7 +46,7 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
   const [banned, otherZone] = [new Set<PeerId>(), new Set<PeerId>()];
   const rules = { admits: (peer: PeerId) => !banned.has(peer), isOtherZone: (peer: PeerId) => otherZone.has(peer) };
   const deps = { ...credentials, ...rules, cache, network, quota: options.quota, clock, logger: silentLogger };
-  const transfer = await createTransfer(deps, { listen, ...options });
+  const transfer = await createTransfer(deps, { listen, cores: 8, ...options });
   const peer = credentials.identity.peerId;
   const source: SegmentSource = { peer, addresses: network.addresses(), dataAddresses: transfer.addresses() };
   const port = Number(source.dataAddresses[0]?.split(':').at(-1));
