@@ -1,6 +1,7 @@
 import type { PackId } from '@quarry/content';
 import type { FileNames } from '@quarry/runtime';
 import type { ChunkIndex } from './chunk-index.ts';
+import type { ComparedChunks } from './compared-chunks.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
 import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
@@ -29,6 +30,7 @@ export interface PackCacheParts {
   readonly known: PackTable;
   readonly protections: PinsAndReferences;
   readonly files: HandlePool;
+  readonly compared: ComparedChunks;
   readonly sources: SourceFiles;
   readonly descriptors: DescriptorFiles;
   readonly freeSpace: FreeSpace;

@@ -9,16 +9,26 @@ import { asWriter } from './known-pack.ts';
 import { unknownPackError } from './pack-table.ts';
 import type { KnownPack, ThreadHandle } from './known-pack.ts';
 import { openChunks } from './open-chunks.ts';
-import { addPresent } from './present-chunks.ts';
+import { addPresent, maskRuns } from './present-chunks.ts';
 import { chunksOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
 import { createReports, onAnnouncement, writtenOf } from './write-reports.ts';
 import { packFile } from './cache-directory.ts';
-import { withWritableFiles } from './writable-files.ts';
+import { withWritableFiles, type WritableFiles } from './writable-files.ts';
 
 type Parts = Pick<
   PackCacheParts,
-  'known' | 'lifecycle' | 'files' | 'sources' | 'directory' | 'marks' | 'batcher' | 'freeSpace' | 'writer' | 'onPresent'
+  | 'known'
+  | 'lifecycle'
+  | 'files'
+  | 'compared'
+  | 'sources'
+  | 'directory'
+  | 'marks'
+  | 'batcher'
+  | 'freeSpace'
+  | 'writer'
+  | 'onPresent'
 >;
 
 /** The descriptor for chunks that the other thread neither reads nor writes. */
@@ -47,14 +57,14 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
   return {
     read: (id, run, read) =>
       calls.run(undefined, () => using(known.get(id), run, (target) => readChunks(parts, target, read))),
-    open: (id, chunks, { signal } = {}) =>
+    open: (id, runs, { signal } = {}) =>
       calls.run(signal, () => {
         const pack = known.getAny(id);
         return lifecycle.using(pack, async () => {
           const descriptor = await lifecycle.descriptorOf(pack);
           if (!descriptor) throw unknownPackError(pack.id);
           known.touch(pack);
-          return await openChunks(parts, pack, descriptor, chunks);
+          return await openChunks(parts, pack, descriptor, runs);
         });
       }),
     fill: (id, wanted, write, { signal } = {}) =>
@@ -125,7 +135,7 @@ async function fill(
   chunks: ChunkSet,
   write: Parameters<ChunkFiles['fill']>[2],
 ): Promise<void> {
-  const { files, marks, writer } = parts;
+  const { marks, writer } = parts;
   const { pack, descriptor, first, count } = target;
   const firstPiece = first / descriptor.chunksPerPiece;
   const pieceCount = pieceCountOf(target);
@@ -151,25 +161,25 @@ async function fill(
     const places = placesOf(source, descriptor, target).filter((place) =>
       chunksOfRun(place).some((chunk) => isWanted[chunk - first]),
     );
-    let markWritten = (): void => {};
     const isIntact = (): boolean => !pack.isRemoved && pack.failures === failures;
     /** A mask for each piece. A chunk is collected only once, because the cache may drop it during the write. */
     const collected = new Uint16Array(pieceCount);
-    const collect = (piece: number): void => {
+    const collect = (open: WritableFiles, piece: number): void => {
       const at = piece - firstPiece;
       const written = writtenOf(descriptor, reports, piece, at);
       const mask = written & ~(collected[at] ?? 0);
       if (mask === 0 || !isIntact()) return;
       collected[at] = written;
-      markWritten();
+      open.markWritten();
+      for (const run of maskRuns(piece * descriptor.chunksPerPiece, mask))
+        for (const place of placesOf(source, descriptor, run)) open.noteVerified(place);
       addWritten(parts, target, piece, mask);
     };
-    const collectAll = (): void => {
-      for (let i = 0; i < pieceCount; i += 1) collect(firstPiece + i);
-    };
     try {
-      await withWritableFiles({ packs: parts.directory.packs, files }, pack, places, async (open) => {
-        markWritten = () => open.markWritten();
+      await withWritableFiles({ ...parts, packs: parts.directory.packs }, pack, places, async (open) => {
+        const collectAll = (): void => {
+          for (let i = 0; i < pieceCount; i += 1) collect(open, firstPiece + i);
+        };
         const layout = layoutOf(target, places, (place) => open.handleOf(place).fd);
         marks.noteWritten(pack);
         const stopListening = onAnnouncement(reports, collectAll);

@@ -1,7 +1,7 @@
 // The bytes of an image file: writes those that did not arrive in it, and compares a file with its image.
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { addChunk, createChunkSet, digestRangesSync, findDiffering, isEmpty, isZero, limits } from '@quarry/content';
+import { addChunk, createChunkSet, digestRangesSync, isEmpty, isZero, limits } from '@quarry/content';
 import type { ImageRun, PackId, CachedImage } from '@quarry/content';
 import { allocateBlock, errorCode, type FileRange } from '@quarry/runtime';
 import { createRangeCopier, type RangeCopy } from '@quarry/runtime/linux';
@@ -9,13 +9,13 @@ import { CacheError } from './errors.ts';
 import { readFully } from './handle-pool.ts';
 import { openChunks, type OpenParts } from './open-chunks.ts';
 import { findDamaged } from './pack-reader.ts';
-import { bytesBetween, bytesOfRun, chunksOfRun, placesOf, splitAtPieces } from './pack-source.ts';
+import { bytesBetween, bytesOfRun, placesOf, splitAtPieces } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
 import type { KnownPack } from './known-pack.ts';
 import { firstAbsent } from './present-chunks.ts';
 
 /** Number of chunks that are checked and copied together. */
-const BATCH_CHUNKS = 256;
+const BATCH_CHUNKS = limits.maxChunksPerPack;
 
 /** A call that works on the file of an image. */
 export interface ImageJob {
@@ -75,7 +75,7 @@ export function lostChunksError({ image: { name } }: ImageJob): CacheError {
 }
 
 /**
- * Copies or clones the chunks that lie elsewhere into the file, and compares each with its digest. Unless `isVerified`,
+ * Copies or clones the chunks that lie elsewhere into the file, once they count as compared. Unless `isVerified`,
  * also compares the chunks that arrived in the file. Goes on after a damaged chunk, so that one call finds all of them.
  * @throws CacheError CACHE_CHUNK_ABSENT if a chunk that it reads is absent or damaged. It is absent afterwards
  */
@@ -90,11 +90,10 @@ export async function completeImage(
   /** Resolves to false if a chunk is absent or damaged. */
   const take = async (steps: readonly Step[]): Promise<boolean> => {
     const { pack, descriptor } = steps[0] as Step;
-    const chunks = steps.flatMap(chunksOfRun);
-    await using opened = await openChunks(parts, pack, descriptor, chunks).catch(ignoreAbsent);
+    await using opened = await openChunks(parts, pack, descriptor, steps).catch(ignoreAbsent);
     if (!opened) return false;
     const damaged = createChunkSet(descriptor.chunkCount);
-    for (const chunk of findDiffering(descriptor, chunks, await digestRanges(opened.ranges))) addChunk(damaged, chunk);
+    for (const chunk of await opened.findDamaged(digestRanges)) addChunk(damaged, chunk);
     if (!isEmpty(damaged)) await parts.marks.drop(pack, descriptor, damaged);
     else if (!hasLostChunks) await copier.copy(file.fd, copiesOf(steps, opened.ranges, path));
     return isEmpty(damaged) && opened.isIntact();
@@ -126,14 +125,14 @@ function* batchesOf(steps: Iterable<Step>): Generator<Step[]> {
   if (batch.length > 0) yield batch;
 }
 
-/** `ranges` has one range for each chunk of the steps. */
-function copiesOf(steps: readonly Step[], ranges: readonly FileRange[], path: string): RangeCopy[] {
-  const sources = ranges.values();
-  return steps.flatMap((step) => {
-    const copies = chunksOfRun(step).map((chunk) => ({
-      ...(sources.next().value as FileRange),
-      to: step.offset + bytesBetween(step.descriptor, step.first, chunk),
-    }));
+/** `ranges` are those of `OpenChunks`, for the steps. */
+function copiesOf(steps: readonly Step[], ranges: readonly (readonly FileRange[])[], path: string): RangeCopy[] {
+  return steps.flatMap((step, i) => {
+    let end = step.offset;
+    const copies = (ranges[i] ?? []).map((range) => {
+      end += range.length;
+      return { ...range, to: end - range.length };
+    });
     return isPlaced(step, path) ? [] : copies;
   });
 }

@@ -2,7 +2,7 @@ import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ImageCatalog, PackCache } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
-import type { Clock, FileNames, Logger } from '@quarry/runtime';
+import type { Clock, Comparisons, FileNames, Logger } from '@quarry/runtime';
 import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
@@ -41,6 +41,8 @@ export interface DiskCacheDeps {
   readonly logger: Logger;
   /** Creates and removes the names of image files. Default: this process does that. */
   readonly fileNames?: FileNames | undefined;
+  /** Lets the cache remember which chunks it has verified. Default: `OpenChunks.findDamaged` reads each time. */
+  readonly comparisons?: Comparisons | undefined;
   /** Deletes the caller's state that refers to a cache of an older format. Runs with the lock, again after a crash. */
   readonly onOlderCacheEmptied?: () => Promise<void>;
 }
@@ -51,7 +53,7 @@ export interface DiskCacheDeps {
  */
 export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions): Promise<DiskCache> {
   const settings = cacheSettings(options);
-  const { clock, fileNames } = deps;
+  const { clock, fileNames, comparisons } = deps;
   const logger = deps.logger.child({ cache: settings.directory });
   const directory = await openCacheDirectory(settings.directory, settings.spareIndex);
   if (directory.index === settings.spareIndex) {
@@ -67,7 +69,7 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
     lifecycle.onClose('the holder file', () => removeLockHolder(directory));
     await emptyOlderCache(directory, database, { logger, onEmptied: deps.onOlderCacheEmptied });
     await clearStages(directory);
-    const packs = await openDiskPackCache({ clock, logger, database, directory, fileNames }, settings);
+    const packs = await openDiskPackCache({ clock, logger, database, directory, fileNames, comparisons }, settings);
     lifecycle.onClose('the packs', () => packs.close());
     const images = createDiskImageCatalog({ database, logger, directory: directory.path });
     lifecycle.onClose('the images', () => images.close());

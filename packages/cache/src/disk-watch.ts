@@ -24,6 +24,7 @@ interface DiskWatchDeps {
   readonly clock: Clock;
   /** Called when `fault` or `isHanging` may have changed. */
   readonly onChange: () => void;
+  readonly onFailure?: ((error: unknown) => void) | undefined;
   /** Called after each successful test of the disk. The fault remains if it rejects. */
   readonly recover: () => Promise<void>;
 }
@@ -35,7 +36,7 @@ const TICKS_PER_TEST = 5;
 const LARGE_FILE_BYTES = 2 ** 28;
 
 export function createDiskWatch(
-  { clock, onChange, recover }: DiskWatchDeps,
+  { clock, onChange, onFailure, recover }: DiskWatchDeps,
   { directory, hangMs }: { readonly directory: string; readonly hangMs: number },
 ): DiskWatch {
   const calls = new Set<{ ageMs: number; readonly giveUp: () => void }>();
@@ -47,6 +48,7 @@ export function createDiskWatch(
 
   const note = (error: unknown): void => {
     failure = { text: messageOf(error), isRecent: true };
+    onFailure?.(error);
     onChange();
   };
   const observe: DiskWatch['observe'] = (call) => {

@@ -11,6 +11,7 @@
  *   pack-source         in which file each chunk of a pack lies
  *   chunk-index         finds the packs of a chunk
  *   pins-and-references packs that must not be evicted
+ *   compared-chunks     chunks that need no hash before they are copied
  * Writing
  *   pack-lifecycle      adds and removes packs
  *   piece-writer        writes pieces from peers

@@ -48,6 +48,8 @@ async function moveStaged(parts: PackCacheParts, pack: KnownPack, staged: Staged
     await rename(file.path, path);
     parts.files.adopt(path, file.handle);
     parts.files.markWritten(path);
+    using ownWrite = parts.compared.beginWrite(pack, file.handle);
+    ownWrite.add({ first: 0, count: pack.chunkCount });
     pack.isAnchored = false; // its directory has a new entry
     markStaged(parts, pack, staged);
   };

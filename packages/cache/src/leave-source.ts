@@ -44,7 +44,7 @@ export async function loseSource(
 
 type MoveParts = Pick<
   PackCacheParts,
-  'batcher' | 'directory' | 'files' | 'freeSpace' | 'lifecycle' | 'marks' | 'onAbsent' | 'reader'
+  'batcher' | 'compared' | 'directory' | 'files' | 'freeSpace' | 'lifecycle' | 'marks' | 'onAbsent' | 'reader'
 >;
 
 /**
@@ -108,13 +108,14 @@ async function copyToOwnFile(parts: MoveParts, pack: KnownPack, descriptor: Pack
   const damaged = createChunkSet(descriptor.chunkCount);
   const buffer = allocateBlock(limits.maxPieceBytes);
   const [target] = placesOf(undefined, descriptor, { first: 0, count: descriptor.chunkCount }) as [Place];
-  await withWritableFiles({ packs: parts.directory.packs, files: parts.files }, pack, [target], async (open) => {
+  await withWritableFiles({ ...parts, packs: parts.directory.packs }, pack, [target], async (open) => {
     const file = open.handleOf(target);
     for (const place of presentInSource(pack, descriptor)) {
       const bytes = buffer.subarray(0, bytesOfRun(descriptor, place));
       const bad = await readChecked(parts.reader, pack, descriptor, place, bytes);
       for (const chunk of bad) addChunk(damaged, chunk);
       if (bad.length < place.count) await writeFully(file, bytes, chunkOffset(descriptor, place.first));
+      if (bad.length === 0) open.noteVerified({ ...place, source: undefined });
     }
     await file.datasync();
   });

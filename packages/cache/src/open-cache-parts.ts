@@ -1,7 +1,8 @@
 import type { PackId } from '@quarry/content';
-import { createFileNames, createSemaphore } from '@quarry/runtime';
-import type { Clock, FileNames, Logger } from '@quarry/runtime';
+import { createFileNames, createSemaphore, hasReliableCtime } from '@quarry/runtime';
+import type { Clock, Comparisons, FileNames, Logger } from '@quarry/runtime';
 import { createChunkIndex } from './chunk-index.ts';
+import { createComparedChunks, NOTHING_COMPARED } from './compared-chunks.ts';
 import { packOfKey, unindexedPrefix } from './database-keys.ts';
 import type { Database } from './database.ts';
 import { createDescriptorFiles } from './descriptor-files.ts';
@@ -32,10 +33,11 @@ export interface PackCachePartsDeps {
   readonly database: Database;
   readonly directory: CacheDirectory;
   readonly fileNames?: FileNames | undefined;
+  readonly comparisons?: Comparisons | undefined;
 }
 
 export async function openPackCacheParts(deps: PackCachePartsDeps, settings: CacheSettings): Promise<PackCacheParts> {
-  const { clock, logger, database, directory, fileNames = createFileNames() } = deps;
+  const { clock, logger, database, directory, comparisons, fileNames = createFileNames() } = deps;
   const { packs } = directory;
   const { keepsDescriptors } = settings;
   const onPresent = createListeners<[PackId, number, number]>();
@@ -47,6 +49,8 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const emitAbsent = (pack: PackId): void => onAbsent.emit(pack);
 
   const files = createHandlePool(settings);
+  const compared =
+    comparisons && (await hasReliableCtime(packs)) ? createComparedChunks(comparisons) : NOTHING_COMPARED;
   const sources = createSourceFiles({ clock });
   const freeSpace = createFreeSpace({
     directory: directory.path,
@@ -78,13 +82,14 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
     images: directory.images,
     database,
     files,
+    compared,
     descriptors,
     exclusively,
     onAbsent: emitAbsent,
   });
   const onWritten = (bytes: number, isAwaited?: boolean): void => batcher.noteWritten(bytes, isAwaited);
   const reader = createPackReader({ packs, files, sources, marks, logger });
-  const writer = createPieceWriter({ packs, files, freeSpace, marks, reader, onWritten });
+  const writer = createPieceWriter({ packs, files, compared, freeSpace, marks, reader, onWritten });
 
   const indexing = createSemaphore(1);
   const index = createChunkIndex({
@@ -116,7 +121,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
     logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });
   }
   await indexTheRest(opened, database);
-  return { ...opened, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };
+  return { ...opened, compared, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };
 }
 
 /** Adds chunks to the index that the last process did not add. */

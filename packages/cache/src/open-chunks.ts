@@ -1,15 +1,20 @@
 import { open, type FileHandle } from 'node:fs/promises';
-import { addChunk, createChunkSet, hasChunk } from '@quarry/content';
-import type { OpenChunks, PackDescriptor } from '@quarry/content';
-import { errorCode } from '@quarry/runtime';
+import { addChunk, chunkLength, createChunkSet, endOfRun, findDiffering } from '@quarry/content';
+import type { ChunkRun, DigestRanges, OpenChunks, PackDescriptor } from '@quarry/content';
+import { errorCode, type FileRange } from '@quarry/runtime';
 import { ioError } from './errors.ts';
 import type { KnownPack } from './known-pack.ts';
 import { absentError } from './pack-reader.ts';
-import { bytesOfRun, isFilling, isInSource, placesOf, type PackSource, type Place } from './pack-source.ts';
+import { bytesBetween, bytesOfRun, isFilling, isInSource, placesOf } from './pack-source.ts';
+import type { PackSource, Place } from './pack-source.ts';
+import { firstAbsent } from './present-chunks.ts';
 import { packFile } from './cache-directory.ts';
 import type { PackCacheParts } from './cache-parts.ts';
 
-export type OpenParts = Pick<PackCacheParts, 'directory' | 'files' | 'sources' | 'marks'>;
+export type OpenParts = Pick<PackCacheParts, 'directory' | 'files' | 'compared' | 'sources' | 'marks'>;
+
+/** Number of chunks that the threads divide among them. */
+const HASHED_TOGETHER = 256;
 
 /**
  * See `ChunkFiles.open`. The caller is registered as a user of the pack. Drops the chunks of a file that is gone.
@@ -19,15 +24,17 @@ export async function openChunks(
   parts: OpenParts,
   pack: KnownPack,
   descriptor: PackDescriptor,
-  chunks: readonly number[],
+  runs: readonly ChunkRun[],
 ): Promise<OpenChunks> {
-  const findAbsent = (): number | undefined => chunks.find((chunk) => !hasChunk(pack.presence.present, chunk));
+  const findAbsent = (): number | undefined =>
+    runs.map((run) => firstAbsent(pack.presence, run)).find((chunk) => chunk !== undefined);
   for (;;) {
-    const absent = pack.isRemoved ? chunks[0] : findAbsent();
+    const absent = pack.isRemoved ? runs[0]?.first : findAbsent();
     if (absent !== undefined) throw absentError(pack.id, absent);
     const { failures } = pack;
     const { source, lossCount } = pack.presence;
-    const places = chunks.flatMap((first) => placesOf(source, descriptor, { first, count: 1 }));
+    const placesOfRuns = runs.map((run) => placesOf(source, descriptor, run));
+    const places = placesOfRuns.flat();
     await using opened = new AsyncDisposableStack();
     const handles = new Map<Place['source'], FileHandle | undefined>();
     for (const file of new Set(places.map((place) => place.source)))
@@ -39,16 +46,66 @@ export async function openChunks(
       continue;
     }
     const kept = opened.move();
+    const fileOf = ({ source: file }: Pick<Place, 'source'>): FileHandle => handles.get(file) as FileHandle;
     return {
-      ranges: places.map((place) => ({
-        fd: (handles.get(place.source) as FileHandle).fd,
-        position: place.position,
-        length: bytesOfRun(descriptor, place),
-      })),
+      ranges: placesOfRuns.map((ofRun) =>
+        ofRun.map((place) => ({
+          fd: fileOf(place).fd,
+          position: place.position,
+          length: bytesOfRun(descriptor, place),
+        })),
+      ),
+      async findDamaged(digestRanges, isInDoubt = () => true) {
+        const damaged: number[] = [];
+        for (const [file, inFile] of Map.groupBy(places, (place) => place.source)) {
+          const part = { pack, descriptor, places: inFile, file: fileOf({ source: file }), isOwnFile: !file };
+          damaged.push(...(await findDamagedIn(parts, part, digestRanges, isInDoubt)));
+        }
+        return damaged;
+      },
       isIntact: () => pack.failures === failures && findAbsent() === undefined,
       [Symbol.asyncDispose]: () => kept.disposeAsync(),
     };
   }
+}
+
+/** The places of a pack in one open file. */
+interface FilePart {
+  readonly pack: KnownPack;
+  readonly descriptor: PackDescriptor;
+  readonly places: readonly Place[];
+  readonly file: FileHandle;
+  readonly isOwnFile: boolean;
+}
+
+async function findDamagedIn(
+  { compared }: OpenParts,
+  { pack, descriptor, places, file, isOwnFile }: FilePart,
+  digestRanges: DigestRanges,
+  isInDoubt: (chunk: number) => boolean,
+): Promise<readonly number[]> {
+  const known = isOwnFile ? compared.select(pack, file) : undefined;
+  const chunks: number[] = [];
+  const ranges: FileRange[] = [];
+  for (const { first, count, position } of places)
+    for (let chunk = first; chunk < first + count; chunk += 1) {
+      if (known) chunk = endOfRun(known, chunk, first + count);
+      if (chunk === first + count || !isInDoubt(chunk)) continue;
+      chunks.push(chunk);
+      const length = chunkLength(descriptor, chunk);
+      ranges.push({ fd: file.fd, position: position + bytesBetween(descriptor, first, chunk), length });
+    }
+  const remember = isOwnFile && chunks.length > 0 ? await compared.beginPass(pack, file) : undefined;
+  const damaged: number[] = [];
+  for (let at = 0; at < chunks.length; at += HASHED_TOGETHER) {
+    const digests = await digestRanges(ranges.slice(at, at + HASHED_TOGETHER)).catch((error: unknown) => {
+      compared.noteError(error);
+      throw error;
+    });
+    damaged.push(...findDiffering(descriptor, chunks.slice(at, at + HASHED_TOGETHER), digests));
+  }
+  if (damaged.length === 0) remember?.(chunks);
+  return damaged;
 }
 
 /** Opens the source, or else the pack's own file. Undefined if it is missing or has changed. */

@@ -72,7 +72,8 @@ export async function openOptionalCache(
   const recover = async (): Promise<void> => {
     if (!slot.cache && !isClosed) await (opening ??= open().finally(() => (opening = undefined)));
   };
-  const watch = createDiskWatch({ clock, onChange, recover }, { directory, hangMs });
+  const onFailure = (error: unknown): void => deps.comparisons?.noteError(error);
+  const watch = createDiskWatch({ clock, onChange, onFailure, recover }, { directory, hangMs });
   try {
     await watch.limit(recover());
   } catch (error) {

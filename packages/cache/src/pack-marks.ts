@@ -1,6 +1,7 @@
 import { basename, dirname, join } from 'node:path';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
 import { createSemaphore, syncDirectory } from '@quarry/runtime';
+import type { ComparedChunks } from './compared-chunks.ts';
 import { packKey } from './database-keys.ts';
 import type { Database } from './database.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
@@ -40,6 +41,7 @@ export interface PackMarksDeps {
   readonly images: string;
   readonly database: Database;
   readonly files: HandlePool;
+  readonly compared: ComparedChunks;
   readonly descriptors: DescriptorFiles;
   /** Runs `work` while there is no flush. */
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
@@ -50,7 +52,7 @@ export interface PackMarksDeps {
 const SYNCS_AT_ONCE = 2;
 
 export function createPackMarks(deps: PackMarksDeps): PackMarks {
-  const { packs, images, database, files, descriptors } = deps;
+  const { packs, images, database, files, compared, descriptors } = deps;
   const syncing = createSemaphore(SYNCS_AT_ONCE);
   const unmarked = new Set<KnownPack>();
 
@@ -100,7 +102,9 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
           await syncFiles(path, together);
           for (const pack of together) marks.set(pack, taken.get(pack) as PresenceMark);
         } catch (error) {
+          compared.noteError(error);
           for (const pack of together) {
+            compared.forget(pack);
             pack.failures += 1;
             lost = ioError(error, `saving pack ${pack.id}`, { pack: pack.id });
             if (rollBack(pack.presence)) deps.onAbsent(pack.id);
@@ -122,6 +126,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
     drop: (pack, descriptor, chunks) =>
       deps.exclusively(async () => {
         if (pack.isRemoved) return 0;
+        compared.forget(pack);
         const dropped = dropPresent(pack.presence, descriptor, chunks);
         if (dropped > 0) deps.onAbsent(pack.id);
         await settleNow(pack);

@@ -1,12 +1,9 @@
 // Where the chunks of a pack lie. A pack can have one image file as its *source*. A chunk that has a place in the
 // source lies there, and any other chunk lies in the pack's own file.
 import { chunkLength, chunkOffset, NOWHERE, pieceChunks } from '@quarry/content';
-import type { PackDescriptor } from '@quarry/content';
+import type { ChunkRun, PackDescriptor } from '@quarry/content';
 
-export interface ChunkRun {
-  readonly first: number;
-  readonly count: number;
-}
+export type { ChunkRun };
 
 export interface SourceFile {
   readonly path: string;

@@ -1,6 +1,7 @@
 import { fullPieceMask, limits, maskedBytes, pieceChunks } from '@quarry/content';
 import type { PackDescriptor, VerifiedPiece } from '@quarry/content';
 import { createKeyedLock } from './calls.ts';
+import type { ComparedChunks } from './compared-chunks.ts';
 import { CacheError, ioError } from './errors.ts';
 import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
@@ -41,6 +42,7 @@ export interface PieceWriter {
 export interface PieceWriterDeps {
   readonly packs: string;
   readonly files: HandlePool;
+  readonly compared: ComparedChunks;
   readonly freeSpace: FreeSpace;
   readonly marks: PackMarks;
   readonly reader: PackReader;
@@ -80,10 +82,11 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
         const start = maskedBytes(descriptor, piece, mask & ((1 << (place.first - first)) - 1));
         const bytes = verified.bytes.subarray(start, start + bytesOfRun(descriptor, place));
         await writeFully(open.handleOf(place), bytes, place.position);
+        open.noteVerified(place);
       }
       open.markWritten(); // a flush may have synced the files meanwhile
     };
-    await withWritableFiles({ packs, files }, pack, places, write).catch((error: unknown) => {
+    await withWritableFiles(deps, pack, places, write).catch((error: unknown) => {
       throw ioError(error, `writing piece ${piece} of pack ${pack.id}`, { pack: pack.id, piece });
     });
     if (pack.isRemoved) throw absentError(pack.id, first);

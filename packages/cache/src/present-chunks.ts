@@ -5,6 +5,7 @@ import {
   chunksOf,
   copyChunkSet,
   createChunkSet,
+  endOfRun,
   hasChunk,
   isEmpty,
   maskedBytes,
@@ -219,8 +220,8 @@ function drop(presence: PresentChunks, chunk: number, bytes: number): void {
 
 /** Returns the first absent chunk of a run. */
 export function firstAbsent(presence: PresentChunks, { first, count }: ChunkRun): number | undefined {
-  for (let chunk = first; chunk < first + count; chunk += 1) if (!hasChunk(presence.present, chunk)) return chunk;
-  return undefined;
+  const end = endOfRun(presence.present, first, first + count);
+  return end < first + count ? end : undefined;
 }
 
 /** Splits a mask into runs of consecutive chunks. */

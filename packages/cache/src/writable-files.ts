@@ -1,4 +1,5 @@
 import type { FileHandle } from 'node:fs/promises';
+import type { ComparedChunks } from './compared-chunks.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { isFilling } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
@@ -10,6 +11,8 @@ export interface WritableFiles {
   handleOf(place: Place): FileHandle;
   /** Makes the next flush sync the files. */
   markWritten(): void;
+  /** Reports that a place has got verified chunks. */
+  noteVerified(place: Place): void;
 }
 
 /**
@@ -18,7 +21,7 @@ export interface WritableFiles {
  * @throws TypeError if a place is in a file that the cache must not write
  */
 export async function withWritableFiles<T>(
-  { packs, files }: { readonly packs: string; readonly files: HandlePool },
+  { packs, files, compared }: { readonly packs: string; readonly files: HandlePool; readonly compared: ComparedChunks },
   pack: KnownPack,
   places: readonly Place[],
   work: (open: WritableFiles) => Promise<T>,
@@ -37,13 +40,19 @@ export async function withWritableFiles<T>(
       if (isNew && path === ownPath) pack.isAnchored = false; // its directory has a new entry
       return next();
     });
-  const start = (): Promise<T> =>
-    work({
+  const start = async (): Promise<T> => {
+    const ownFile = handles.get(ownPath);
+    using ownWrite = ownFile && compared.beginWrite(pack, ownFile);
+    return await work({
       handleOf: (place) => handles.get(place.source?.path ?? ownPath) as FileHandle,
       markWritten() {
         for (const path of handles.keys()) files.markWritten(path);
       },
+      noteVerified(place) {
+        if (!place.source) ownWrite?.add(place);
+      },
     });
+  };
   const withSource = source ? (): Promise<T> => withFile(source.path, start) : start;
   return await (needsOwnFile ? withFile(ownPath, withSource) : withSource());
 }

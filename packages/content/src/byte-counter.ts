@@ -34,6 +34,8 @@ export interface DownloadEnd {
   readonly durationMs?: number | undefined;
   /** Time in which the client did not read. */
   readonly readerMs?: number | undefined;
+  /** Of a prepared disk: whether its data was cloned. */
+  readonly isCloned?: boolean | undefined;
   /** Header of a caller that traces its request (W3C Trace Context). */
   readonly traceparent?: string | undefined;
 }

@@ -30,6 +30,26 @@ export function hasChunk(set: ChunkSet, chunk: number): boolean {
   return (((set.bits[chunk >> 3] ?? 0) >> (chunk & 7)) & 1) === 1;
 }
 
+/** The first chunk from `first` on that is not in the set, or else `end`. */
+export function endOfRun(set: ChunkSet, first: number, end: number): number {
+  return skipEqual(set, first, end, 0xff);
+}
+
+/** The first chunk from `first` on that is in the set, or else `end`. */
+export function endOfGap(set: ChunkSet, first: number, end: number): number {
+  return skipEqual(set, first, end, 0);
+}
+
+/** Skips whole bytes that have this value. */
+function skipEqual({ bits }: ChunkSet, first: number, end: number, byte: number): number {
+  for (let chunk = first; chunk < end; ) {
+    const differing = (bits[chunk >> 3] ?? 0) ^ byte;
+    if ((differing >> (chunk & 7)) & 1) return chunk;
+    chunk = differing === 0 ? (chunk | 7) + 1 : chunk + 1;
+  }
+  return end;
+}
+
 export function addChunk(set: ChunkSet, chunk: number): void {
   set.bits[chunk >> 3] = (set.bits[chunk >> 3] ?? 0) | (1 << (chunk & 7));
 }

@@ -1,15 +1,17 @@
 // The promise: the ranges of files that a read yields have the bytes of the image, or the read fails.
+import { execSync } from 'node:child_process';
 import { existsSync, readdirSync, readlinkSync, writeSync } from 'node:fs';
 import { mkdtemp, open, readdir, rm, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { fullChunkSet, type PackId } from '@quarry/content';
-import type { ImageRange } from '@quarry/image';
-import { systemClock } from '@quarry/runtime';
+import { digestRangesSync, fullChunkSet, type DigestRanges, type PackId } from '@quarry/content';
+import { createCompute, type ImageRange } from '@quarry/image';
+import { createComparisons, hasReliableCtime, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { describeIf } from '../../../test/setup/describe-with.ts';
 import { anyImage, noise } from '../../image/test/support/any-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
 import { readRanges } from '../../image/test/support/read-batches.ts';
@@ -24,11 +26,21 @@ async function start(image: Uint8Array) {
   const seeder = createTestNode();
   const found = await ingestBytes(seeder, image);
   const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
-  const cache = await createDiskCache({ ...seeder, clock: systemClock }, { directory: root, reserveBytes: 0 });
+  const state = { nowMs: 0, hashedBytes: 0 };
+  // No file is too young for its pass to count.
+  const comparisons = createComparisons({ now: () => state.nowMs, wallMs: () => Date.now() + 3000 });
+  const deps = { ...seeder, clock: systemClock, comparisons };
+  const cache = await createDiskCache(deps, { directory: root, reserveBytes: 0 });
+  const digestRanges: DigestRanges = async (ranges) => {
+    for (const { length } of ranges) state.hashedBytes += length;
+    return digestRangesSync(ranges);
+  };
+  const compute = { ...createCompute({ maxThreads: 0 }), digestRanges };
   const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
-  const file = openImageFile({ ...node, clock: systemClock }, found);
+  const file = openImageFile({ ...node, compute, clock: systemClock }, found);
   return {
     root,
+    state,
     node,
     file,
     async packFiles(): Promise<string[]> {
@@ -54,6 +66,9 @@ async function readAll(file: ImageFile, wanted: readonly ImageRange[]): Promise<
     parts.push(ranges.length > 0 ? readRanges(ranges) : Buffer.alloc(length));
   return Buffer.concat(parts);
 }
+
+/** The kernel's clock ticks at least every 10 ms. A write in the tick of the cache's own one would keep the ctime. */
+const awaitTick = (): Promise<void> => systemClock.sleep(15);
 
 const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<void>>> = {
   async none() {},
@@ -81,11 +96,64 @@ test('reads yield their ranges, whatever has happened to the files of the cache 
         const wanted = ends.map(([from = 0, to = 0]) => ({ from, to }));
         const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
         expect((await readAll(host.file, wanted)).equals(expected)).toBe(true);
+        await host.node.cache.sync();
+        await awaitTick();
         for (const path of await host.packFiles()) await DAMAGES[damage]?.(path, at);
       }
     },
   );
   await fc.assert(property, { numRuns: propertyRuns(25) });
+});
+
+describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 'a copy', () => {
+  const image = noise(40 * CHUNK, 4);
+  const WEEK_MS = 7 * 24 * 3_600_000;
+  async function startWithHalf() {
+    const host = await start(image);
+    await host.file.fill([{ from: 0, to: image.length / 2 }]);
+    const [path = ''] = await host.packFiles();
+    /** Completes the copy, checks its bytes, and resolves to the part of them that was hashed. */
+    const read = async (): Promise<number> => {
+      await host.file.fill();
+      await host.node.cache.sync();
+      host.state.hashedBytes = 0;
+      expect((await readAll(host.file, [{ from: 0, to: image.length }])).equals(image)).toBe(true);
+      return host.state.hashedBytes / image.length;
+    };
+    return { ...host, path, read };
+  }
+
+  test('needs no hash for seven days after its chunks have arrived, and then one', async () => {
+    await using host = await startWithHalf();
+    expect(await host.read()).toBe(0);
+    host.state.nowMs = WEEK_MS - 1;
+    expect(await host.read()).toBe(0);
+    host.state.nowMs = WEEK_MS;
+    expect([await host.read(), await host.read()]).toEqual([1, 0]);
+  });
+
+  test.for([
+    ['a write that keeps the mtime', 'touch -r $0 t && dd if=/dev/urandom of=$0 count=1 conv=notrunc && touch -r t $0'],
+    ['a direct write', 'dd if=/dev/urandom of=$0 bs=4k count=1 conv=notrunc oflag=direct'],
+    ['a punched hole', 'fallocate --punch-hole --length 4096 $0'],
+    ['a zeroed range', 'fallocate --zero-range --length 4096 $0'],
+    ['a cut and an extension', 'cp $0 t && truncate -s 4096 $0 && truncate -r t $0'],
+    ['a copy over it', 'head -c $(stat -c %s $0) /dev/urandom > t && cp -p --reflink=auto t $0'],
+  ] as const)('is right after %s, also if the cache writes to it afterwards', async ([, command]) => {
+    await using host = await startWithHalf();
+    for (let round = 0; round < 2; round += 1) {
+      await awaitTick();
+      execSync(command.replaceAll('$0', host.path), { cwd: host.root, stdio: 'pipe' });
+      expect(await host.read()).toBeGreaterThan(0);
+    }
+  });
+});
+
+test('a long copy comes in one range', async () => {
+  await using host = await start(noise(300 * CHUNK, 5));
+  await host.file.fill();
+  const batches = await Array.fromAsync(host.file.readFiles([{ from: 1, to: 300 * CHUNK }]), ({ ranges }) => ranges);
+  expect(batches).toMatchObject([[{ position: 1, length: 300 * CHUNK - 1 }]]);
 });
 
 test('scattered chunks come in one batch, whose descriptors cannot write', async () => {

@@ -1,5 +1,5 @@
 // Finds which packs and chunks a range needs, and where each chunk lies in the image.
-import { addRun, chunkNeeds, createChunkSet, hasChunk } from '@quarry/content';
+import { addRun, chunkNeeds, createChunkSet, endOfRun } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { ImageError } from './image-error.ts';
 import { checkUse, extentAtOffset, imageSteps, type ImageRange, type ImageStep } from './image-steps.ts';
@@ -75,8 +75,7 @@ function addStepNeeds(needs: Map<PackId, ChunkSet>, { parts }: ImageStep): void 
 }
 
 export function hasRun(set: ChunkSet | undefined, first: number, count: number): boolean {
-  for (let chunk = first; chunk < first + count; chunk += 1) if (!set || !hasChunk(set, chunk)) return false;
-  return true;
+  return count === 0 || (set !== undefined && endOfRun(set, first, first + count) === first + count);
 }
 
 /** Bytes of the image that are not in long runs of zeros: what its file takes on a disk. */

@@ -11,7 +11,7 @@ export type { BlockReader, BlockReaderDeps } from './block-reader.ts';
 export { checkDestination, checkRoom } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginCacheFile, linkCacheFile, type CacheFileOptions } from './file/cache-file.ts';
-export { digestRangesOf, imageChunks, type ImageChunk } from './image-chunks.ts';
+export { digestRangesOf, imageRuns, offsetInImage } from './image-runs.ts';
 export { ImageError, cacheFailure, type ImageErrorCode } from './image-error.ts';
 export { dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
@@ -31,7 +31,14 @@ export {
   withoutThoseInUse,
   type RemovedImage,
 } from './remove-image.ts';
-export { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, selectRanges } from './select-chunks.ts';
+export {
+  bytesInRanges,
+  chunksInImage,
+  chunksInSets,
+  findAbsentRanges,
+  selectRanges,
+  withoutChunksOf,
+} from './select-chunks.ts';
 export type { ChunkTest } from './select-chunks.ts';
 export { readCachedImage, writeCachedImage, type CachedImageDeps } from './cached-image.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';

@@ -37,7 +37,7 @@ export const imageDefaults = {
   unhashedBlocksPerThread: 4,
   /** Chunks that a thread reads and hashes in one task: about 4 MiB. */
   rangesPerTask: 64,
-  /** Chunks that are located in files, checked and passed on together: about 16 MiB. */
+  /** Chunks of a file outside of the cache that are checked and copied together: about 16 MiB. */
   chunksPerBatch: 256,
   /** A read takes at most this many bytes from the cache at once. */
   stepBytes: (1 * MIB) as number,

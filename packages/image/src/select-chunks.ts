@@ -1,5 +1,5 @@
 /** Selects chunks of a manifest that is cut every 64 KiB, as each raw image is. That needs no descriptors. */
-import { addRun, createChunkSet, hasChunk, limits } from '@quarry/content';
+import { addRun, createChunkSet, endOfGap, endOfRun, hasChunk, limits } from '@quarry/content';
 import type { ChunkSet, Manifest, PackId, PackCache } from '@quarry/content';
 import { extentAtOffset, rangeOf, type ImageRange } from './image-steps.ts';
 
@@ -18,13 +18,17 @@ export function chunksInSets(sets: ReadonlyMap<PackId, ChunkSet | undefined>): C
 
 /** Selects the chunks that the ranges touch. Default: all chunks of the image. */
 export function chunksInImage(manifest: Manifest, ranges?: readonly ImageRange[]): ChunkTest {
+  return chunksInSets(setsOf(manifest, ranges));
+}
+
+function setsOf(manifest: Manifest, ranges: readonly ImageRange[] | undefined): ReadonlyMap<PackId, ChunkSet> {
   const sets = new Map<PackId, ChunkSet>();
   for (const { pack, first, count } of runsIn(manifest, ranges)) {
     const set = sets.get(pack) ?? createChunkSet(limits.maxChunksPerPack);
     addRun(set, first, count);
     sets.set(pack, set);
   }
-  return chunksInSets(sets);
+  return sets;
 }
 
 /** The parts of the ranges whose chunks pass the test, in whole chunks and without zeros. Default: of the image. */
@@ -34,10 +38,7 @@ export function selectRanges(manifest: Manifest, test: ChunkTest, ranges?: reado
     for (let i = 0; i < count; i += 1) {
       if (!test(pack, first + i)) continue;
       const from = offset + i * CHUNK_BYTES;
-      const to = Math.min(from + CHUNK_BYTES, manifest.imageBytes);
-      const last = selected.at(-1);
-      if (last?.to === from) last.to = to;
-      else selected.push({ from, to });
+      append(selected, from, Math.min(from + CHUNK_BYTES, manifest.imageBytes));
     }
   return selected;
 }
@@ -48,8 +49,42 @@ export function findAbsentRanges(
   manifest: Manifest,
   ranges?: readonly ImageRange[],
 ): ImageRange[] {
-  const isPresent = chunksInSets(new Map(manifest.packs.map((pack) => [pack, cache.present(pack)])));
-  return selectRanges(manifest, (pack, chunk) => !isPresent(pack, chunk), ranges);
+  return selectOutside(manifest, new Map(manifest.packs.map((pack) => [pack, cache.present(pack)])), ranges);
+}
+
+/** Like `selectRanges`, for the chunks that none of the `others` touches. */
+export function withoutChunksOf(
+  manifest: Manifest,
+  ranges: readonly ImageRange[],
+  others: readonly ImageRange[],
+): ImageRange[] {
+  return ranges.length === 0 ? [] : selectOutside(manifest, setsOf(manifest, others), ranges);
+}
+
+/** Works on runs, because a test of each chunk would take seconds for a disk of 1 TiB. */
+function selectOutside(
+  manifest: Manifest,
+  sets: ReadonlyMap<PackId, ChunkSet | undefined>,
+  ranges: readonly ImageRange[] | undefined,
+): ImageRange[] {
+  const selected: { from: number; to: number }[] = [];
+  for (const { pack, first, count, offset } of runsIn(manifest, ranges)) {
+    const set = sets.get(pack);
+    const end = first + count;
+    for (let chunk = set ? endOfRun(set, first, end) : first; chunk < end; ) {
+      const from = offset + (chunk - first) * CHUNK_BYTES;
+      chunk = set ? endOfGap(set, chunk, end) : end;
+      append(selected, from, Math.min(offset + (chunk - first) * CHUNK_BYTES, manifest.imageBytes));
+      if (set) chunk = endOfRun(set, chunk, end);
+    }
+  }
+  return selected;
+}
+
+function append(ranges: { from: number; to: number }[], from: number, to: number): void {
+  const last = ranges.at(-1);
+  if (last?.to === from) last.to = to;
+  else ranges.push({ from, to });
 }
 
 /** The size of the ranges together. */

@@ -3,7 +3,7 @@ export { provideBaseDirectory } from './base-directory.ts';
 export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findings.ts';
 export { createNovaApi, findNovaUrl } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
-export { openBaseFile } from './open-base-file.ts';
+export { basePathOf, openBaseFile } from './open-base-file.ts';
 export { findUnfitFileSystem, parseNovaConfig } from './placer/nova-config.ts';
 export { createPlacerClient } from './placer/placer-client.ts';
 export { isDirectoryOfNova } from './placer/running-nova.ts';

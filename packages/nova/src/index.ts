@@ -9,7 +9,7 @@
  *                                ▲          └─────▶ UUID/disk, an overlay on the base image
  *                    base image in _base
  *
- * The node hashes the file of the base image unless it has done so recently (`prepare/base-digests.ts`), and begins to
+ * The node hashes the file of the base image unless it knows its digests (`prepare/base-digests.ts`), and begins to
  * fetch meanwhile (`prepare/fetch-early.ts`). It sends the placer descriptors of the cache's files, with the ranges of
  * the changed clusters (`placer/disk-messages.ts`). The placer clones or copies them into the disk.
  *
@@ -18,6 +18,7 @@
  * room for the changes, and whole if not. docs/design.md has the rules that all of this must keep.
  */
 export { checkBaseFiles } from './doctor/check-base-files.ts';
+export { checkClones } from './doctor/check-clones.ts';
 export { checkDisks } from './doctor/check-disks.ts';
 export { verifyBaseFiles, type SignedForms } from './doctor/verify-base-files.ts';
 export { watchNovaUse, type NovaUse } from './doctor/watch-nova-use.ts';
@@ -25,6 +26,7 @@ export { findLazyInstances, removeOwnFiles } from './lazy-instances.ts';
 export { createNovaFileNames } from './nova-file-names.ts';
 export { createPlacerClient } from './placer/placer-client.ts';
 export type { Placer } from './placer/placer.ts';
+export { createBaseDigests, type BaseDigests } from './prepare/base-digests.ts';
 export { createLinkService } from './prepare/link-service.ts';
 export type { PreparerObserver, PreparerRoom } from './prepare/preparer-deps.ts';
 export { createPreparer } from './prepare/preparer.ts';

@@ -9,9 +9,15 @@ import { baseFilesOf } from './placer/instance-files.ts';
  */
 export async function openBaseFile(instancesPath: string, image: string): Promise<FileHandle | undefined> {
   try {
-    const { base } = baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, image);
-    return await open(base, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+    return await open(
+      basePathOf(instancesPath, image),
+      constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK,
+    );
   } catch {
     return undefined; // the caller has other sources
   }
+}
+
+export function basePathOf(instancesPath: string, image: string): string {
+  return baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, image).base;
 }

@@ -1,12 +1,14 @@
-// The promise: digests are those of the bytes that the file has now, and an unchanged file is read once an hour.
+// The promise: digests are those of the bytes that the file has now, and an unchanged file is read once a week.
 import { execSync } from 'node:child_process';
-import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { closeSync, existsSync, mkdtempSync, openSync, readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { digestOf, digestRangesSync, isZero } from '@quarry/content';
-import { systemClock, type FileRange } from '@quarry/runtime';
+import { createComparisons, createVirtualClock, systemClock, type FileRange } from '@quarry/runtime';
 import { native } from '@quarry/runtime/linux';
-import { expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { canMount, mountPrivately, XFS } from '../../../test/integration/support/private-mount.ts';
 import { describeIf, describeWith } from '../../../test/setup/describe-with.ts';
 import { noise } from '../../image/test/support/any-image.ts';
 import { createBaseDigests } from '../src/prepare/base-digests.ts';
@@ -15,7 +17,7 @@ import { missingForCtime } from './support/nova-host.ts';
 
 const CLUSTER = 65536;
 const BYTES = 16 * CLUSTER;
-const HOUR_MS = 3_600_000;
+const WEEK_MS = 7 * 24 * 3_600_000;
 const { signal } = new AbortController();
 
 /** The clock gives the base file the age `ageMs` whenever a pass begins. */
@@ -26,12 +28,16 @@ function start({ ageMs = 2100, parent = tmpdir() } = {}) {
   writeFileSync(path, noise(BYTES, 1).fill(0, 3 * CLUSTER, 5 * CLUSTER));
   writeFileSync(join(directory, 'other'), noise(BYTES, 2));
   const state = { nowMs: 0, readBytes: 0 };
-  const clock = { ...systemClock, now: () => state.nowMs, wallMs: () => statSync(path).ctimeMs + ageMs };
+  const timers = createVirtualClock();
+  const wallMs = (): number => (statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0) + ageMs;
+  const clock = { ...timers, now: () => state.nowMs, wallMs };
+  const comparisons = createComparisons(clock);
   const digestRanges = async (ranges: readonly FileRange[]): Promise<Uint8Array> => {
     for (const { length } of ranges) state.readBytes += length;
     return digestRangesSync(ranges);
   };
-  const baseDigests = createBaseDigests({ clock, compute: { digestRanges } });
+  const baseDigests = createBaseDigests({ clock, comparisons, compute: { digestRanges } }, directory);
+  onTestFinished(() => baseDigests.close());
   /** Checks the digests, and resolves to the bytes that were read for them. */
   const read = async (): Promise<number> => {
     const earlierBytes = state.readBytes;
@@ -44,7 +50,7 @@ function start({ ageMs = 2100, parent = tmpdir() } = {}) {
     }
     return state.readBytes - earlierBytes;
   };
-  return { directory, path, state, baseDigests, read };
+  return { directory, path, state, timers, comparisons, baseDigests, read };
 }
 
 /** A real pass waits two seconds for this. The kernel's clock ticks at least every 10 ms. */
@@ -58,14 +64,7 @@ test.skipIf(!existsSync('/dev/shm'))('a file on tmpfs is read each time', async 
 });
 
 describeIf(missingForCtime, 'on a disk', () => {
-  test('an unchanged file is read once an hour', async () => {
-    const { state, read } = start();
-    expect([await read(), await read()]).toEqual([BYTES, 0]);
-    state.nowMs = HOUR_MS - 1;
-    expect(await read()).toBe(0);
-    state.nowMs = HOUR_MS;
-    expect([await read(), await read()]).toEqual([BYTES, 0]);
-  });
+  test('an unchanged file is read once a week, and after an I/O error', () => expectPasses(start()));
 
   test.for([1900, -5000])('a file with the age %i ms is read each time', async (ageMs) => {
     const { read } = start({ ageMs });
@@ -95,11 +94,58 @@ describeIf(missingForCtime, 'on a disk', () => {
     writeFileSync(path, noise(BYTES, 3));
     expect(await bytesFor(0)).toBe(CLUSTER);
   });
+});
+
+async function expectPasses({ state, comparisons, read }: ReturnType<typeof start>): Promise<void> {
+  expect([await read(), await read()]).toEqual([BYTES, 0]);
+  state.nowMs = WEEK_MS - 1;
+  comparisons.noteError(Object.assign(new Error('full'), { code: 'ENOSPC' }));
+  expect(await read()).toBe(0);
+  state.nowMs = WEEK_MS;
+  expect([await read(), await read()]).toEqual([BYTES, 0]);
+  comparisons.noteError(new Error('a read has failed', { cause: Object.assign(new Error('bad'), { code: 'EIO' }) }));
+  expect([await read(), await read()]).toEqual([BYTES, 0]);
+}
+
+const OVERLAY = 'qemu-img create -f qcow2 -F raw -b base disk && qemu-io -c "write 0 4k" disk';
+const HOLE = 'fallocate --punch-hole --offset 192K --length 128K base';
+const INTO_HOLE = 'dd if=other of=base bs=4k count=1 seek=50 conv=notrunc';
+/** The name, the command, and a command before the first pass. */
+const CHANGES: readonly (readonly [string, string, string?])[] = [
+  ['a commit of an overlay', `${OVERLAY} && qemu-img commit disk`],
+  ['a write that keeps the mtime', 'touch -r base t && dd if=other of=base count=1 conv=notrunc && touch -r t base'],
+  ['a direct write', 'qemu-io -f raw -n -i native -c "write 0 4k" base'],
+  ['a write into a hole', INTO_HOLE, HOLE],
+  ['a write into a preallocated hole', INTO_HOLE, `${HOLE} && fallocate --offset 192K --length 128K base`],
+  ['a punched hole', 'fallocate --punch-hole --length 4096 base'],
+  ['a zeroed range', 'fallocate --zero-range --length 4096 base'],
+  ['a cut and an extension', 'truncate -s 4096 base && truncate -r other base'],
+  ['a copy over it', 'cp -p --reflink=auto other base'],
+  ['its replacement', 'touch -r base other && mv other base'],
+];
+
+/** `touchedBytes` are read after a touch. */
+function testChanges(parent: () => string, touchedBytes: number, changes = CHANGES): void {
+  const expectAfter = async (command: string, readBytes: number, before = 'true'): Promise<void> => {
+    const { directory, read } = start({ parent: parent() });
+    execSync(before, { cwd: directory });
+    await read();
+    await awaitTick();
+    execSync(command, { cwd: directory, stdio: 'pipe' });
+    expect([await read(), await read()]).toEqual([readBytes, 0]);
+  };
+  describeWith(['qemu-utils'], 'a base file', () => {
+    test.for(changes)('has the right digests after %s', ([, command, before]) => expectAfter(command, BYTES, before));
+    test('needs no pass after the write and rebase of an overlay', () =>
+      expectAfter(`${OVERLAY} && qemu-img rebase -F raw -b base disk`, 0));
+    test(`needs ${touchedBytes} bytes after Nova's touch and libvirt's chown`, () =>
+      expectAfter('touch base && chown "$(id -u)" base', touchedBytes));
+  });
 
   test('a write through an older mapping is noticed', async () => {
     const PROT_READ_WRITE = 3;
     const MAP_SHARED = 1;
-    const { path, read } = start();
+    const { path, read } = start({ parent: parent() });
     const { koffi, libc } = native();
     const fd = openSync(path, 'r+');
     const map = libc.func('void *mmap(void *, size_t, int, int, int, long)');
@@ -113,29 +159,60 @@ describeIf(missingForCtime, 'on a disk', () => {
     mapped.fill(2, 0, 8);
     expect(await read()).toBe(BYTES);
   });
+}
 
-  describeWith(['qemu-utils'], 'a base file', () => {
-    const overlay = 'qemu-img create -f qcow2 -F raw -b base disk && qemu-io -c "write 0 4k" disk';
-    test.for([
-      ['a commit of an overlay', BYTES, `${overlay} && qemu-img commit disk`],
-      [
-        'a write that keeps the mtime',
-        BYTES,
-        'touch -r base t && dd if=other of=base count=1 conv=notrunc && touch -r t base',
-      ],
-      ['a direct write', BYTES, 'qemu-io -f raw -n -c "write 0 4k" base'],
-      ['a punched hole', BYTES, 'fallocate --punch-hole --length 4096 base'],
-      ['a cut and an extension', BYTES, 'truncate -s 0 base && truncate -r other base'],
-      ['a copy over it', BYTES, 'cp -p --reflink=auto other base'],
-      ['its replacement', BYTES, 'touch -r base other && mv other base'],
-      ['a touch', BYTES, 'touch base'],
-      ['the write and rebase of an overlay', 0, `${overlay} && qemu-img rebase -F raw -b base disk`],
-    ] as const)('has the right digests after %s', async ([, readBytes, command]) => {
-      const { directory, read } = start();
-      await read();
-      await awaitTick();
-      execSync(command, { cwd: directory, stdio: 'pipe' });
-      expect(await read()).toBe(readBytes);
-    });
+describeIf(missingForCtime, 'changes without clones', () => testChanges(tmpdir, BYTES));
+
+describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'on XFS', () => {
+  let root: string;
+  let disk: Awaited<ReturnType<typeof mountPrivately>>;
+  beforeAll(async () => {
+    root = mkdtempSync(join(tmpdir(), 'quarry-xfs-'));
+    disk = await mountPrivately(XFS, join(root, 'disk'));
+  });
+  afterAll(async () => {
+    await disk.close();
+    rmSync(root, { recursive: true });
+  });
+
+  testChanges(() => disk.path, 0, [...CHANGES, ['a clone of its own block', 'xfs_io -c "reflink base 0 8k 4k" base']]);
+
+  test('a young file is read once a week, and after an I/O error', () =>
+    expectPasses(start({ parent: disk.path, ageMs: 0 })));
+
+  test('a pass in advance is paced, spares the next one, and is renewed after half a week', async () => {
+    const { path, state, baseDigests, read } = start({ parent: disk.path });
+    let pacedBytes = 0;
+    const pacedAt = async (nowMs: number): Promise<number> => {
+      [state.nowMs, pacedBytes] = [nowMs, 0];
+      await baseDigests.readAhead(path, { signal, pace: async (bytes) => void (pacedBytes += bytes) });
+      return pacedBytes;
+    };
+    expect([await pacedAt(0), await pacedAt(WEEK_MS / 3), await pacedAt(WEEK_MS / 2)]).toEqual([BYTES, 0, BYTES]);
+    state.nowMs = WEEK_MS;
+    expect(await read()).toBe(0);
+  });
+
+  test('only a file that is as new as its download counts as compared', async () => {
+    const readAfterLearning = async (beganWallMs: number): Promise<number> => {
+      const { path, baseDigests, read } = start({ parent: disk.path });
+      await baseDigests.learn(path, beganWallMs, () => start().baseDigests.read(path, { signal }));
+      return await read();
+    };
+    expect([await readAfterLearning(Date.now()), await readAfterLearning(Date.now() + 600_000)]).toEqual([0, BYTES]);
+  });
+
+  test('the clone of a deleted base file ends', async () => {
+    const { directory, path, timers, read } = start({ parent: disk.path });
+    await read();
+    const countOpen = (): number =>
+      readdirSync('/proc/self/fd').filter(
+        (fd) => existsSync(`/proc/self/fd/${fd}`) && readlinkSync(`/proc/self/fd/${fd}`).includes(basename(directory)),
+      ).length;
+    await timers.advance(10_000);
+    expect(countOpen()).toBe(2);
+    rmSync(path);
+    await timers.advance(10_000);
+    await expect.poll(countOpen).toBe(0);
   });
 });

@@ -56,7 +56,7 @@ function* encodeHead(disk: OverlayDisk, layout: Layout): Generator<Uint8Array<Ar
   writeHeader(head, disk, layout);
   for (let i = 0; i < layout.refcountBlocks; i += 1) writeEntry(view, REFCOUNT_TABLE, i, FIRST_REFCOUNT_BLOCK + i, 0);
   const refcounts = FIRST_REFCOUNT_BLOCK * CLUSTER_BYTES;
-  for (let cluster = 0; cluster < layout.end; cluster += 1) head[refcounts + cluster * 2 + 1] = 1;
+  Buffer.from(head.buffer, refcounts, 2 * layout.end).fill(Uint8Array.of(0, 1));
   for (const [i, table] of layout.l2.entries()) if (table !== 0) writeEntry(view, layout.l1, i, table, IS_ONLY_USER);
   yield head;
 
@@ -82,7 +82,8 @@ function layOut({ virtualBytes, data, zeroed = NO_CLUSTERS }: OverlayDisk): Layo
   const l1Entries = Math.ceil(virtualBytes / CLUSTER_BYTES / ENTRIES_PER_TABLE);
   const l1Clusters = Math.ceil((l1Entries * ENTRY_BYTES) / CLUSTER_BYTES);
   const l2 = new Uint32Array(l1Entries);
-  for (const clusters of [data, zeroed]) for (const cluster of clusters) l2[tableOf(cluster)] = 1;
+  // An iterator would take seconds for a disk of 1 TiB.
+  for (const clusters of [data, zeroed]) for (let i = 0; i < clusters.length; i += 1) l2[tableOf(clusters[i])] = 1;
   const l2Tables = l2.reduce((sum, isUsed) => sum + isUsed, 0);
   // The refcount blocks count themselves, too.
   const counted = FIRST_REFCOUNT_BLOCK + l1Clusters + l2Tables + data.length;

@@ -54,6 +54,8 @@ export function untilAborted(signal: AbortSignal): Promise<void> {
 /** Runs at most `limit` functions at the same time. The others wait in the order of their calls. */
 export interface Semaphore {
   run<T>(work: () => Promise<T>, options?: AbortOptions): Promise<T>;
+  /** Like `run`, for work that lasts until the result is disposed. A second disposal has no effect. */
+  acquire(options?: AbortOptions): Promise<Disposable>;
   readonly active: number;
   readonly waiting: number;
 }
@@ -89,6 +91,12 @@ export function createSemaphore(limit: number): Semaphore {
       } finally {
         exit();
       }
+    },
+    async acquire({ signal } = {}) {
+      await enter(signal);
+      const held = new DisposableStack();
+      held.defer(exit);
+      return held;
     },
     get active() {
       return active;

@@ -9,6 +9,8 @@ export { createClientConnections } from './client-connections.ts';
 export type { ClientConnections } from './client-connections.ts';
 export { CodedError, codesOf, errorCode, isCodedError, messageOf } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
+export { createComparisons, hasReliableCtime, stampOf } from './comparisons.ts';
+export type { Comparison, Comparisons } from './comparisons.ts';
 export { createExpiringMap, setRecent } from './expiring-map.ts';
 export type { ExpiringMap } from './expiring-map.ts';
 export {

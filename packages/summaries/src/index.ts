@@ -226,6 +226,8 @@ export interface DownloadSummary extends DownloadOnHost {
   readonly bottleneck?: Bottleneck | undefined;
   /** Why all data came from the origin or a seeder, such as `no other host had the image`. */
   readonly whyNotShared?: string | undefined;
+  /** How the changes of a prepared disk got into it. `fetched`: some were not on this host. */
+  readonly changes?: 'cloned' | 'copied' | 'fetched' | undefined;
   /** Set for an unshelve that got no prepared disk, or whose bytes came from the store. */
   readonly slowUnshelve?: UnshelveCause | undefined;
 }

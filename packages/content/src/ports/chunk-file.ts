@@ -1,12 +1,16 @@
 import type { Abortable, AbortOptions, FileRange } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
+import type { DigestRanges } from '../digest-ranges.ts';
 import type { PackId } from '../ids.ts';
 
-/** Consecutive whole pieces of a pack, given as its first chunk and its number of chunks. */
-export interface PieceRun {
+/** Consecutive chunks of a pack. */
+export interface ChunkRun {
   readonly first: number;
   readonly count: number;
 }
+
+/** A run of whole pieces. */
+export type PieceRun = ChunkRun;
 
 /**
  * The open files with the chunks of a `PieceRun`. They can be sent to another thread. Chunks are counted from the
@@ -38,8 +42,13 @@ export interface WriteTarget extends ChunkFile {
  * stay valid until the disposal, whatever the cache does, and the cache never writes other bytes to these ranges.
  */
 export interface OpenChunks extends AsyncDisposable {
-  /** One range for each chunk. Its digest was not checked. */
-  readonly ranges: readonly FileRange[];
+  /** For each run, the ranges that have its bytes, in order. They were not checked. */
+  readonly ranges: readonly (readonly FileRange[])[];
+  /**
+   * Resolves to the chunks that differ from their digests. It does not read chunks whose comparison is still valid, nor
+   * those that fail `isInDoubt`. Rejects with the errors of `digestRanges`.
+   */
+  findDamaged(digestRanges: DigestRanges, isInDoubt?: (chunk: number) => boolean): Promise<readonly number[]>;
   /**
    * Whether the cache has lost none of the chunks since they were opened. A copy counts only if this holds after it.
    */
@@ -56,8 +65,8 @@ export interface ChunkFiles {
    * missing or has changed. Rejects with CACHE_PACK_UNKNOWN.
    */
   read(pack: PackId, run: PieceRun, use: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
-  /** Opens chunks in any order. Rejects as `PackCache.readChunks`, and works for the same packs. */
-  open(pack: PackId, chunks: readonly number[], options?: AbortOptions): Promise<OpenChunks>;
+  /** Opens runs in any order. Rejects as `PackCache.readChunks`, and works for the same packs. */
+  open(pack: PackId, runs: readonly ChunkRun[], options?: AbortOptions): Promise<OpenChunks>;
   /**
    * Calls `write` with a target for the absent chunks of a run that are in `chunks`, unless there are none.
    * The written chunks become present as by `writePiece`: at each announcement, and when `write` settles or rejects.

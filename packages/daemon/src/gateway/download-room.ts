@@ -15,7 +15,7 @@ export interface DownloadRoomDeps {
 }
 
 interface WantedDownload {
-  /** What the client gets. */
+  /** The bytes that the client gets. */
   readonly lengthBytes: number;
   /** Whether Nova writes a second file of about this size afterwards. */
   readonly isConverted: boolean;

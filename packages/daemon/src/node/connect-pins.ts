@@ -3,7 +3,7 @@ import { imageOfRawImage, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
-import { openBaseFile } from '@quarry/nova/host';
+import { basePathOf, openBaseFile } from '@quarry/nova/host';
 import { createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf } from '../config/nova-section.ts';
@@ -31,7 +31,8 @@ const MAX_NAMES = 5;
 export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   const { base, disk, operator, cluster } = parts;
   const { warnings } = base;
-  const { self, cache } = disk;
+  const { self, cache, baseDigests } = disk;
+  const nova = novaSectionOf(base.config);
   const { swarm, metrics } = cluster;
   const isSeeder = self.role === 'seeder';
   /** A reload of the configuration changes them. */
@@ -40,6 +41,9 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   const { pins, requestPins } = await openPins(
     {
       ...cluster.fileDeps,
+      // So a base file is not read a second time when its chunks are taken.
+      compute: { ...disk.compute, digestRanges: baseDigests.digestRanges },
+      linkBytesPerSecond: cluster.linkBytesPerSecond,
       hasLostRecords: disk.hasLostRecords,
       downloads: cluster.downloads,
       network: cluster.network,
@@ -58,7 +62,10 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
         const maxWithBasesBytes = MAX_PINNED_PART * allowedBytes;
         return { maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
-      openBaseFile: (image) => openBaseFile(novaSectionOf(base.config).instancesPath, image),
+      openBaseFile: (image) => openBaseFile(nova.instancesPath, image),
+      async readBaseFile(image, options) {
+        if (nova.url !== '') await baseDigests.readAhead(basePathOf(nova.instancesPath, image), options);
+      },
       async deleteCopy(image) {
         if (!cluster.downloads.running().some((download) => download.image === image)) await parts.forget(image);
       },

@@ -1,15 +1,16 @@
 import { readdir, realpath } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
-import { createNovaFileNames, createPlacerClient, type Placer } from '@quarry/nova';
-import { errorCode, isTimeout, makeDirectory, messageOf, openFileLimit, unlessAborted, within } from '@quarry/runtime';
+import { createBaseDigests, createNovaFileNames, createPlacerClient, type Placer } from '@quarry/nova';
+import { createComparisons, errorCode, isTimeout, makeDirectory, messageOf, openFileLimit } from '@quarry/runtime';
+import { unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import { createDiskCache, findNewerFormat, openOptionalCache, cacheDefaults, CacheError } from '@quarry/cache';
 import type { DiskCache } from '@quarry/cache';
 import { DaemonError } from '../common/daemon-error.ts';
 import { sparePath } from '../common/spare-path.ts';
 import { CACHE_TOPIC } from '../common/warnings.ts';
-import { novaSectionOf } from '../config/nova-section.ts';
+import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import type { Base } from './base.ts';
 import { explainNewerData, removeStateOfCache, saveVersion } from './data-version.ts';
 import { openCredentials } from './open-credentials.ts';
@@ -54,8 +55,10 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const nova = novaSectionOf(config);
   const placer: Placer = createPlacerClient({ socketPath: nova.placer });
   const fileNames = createNovaFileNames({ placer, clock }, resolve(nova.instancesPath));
+  const comparisons = createComparisons(clock);
   const cacheDeps = {
     fileNames,
+    comparisons: writesNovaFiles(nova) ? comparisons : undefined,
     clock,
     logger: base.logger,
     onFault,
@@ -68,6 +71,8 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   if (cache.indexDamage) warnings.set(cacheDirectory, damageText(cache.indexDamage, cacheDirectory));
   const compute = createCompute({ clock });
   lifecycle.onClose('compute threads', () => compute.close());
+  const baseDigests = createBaseDigests({ clock, compute, comparisons }, cacheDirectory);
+  lifecycle.onClose('the clones of base files', () => baseDigests.close());
   return {
     credentials,
     self: { peer: identity.peerId, zone: certificate.zone, role, host: certificate.name },
@@ -86,6 +91,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     cacheLoss: optional?.loss,
     isCacheFailing: (): boolean => optional?.isFailing() === true,
     compute,
+    baseDigests,
     maxDescriptors: (process.constrainedMemory() || Infinity) / LIMIT_BYTES_PER_DESCRIPTOR,
   };
 }

@@ -1,13 +1,22 @@
-import { addChunk, createChunkSet, findDiffering, hasChunk } from '@quarry/content';
+import { fstat } from 'node:fs';
+import { promisify } from 'node:util';
+import { addChunk, chunkLength, createChunkSet, findDiffering, hasChunk } from '@quarry/content';
 import type { ChunkFiles, PackDescriptor, WriteTarget } from '@quarry/content';
-import { digestRangesOf, imageChunks, imageDefaults, ImageError } from '@quarry/image';
-import type { ImageChunk, ImageRange } from '@quarry/image';
-import type { Abortable, FileRange } from '@quarry/runtime';
+import { digestRangesOf, imageDefaults, ImageError, imageRuns, offsetInImage } from '@quarry/image';
+import type { ImageRange } from '@quarry/image';
+import { stampOf, type Abortable, type FileRange } from '@quarry/runtime';
 import { createRangeCopier, type RangeCopier } from '@quarry/runtime/linux';
 import type { ImageFile, ImageFileDeps } from './file-port.ts';
 
 /** The places of some chunks of one pack in the copy, by their numbers. */
 type Sources = ReadonlyMap<number, FileRange>;
+
+interface PlacedChunk {
+  readonly descriptor: PackDescriptor;
+  readonly chunk: number;
+  /** In the copy. */
+  readonly position: number;
+}
 
 /**
  * Caches the missing chunks of these ranges from a raw file of this host that has them at the same offsets. They are
@@ -23,38 +32,59 @@ export async function fillFromCopy(
 ): Promise<void> {
   const { chunkFiles } = cache;
   if (!chunkFiles) throw new TypeError('this cache has no files');
-  const descriptorOf = await file.describe(undefined, { signal });
+  const descriptorOf = await file.describe(ranges, { signal });
   const copier = createRangeCopier();
-  for await (const batch of inBatches(imageChunks(file.manifest, descriptorOf, ranges)))
+  const readStamp = async (): Promise<string> => stampOf(await promisify(fstat)(fd, { bigint: true }));
+  for await (const batch of inBatches(imageRuns(file.manifest, descriptorOf, ranges)))
     for (const [descriptor, chunks] of Map.groupBy(batch, (chunk) => chunk.descriptor)) {
-      if (!descriptor) continue;
       const present = cache.present(descriptor.id);
       const missing = chunks.filter(({ chunk }) => !present || !hasChunk(present, chunk));
       if (missing.length === 0) continue;
-      const sources = new Map(missing.map(({ chunk, offset, length }) => [chunk, { fd, position: offset, length }]));
-      const digests = await digestRangesOf(compute)([...sources.values()]);
-      const [differing] = findDiffering(descriptor, [...sources.keys()], digests);
-      if (differing !== undefined) {
-        const message = `the copy on this host differs from the image at byte ${sources.get(differing)?.position}`;
-        throw new ImageError('IMAGE_ORIGIN_DIFFERS', message);
-      }
-      await cacheChunks({ chunkFiles, copier }, descriptor, sources, { signal });
+      const sources: Sources = new Map(
+        missing.map(({ chunk, position }) => [chunk, { fd, position, length: chunkLength(descriptor, chunk) }]),
+      );
+      const compare = async (): Promise<number | undefined> => {
+        const digests = await digestRangesOf(compute)([...sources.values()]);
+        return findDiffering(descriptor, [...sources.keys()], digests)[0];
+      };
+      const stamp = await readStamp();
+      let differing = await compare();
+      // The cache will trust these chunks, so the copy must not have changed since they were compared.
+      const isStillRight = async (): Promise<boolean> => {
+        if (stamp !== (await readStamp())) differing = await compare();
+        return differing === undefined;
+      };
+      if (differing === undefined)
+        await cacheChunks({ chunkFiles, copier, isStillRight }, descriptor, sources, { signal });
+      if (differing === undefined) continue;
+      const message = `the copy on this host differs from the image at byte ${sources.get(differing)?.position}`;
+      throw new ImageError('IMAGE_ORIGIN_DIFFERS', message);
     }
 }
 
-async function* inBatches(chunks: AsyncIterable<ImageChunk>): AsyncGenerator<ImageChunk[]> {
-  let batch: ImageChunk[] = [];
-  for await (const chunk of chunks) {
-    batch.push(chunk);
-    if (batch.length < imageDefaults.chunksPerBatch) continue;
-    yield batch;
-    batch = [];
+async function* inBatches(runs: ReturnType<typeof imageRuns>): AsyncGenerator<PlacedChunk[]> {
+  let batch: PlacedChunk[] = [];
+  for await (const run of runs) {
+    const { descriptor, first, count } = run;
+    for (let chunk = first; descriptor && chunk < first + count; chunk += 1) {
+      batch.push({ descriptor, chunk, position: offsetInImage(descriptor, run, chunk) });
+      if (batch.length < imageDefaults.chunksPerBatch) continue;
+      yield batch;
+      batch = [];
+    }
   }
   yield batch;
 }
 
+interface CopyDeps {
+  readonly chunkFiles: ChunkFiles;
+  readonly copier: RangeCopier;
+  /** Called after the copy. False: the chunks stay absent. */
+  readonly isStillRight: () => Promise<boolean>;
+}
+
 async function cacheChunks(
-  { chunkFiles, copier }: { readonly chunkFiles: ChunkFiles; readonly copier: RangeCopier },
+  { chunkFiles, copier, isStillRight }: CopyDeps,
   { id, chunkCount, chunksPerPiece }: PackDescriptor,
   sources: Sources,
   { signal }: Abortable,
@@ -69,8 +99,8 @@ async function cacheChunks(
     for (const [fd, ofFile] of Map.groupBy(wanted, ([chunk]) => fds[chunk - first] as number)) {
       const copies = ofFile.map(([chunk, source]) => ({ ...source, to: positions[chunk - first] as number }));
       await copier.copy(fd, copies);
-      for (const [chunk] of ofFile) Atomics.store(isWritten, chunk - first, 1);
     }
+    if (await isStillRight()) for (const [chunk] of wanted) Atomics.store(isWritten, chunk - first, 1);
   };
   await chunkFiles.fill(id, { first, count: end - first, chunks }, write, { signal });
 }

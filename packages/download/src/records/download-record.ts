@@ -25,6 +25,8 @@ export interface DownloadRecord
   readonly streams: number;
   /** Number of other downloads that ended during this one. Their waits cannot be separated from its own. */
   readonly beside: number;
+  /** See `DownloadEnd`. */
+  readonly isCloned?: boolean | undefined;
   readonly slowUnshelve?: SlowUnshelve | undefined;
 }
 

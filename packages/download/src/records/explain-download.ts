@@ -1,5 +1,5 @@
 /** Puts the record of a download into words. Pure. */
-import { isSuccess, totalOf } from '@quarry/content';
+import { isSuccess, receivedOf, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Bottleneck, DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
@@ -29,6 +29,7 @@ const MIN_LISTED_PART = 0.05;
 
 export function summarizeDownload(record: DownloadRecord, place: DownloadPlace): DownloadSummary {
   const { slowUnshelve: slow } = record;
+  const changes = changesOf(record);
   return {
     fetch: record.fetch,
     image: record.image,
@@ -42,9 +43,22 @@ export function summarizeDownload(record: DownloadRecord, place: DownloadPlace):
     bytesBySource: record.bytesBySource,
     ...causeOf(record),
     whyNotShared: whyNotShared(record),
+    ...(changes && { changes }),
     ...(slow && { slowUnshelve: { cause: slow.cause, reason: slow.reason, remedy: slow.remedy } }),
   };
 }
+
+function changesOf({ isCloned, bytesBySource }: DownloadRecord): DownloadSummary['changes'] {
+  if (isCloned === undefined) return undefined;
+  if (receivedOf(bytesBySource) > 0) return 'fetched';
+  return isCloned ? 'cloned' : 'copied';
+}
+
+const CHANGES_TEXTS = {
+  cloned: 'The changes were cloned from the copy on this host.',
+  copied: 'The changes were copied from the cache of this host. "quarry doctor" says how to have them cloned.',
+  fetched: "The changes were fetched, because this host had no whole copy. Quarry's weigher prefers a host with one.",
+};
 
 /** On a host without fast unshelves, the operator wants to know what the ordinary download has waited for. */
 function obstacleOf({ slowUnshelve }: DownloadRecord): string | undefined {
@@ -213,6 +227,8 @@ function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
   const { local, peer, seeder, origin } = record.bytesBySource;
   const words = [headline(record, place)];
   if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Remedy: ${slow.remedy}`);
+  const changes = changesOf(record);
+  if (changes) words.push(CHANGES_TEXTS[changes]);
   if (isSuccess(record) || bytesOf(record) > 0)
     words.push(
       `Sources: ${formatBytes(local)} from its own disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,

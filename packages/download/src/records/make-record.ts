@@ -58,6 +58,7 @@ export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, .
       result: end.result,
       error: isSuccess(end) ? null : (end.reason ?? 'failed'),
       ...(end.message !== undefined && { message: end.message }),
+      ...(end.isCloned !== undefined && { isCloned: end.isCloned }),
       trouble: VAGUE.has(end.reason) ? (trouble?.() ?? end.reason) : end.reason,
       bytesBySource: end.bytesBySource,
       waits,

@@ -1,6 +1,6 @@
 /** A lazy file may outlive its image in Glance. So a seeder must pin each chunk of it that this host lacks. */
 import type { PackCache } from '@quarry/content';
-import { chunksInImage, findAbsentRanges, selectRanges } from '@quarry/image';
+import { findAbsentRanges, withoutChunksOf } from '@quarry/image';
 import type { KeptRawImage, LazyImages } from './lazy-deps.ts';
 import type { RawImage, IdleOptions } from './lazy-port.ts';
 
@@ -42,12 +42,9 @@ function chooseRawImage(
   { base, arriving = [] }: IdleOptions,
 ): RawImage | undefined {
   const absent = findAbsentRanges(cache, rawImage.manifest);
-  const isArriving = chunksInImage(rawImage.manifest, arriving);
-  const lacking = selectRanges(rawImage.manifest, (pack, chunk) => !isArriving(pack, chunk), absent);
+  const lacking = withoutChunksOf(rawImage.manifest, absent, arriving);
   if (lacking.length === 0) return undefined;
   if (!base) return rawImage;
-  const isInBase = chunksInImage(rawImage.manifest, base.ranges);
-  const outsideBase = selectRanges(rawImage.manifest, (pack, chunk) => !isInBase(pack, chunk), lacking);
-  if (outsideBase.length > 0) return rawImage;
+  if (withoutChunksOf(rawImage.manifest, lacking, base.ranges).length > 0) return rawImage;
   return findAbsentRanges(cache, base.manifest, base.ranges).length > 0 ? base : undefined;
 }

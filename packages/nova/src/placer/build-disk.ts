@@ -11,7 +11,7 @@ import { NOVA_ANSWER_MS, type NovaApi, type NovaInstance } from '../nova-api.ts'
 import { isNovaBusy } from '../nova-error.ts';
 import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
-import { refused, type NewDisk, type Placement, type Unconfirmed } from './placer.ts';
+import { refused, type NewDisk, type Placement, type PlaceOptions, type Unconfirmed } from './placer.ts';
 import type { UnusedDisks } from './unused-disks.ts';
 import { writeDisk } from './write-disk.ts';
 
@@ -37,7 +37,7 @@ interface DiskPlacement extends Placement {
 export async function buildDisk(
   deps: DiskDeps,
   placement: DiskPlacement,
-  options: AbortOptions,
+  options: PlaceOptions,
 ): Promise<Unconfirmed | undefined> {
   const { nova, unused } = deps;
   const { image: snapshot, rawBytes, disk } = placement;
@@ -46,7 +46,8 @@ export async function buildDisk(
   if (!info) throw refused('Nova is not creating a disk for this instance');
   const base = disk.baseImage === undefined ? undefined : baseFilesOf(nova, disk.baseImage).base;
   const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
-  await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options);
+  if (await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options))
+    options.onCloned?.();
   // The question comes after the last byte. The daemon could delay that byte until Nova does something else.
   const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);
   if (unconfirmed) return unconfirmed;

@@ -25,7 +25,7 @@ export async function placeDownload(
 ): Promise<Unconfirmed | undefined> {
   const { nova, clock, placed, unused } = deps;
   const { image, request, disk } = placement;
-  const { signal, onBuilt } = options;
+  const { signal, onBuilt, onCloned } = options;
   const files = baseFilesOf(nova, image);
   const ofInstance = disk && instanceFilesOf(nova, disk.instance);
   const holder = await findLockHolder(nova, files.base);
@@ -36,7 +36,7 @@ export async function placeDownload(
   let unconfirmed: Unconfirmed | undefined;
   try {
     await takeFile(nova, clock, placement, { signal });
-    if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host }, { signal });
+    if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host }, { signal, onCloned });
     signal?.throwIfAborted();
     await using partLock = await lockDownload(files.part, clock);
     await partLock.makeWriteOnly();

@@ -7,7 +7,7 @@ import process from 'node:process';
 import { formatDuration, messageOf, unlessAborted, type Abortable, type AbortOptions } from '@quarry/runtime';
 import { detachSocket, sendMessage } from '@quarry/runtime/linux';
 import { CHANNEL_PROTOCOL, encodeBatch } from './disk-messages.ts';
-import { BUILT, NEXT, PlacerError, SILENCE_MS } from './placer.ts';
+import { BUILT, CLONED, NEXT, PlacerError, SILENCE_MS } from './placer.ts';
 import type { NewDisk, PlaceOptions, Placer, PlacerErrorCode } from './placer.ts';
 
 /** An `import` would load Node's own undici. */
@@ -31,7 +31,7 @@ export function createPlacerClient(settings: { readonly socketPath: string; read
   const call = async <Result>(
     path: string,
     fields: Readonly<Record<string, string | number | boolean | undefined>>,
-    { signal, onBuilt }: PlaceOptions = {},
+    { signal, onBuilt, onCloned }: PlaceOptions = {},
     body: Body = () => [],
   ): Promise<Result> => {
     const query = new URLSearchParams();
@@ -45,7 +45,7 @@ export function createPlacerClient(settings: { readonly socketPath: string; read
         if (!ending.signal.aborted) unreadable = { error };
         request.destroy();
       });
-      return await answerOf<Result>(request, { [BUILT]: onBuilt, [NEXT]: turns.give });
+      return await answerOf<Result>(request, { [BUILT]: onBuilt, [CLONED]: onCloned, [NEXT]: turns.give });
     };
     return await withRequest(connection, head, exchange, { signal }).catch((error: unknown) => {
       throw unreadable && !signal?.aborted ? unreadable.error : error;

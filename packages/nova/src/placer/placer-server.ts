@@ -5,7 +5,7 @@ import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { detachSocket } from '@quarry/runtime/linux';
 import { tokensIn } from '../nova-api.ts';
 import { CHANNEL_PROTOCOL, decodeDisk } from './disk-messages.ts';
-import { badRequest, BUILT, NEXT, PlacerError, SILENCE_MS } from './placer.ts';
+import { badRequest, BUILT, CLONED, NEXT, PlacerError, SILENCE_MS } from './placer.ts';
 import type { BaseFile, NewDisk, PlaceOptions, Placer } from './placer.ts';
 import { countClusters } from './write-disk.ts';
 
@@ -98,9 +98,9 @@ export function createPlacerServer(placer: Placer, logger: Logger, heartbeatMs: 
       else if (!response.writableEnded) response.write(' '); // JSON may begin with spaces
     });
     const [path = '', query = ''] = (request.url ?? '').split('?');
-    const options = { signal: left.signal, onBuilt: () => void response.write(`${BUILT}\n`) };
-    const requestBatch = (): void => void response.write(`${NEXT}\n`);
-    const exchange = { body: request, takeChannel: channels.take, requestBatch };
+    const sending = (line: string) => (): void => void response.write(`${line}\n`);
+    const options = { signal: left.signal, onBuilt: sending(BUILT), onCloned: sending(CLONED) };
+    const exchange = { body: request, takeChannel: channels.take, requestBatch: sending(NEXT) };
     try {
       const call = Object.hasOwn(calls, path) ? calls[path] : undefined;
       if (!call) throw badRequest(`there is no request ${path}`);

@@ -167,6 +167,8 @@ export interface DiskOutlook {
 export interface PlaceOptions extends AbortOptions {
   /** Called when the files are complete. Before that, Nova can still get the ordinary download. */
   readonly onBuilt?: (() => void) | undefined;
+  /** Called if the disk shares all its data with the files that had it, so that nothing was copied. */
+  readonly onCloned?: (() => void) | undefined;
 }
 
 /** A placer that sends nothing for this time has stalled. One that works on a request sends heartbeats. */
@@ -174,6 +176,8 @@ export const SILENCE_MS = 60_000;
 
 export const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
 
+/** The line that stands for `onCloned` in an answer. */
+export const CLONED = 'cloned';
 /** The line that stands for `onBuilt` in an answer. */
 export const BUILT = 'built';
 /** The line with which an answer requests the next batch of a disk. */

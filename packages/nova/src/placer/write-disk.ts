@@ -28,14 +28,14 @@ interface DataArea {
 
 /**
  * Creates and syncs a qcow2 file. Its header and tables are made here, so the daemon chooses only the content. If it
- * rejects, the caller must delete the file.
+ * rejects, the caller must delete the file. Resolves to whether all whole clusters were cloned.
  * @throws PlacerError PLACER_BAD_REQUEST, PLACER_REFUSED; the system's errors; the signal's reason
  */
 export async function writeDisk(
   { path, virtualBytes, backingFile }: DiskFile,
   { data, zeroed, batches }: NewDisk,
   options: AbortOptions,
-): Promise<void> {
+): Promise<boolean> {
   const clusterCount = countClusters(virtualBytes);
   for (const clusters of [data, zeroed]) checkClusters(clusters, clusterCount);
   const { head, fileBytes } = encodeDisk({ virtualBytes, backingFile, data, zeroed });
@@ -46,8 +46,9 @@ export async function writeDisk(
   for (const part of head) await file.writeFile(part);
   await file.truncate(fileBytes);
   await using direct = await openDirect(path);
-  await copyData({ file, direct }, area, batches, options);
+  const isCloned = await copyData({ file, direct }, area, batches, options);
   await backdateAndSync(file);
+  return isCloned;
 }
 
 /** @throws PlacerError PLACER_REFUSED if no disk can have this size */
@@ -58,7 +59,9 @@ export function countClusters(virtualBytes: number): number {
 }
 
 function checkClusters(clusters: Uint32Array, clusterCount: number): void {
-  if (!clusters.every((cluster, i) => cluster > (clusters[i - 1] ?? -1) && cluster < clusterCount))
+  let isAscending = true;
+  for (let i = 1; i < clusters.length; i += 1) isAscending &&= (clusters[i - 1] as number) < (clusters[i] as number);
+  if (!isAscending || (clusters.at(-1) ?? -1) >= clusterCount)
     throw badRequest('the clusters are not in ascending order, or lie outside of the disk');
 }
 
@@ -75,18 +78,20 @@ async function copyData(
   area: DataArea,
   batches: NewDisk['batches'],
   options: AbortOptions,
-): Promise<void> {
+): Promise<boolean> {
+  let isCloned = true;
   const copier = createRangeCopier({ isDirect: direct !== undefined });
   let { from } = area;
   for await (const ranges of batches) {
     const { whole, tail, end } = planCopies(ranges, { from, to: area.to });
     await checkSources(ranges);
-    await copier.copy((direct ?? file).fd, whole, options);
+    if (!(await copier.copy((direct ?? file).fd, whole, options))) isCloned = false;
     // A direct write cannot end within a block of the disk.
     if (tail) await createRangeCopier().copy(file.fd, [tail], options);
     from = end;
   }
   if (from < area.to) throw badRequest('the data of the disk ends too early');
+  return isCloned;
 }
 
 /**

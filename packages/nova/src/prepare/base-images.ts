@@ -1,10 +1,12 @@
 /** The base images of unshelved instances, as the backing files of their disks. */
+import { join } from 'node:path';
 import type { ImageRef } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
-import { statBase, type BaseDigests } from './base-digests.ts';
+import type { BaseFile } from '../placer/placer.ts';
+import { openBase } from './base-digests.ts';
 import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
 import { findFormatObstacle } from './decide.ts';
 import { awaitRawImage } from './plan-disk.ts';
@@ -30,8 +32,6 @@ export interface BaseImages {
    */
   provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
 }
-
-type BaseImagesDeps = PreparerDeps & { readonly baseDigests: BaseDigests };
 
 interface FileOptions extends Abortable {
   /** Size of the disk, which the flavor can hold. A user can name any image, so a larger one is not fetched or read. */
@@ -60,7 +60,7 @@ function checkSize(rawBytes: number, { maxBytes }: FileOptions): void {
 /** Pause between two looks while Nova has the lock of the image. */
 const LOCKED_PAUSE_MS = 200;
 
-export function createBaseImages(deps: BaseImagesDeps): BaseImages {
+export function createBaseImages(deps: PreparerDeps): BaseImages {
   const flights = createSingleFlight<BackingFile>();
   const waiting = new Set<ImageRef>();
   const share = async (image: GlanceImage, options: FileOptions): Promise<BackingFile> => {
@@ -84,7 +84,7 @@ export function createBaseImages(deps: BaseImagesDeps): BaseImages {
   };
 }
 
-async function provide(deps: BaseImagesDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
+async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
   const { placer, clock } = deps;
   for (let hasAdded = false; ; ) {
     const state = await placer.lookAtBaseImage({ image: image.ref, diskFormat: image.diskFormat }, options);
@@ -102,26 +102,30 @@ async function provide(deps: BaseImagesDeps, image: GlanceImage, options: FileOp
 async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions) {
   const { placer, clock, observer } = deps;
   const startedAtMs = clock.now();
+  const beganWallMs = clock.wallMs();
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download its base image, because ${obstacle}`);
   const wanted = { image, rawImage: await rawImageOf(deps, image, options), lazyObstacle: options.lazyObstacle };
   let isAdded = false;
-  const provided = await provideBaseFile(
-    deps,
-    wanted,
-    async (file) => (isAdded = await placer.addBase(file, options)),
-    options,
-  );
+  const place = async (file: BaseFile): Promise<void> => {
+    const path = join(novaLazyDirectory(deps.settings.instancesPath), file.name);
+    const findDigests = () => describeRawImage(deps, wanted.rawImage, options);
+    if (!file.isLazy) await deps.baseDigests.learn(path, beganWallMs, findDigests);
+    isAdded = await placer.addBase(file, options);
+  };
+  const provided = await provideBaseFile(deps, wanted, place, options);
   if (isAdded) observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
 }
 
-async function describeFile({ baseDigests }: BaseImagesDeps, path: string): Promise<BackingFile> {
-  const stats = await statBase(path);
-  return { path, rawBytes: Number(stats.size), content: baseDigests.recall(stats) ?? { unread: path } };
+async function describeFile({ baseDigests }: PreparerDeps, path: string): Promise<BackingFile> {
+  // The file is opened, because an NFS client would otherwise answer from its cache.
+  await using file = await openBase(path);
+  const known = await baseDigests.recall(file);
+  return { path, rawBytes: known?.rawBytes ?? (await file.stat()).size, content: known ?? { unread: path } };
 }
 
 async function describeLazyFile(
-  deps: BaseImagesDeps,
+  deps: PreparerDeps,
   image: GlanceImage,
   name: string,
   options: FileOptions,
@@ -130,11 +134,16 @@ async function describeLazyFile(
   const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
   if (await exists(complete)) return { ...(await describeFile(deps, complete)), path: undefined };
   const rawImage = await rawImageOf(deps, image, options);
+  if (rawImage.manifest.id !== name) throw new Error('the lazy file of its base image has another manifest');
+  const content = await describeRawImage(deps, rawImage, options);
+  return { path: undefined, rawBytes: content.rawBytes, content };
+}
+
+async function describeRawImage(deps: PreparerDeps, rawImage: FoundManifest, { signal }: Abortable) {
   const { manifest } = rawImage;
-  if (manifest.id !== name) throw new Error('the lazy file of its base image has another manifest');
   await using file = openImageFile(deps, rawImage);
-  const digests = digestsOfRawImage(manifest, await file.describe(undefined, options));
-  return { path: undefined, rawBytes: manifest.imageBytes, content: { digests } };
+  const digests = digestsOfRawImage(manifest, await file.describe(undefined, { signal }));
+  return { rawBytes: manifest.imageBytes, digests };
 }
 
 async function rawImageOf(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<FoundManifest> {

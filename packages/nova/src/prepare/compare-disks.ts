@@ -1,5 +1,5 @@
 /** Compares two disks by the digests of their clusters. Cluster `i` begins at byte `i * 65536`; the last may be short. */
-import { chunkOffset, limits } from '@quarry/content';
+import { limits } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
@@ -36,20 +36,22 @@ export function digestsOfRawImage(
   for (let i = 0; i < extents.count; i += 1) {
     const pack = packs[extents.packs[i] ?? -1];
     if (pack === undefined) continue;
-    const descriptor = descriptorOf(pack);
+    const { offsets, digests } = descriptorOf(pack);
     const first = (extents.offsets[i] ?? 0) / CLUSTER_BYTES;
     const from = extents.firstChunks[i] ?? 0;
     const to = from + (extents.chunkCounts[i] ?? 0);
-    let isAligned = Number.isInteger(first);
-    for (let chunk = from; chunk < to; chunk += 1) {
-      const bytes = chunkOffset(descriptor, chunk + 1) - chunkOffset(descriptor, chunk);
-      const isLast = i === extents.count - 1 && chunk === to - 1;
-      isAligned &&= isLast ? bytes <= CLUSTER_BYTES : bytes === CLUSTER_BYTES;
-    }
+    const lastBytes = (offsets[to] ?? 0) - (offsets[to - 1] ?? 0);
+    const isLastFit = i === extents.count - 1 ? lastBytes <= CLUSTER_BYTES : lastBytes === CLUSTER_BYTES;
+    const isAligned = Number.isInteger(first) && isLastFit && hasStep(offsets.subarray(from, to), CLUSTER_BYTES);
     if (!isAligned) throw new Error('the chunks of its raw image are no clusters');
-    runs.push({ first, digests: descriptor.digests.subarray(from * digestBytes, to * digestBytes) });
+    runs.push({ first, digests: digests.subarray(from * digestBytes, to * digestBytes) });
   }
   return runs;
+}
+
+function hasStep(offsets: ArrayLike<number>, bytes: number): boolean {
+  for (let i = 1; i < offsets.length; i += 1) if ((offsets[i] ?? 0) - (offsets[i - 1] ?? 0) !== bytes) return false;
+  return true;
 }
 
 /** The time is proportional to the data of both disks, whatever their size. */
@@ -60,14 +62,26 @@ export function compareDisks(disk: DiskDigests, backing: DiskDigests): Differenc
   const above = new Cursor(disk);
   const below = new Cursor(backing);
   while (above.cluster < Infinity || below.cluster < Infinity) {
-    const cluster = Math.min(above.cluster, below.cluster);
-    if (above.cluster > cluster) zeroed.push(cluster);
-    else if (below.cluster === cluster && above.hasDigestOf(below)) shared.push(cluster);
-    else data.push(cluster);
-    if (above.cluster === cluster) above.advance();
-    if (below.cluster === cluster) below.advance();
+    const first = Math.min(above.cluster, below.cluster);
+    const isAbove = above.cluster === first;
+    const isBelow = below.cluster === first;
+    const end = Math.min(isAbove ? above.end : above.cluster, isBelow ? below.end : below.cluster);
+    if (isAbove && isBelow) {
+      const own = above.take(end);
+      const others = below.take(end);
+      for (let i = 0; i < end - first; i += 1) (hasSameDigest(own, others, i) ? shared : data).push(first + i);
+    } else {
+      (isAbove ? above : below).take(end);
+      (isAbove ? data : zeroed).pushRun(first, end);
+    }
   }
   return { data: data.clusters, zeroed: zeroed.clusters, shared: shared.clusters };
+}
+
+function hasSameDigest(digests: Uint8Array, others: Uint8Array, index: number): boolean {
+  const end = (index + 1) * digestBytes;
+  for (let at = index * digestBytes; at < end; at += 1) if (digests[at] !== others[at]) return false;
+  return true;
 }
 
 /** The digest of one cluster. Undefined: it has only zeros. */
@@ -87,13 +101,12 @@ export function digestAt(disk: DiskDigests, cluster: number): Uint8Array | undef
 
 /** Joins clusters that follow each other. */
 export function rangesOf(clusters: Uint32Array, diskBytes: number): ImageRange[] {
-  const ranges: { from: number; to: number }[] = [];
-  for (const cluster of clusters) {
-    const from = cluster * CLUSTER_BYTES;
-    const to = Math.min(from + CLUSTER_BYTES, diskBytes);
-    const last = ranges.at(-1);
-    if (last?.to === from) last.to = to;
-    else ranges.push({ from, to });
+  const ranges: ImageRange[] = [];
+  for (let i = 0; i < clusters.length; ) {
+    const first = clusters[i] as number;
+    let end = first;
+    for (; i < clusters.length && clusters[i] === end; i += 1) end += 1;
+    ranges.push({ from: first * CLUSTER_BYTES, to: Math.min(end * CLUSTER_BYTES, diskBytes) });
   }
   return ranges;
 }
@@ -115,6 +128,10 @@ class ClusterList {
     this.#all[this.#count] = cluster;
     this.#count += 1;
   }
+
+  pushRun(first: number, end: number): void {
+    for (let cluster = first; cluster < end; cluster += 1) this.push(cluster);
+  }
 }
 
 /** Visits the clusters with data. After the last one, `cluster` is Infinity. */
@@ -132,17 +149,21 @@ class Cursor {
     return (this.#runs[this.#run]?.first ?? Infinity) + this.#at / digestBytes;
   }
 
-  advance(): void {
-    this.#at += digestBytes;
-    if (this.#at < (this.#runs[this.#run]?.digests.length ?? 0)) return;
-    this.#run += 1;
-    this.#at = 0;
+  /** The cluster after the current run. */
+  get end(): number {
+    const { first, digests } = this.#runs[this.#run] as DigestRun;
+    return first + digests.length / digestBytes;
   }
 
-  hasDigestOf(other: Cursor): boolean {
-    const own = this.#runs[this.#run]?.digests;
-    const others = other.#runs[other.#run]?.digests;
-    for (let i = 0; i < digestBytes; i += 1) if (own?.[this.#at + i] !== others?.[other.#at + i]) return false;
-    return true;
+  /** Goes on to the cluster `end`, which is not after the current run. Returns the digests before it. */
+  take(end: number): Uint8Array {
+    const { first, digests } = this.#runs[this.#run] as DigestRun;
+    const taken = digests.subarray(this.#at, (end - first) * digestBytes);
+    this.#at += taken.length;
+    if (this.#at === digests.length) {
+      this.#run += 1;
+      this.#at = 0;
+    }
+    return taken;
   }
 }

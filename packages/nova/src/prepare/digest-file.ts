@@ -12,6 +12,9 @@ const BLOCK_BYTES = 16 * 2 ** 20;
 /** With a second block, no thread waits for the slowest one. */
 const BLOCKS_UNDER_WAY = 2;
 
+/** Called with the size of each block. The next one waits for the result. */
+export type Pace = (bytes: number, options: Abortable) => Promise<void>;
+
 /**
  * Returns the digests of the clusters of a raw disk. Other threads read and hash it.
  * @throws Error if the file becomes shorter; the system's errors; the signal's reason
@@ -19,7 +22,7 @@ const BLOCKS_UNDER_WAY = 2;
 export async function digestFile(
   compute: Pick<Compute, 'digestRanges'>,
   file: FileHandle,
-  { signal, onPosition }: Abortable & { readonly onPosition?: (offset: number) => void },
+  { signal, onPosition, pace }: Abortable & { readonly onPosition?: (offset: number) => void; readonly pace?: Pace },
 ): Promise<DiskDigests> {
   const { size } = await file.stat();
   const blocks = blocksBetween(await findLargeHoles(file, { signal }), size, BLOCK_BYTES);
@@ -34,6 +37,7 @@ export async function digestFile(
         length: Math.min(CLUSTER_BYTES, length - i * CLUSTER_BYTES),
       }));
       runs.push(...withoutZeros({ first: offset / CLUSTER_BYTES, digests: await compute.digestRanges(clusters) }));
+      await pace?.(length, { signal });
     }
   };
   // All reads end before the caller closes the file.

@@ -4,7 +4,7 @@ import { openImageFile, type FoundManifest } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
 import { novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
-import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
+import { bytesInRanges, findAbsentRanges, withoutChunksOf, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { openBase } from './base-digests.ts';
 import type { DiskDigests } from './compare-disks.ts';
@@ -58,8 +58,7 @@ async function guessMissingChanges(deps: PreparerDeps, early: EarlyFetch, option
   const absent = findAbsentRanges(deps.cache, manifest);
   if (absent.length === 0) return [];
   const base = await findBase(deps, early.baseImage, early.digests, options);
-  const mayBeInBase = chunksInImage(manifest, base?.ranges ?? (await findData(early.path, options)));
-  return selectRanges(manifest, (pack, chunk) => !mayBeInBase(pack, chunk), absent);
+  return withoutChunksOf(manifest, absent, base?.ranges ?? (await findData(early.path, options)));
 }
 
 async function findData(path: string, options: Abortable): Promise<ImageRange[]> {

@@ -3,7 +3,7 @@ import type { Manifest } from '@quarry/content';
 import { findRawImage, openImageFile } from '@quarry/download';
 import type { BaseImage } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
-import { chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
+import { findAbsentRanges, withoutChunksOf, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { compareDisks, digestsOfRawImage, rangesOf, type Differences, type DiskDigests } from './compare-disks.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -37,14 +37,13 @@ export async function findChanges(
   const unchanged = rangesOf(shared, manifest.imageBytes);
   const absent = findAbsentRanges(deps.cache, manifest, unchanged);
   const base = baseImage && absent.length > 0 ? await findBase(deps, baseImage, digests, { signal }) : undefined;
-  const isInBase = chunksInImage(manifest, base?.ranges ?? []);
   return {
     data,
     zeroed,
     changed: rangesOf(data, manifest.imageBytes),
     unchanged,
     base,
-    outsideBase: selectRanges(manifest, (pack, chunk) => !isInBase(pack, chunk), absent),
+    outsideBase: withoutChunksOf(manifest, absent, base?.ranges ?? []),
   };
 }
 

@@ -2,12 +2,12 @@
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
-import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges, selectRanges } from '@quarry/image';
+import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import { codesOf, type Abortable, type FileRange } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { asErrorOfBaseImage, slowBecause } from '../slow/causes.ts';
-import { openBase, type BaseDigests } from './base-digests.ts';
+import { openBase } from './base-digests.ts';
 import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
 import { downloadOf } from './decide.ts';
 import { fetchEarly } from './fetch-early.ts';
@@ -27,9 +27,9 @@ interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
   readonly onFlat?: (cause: SlowUnshelve) => void;
 }
 
-type DiskDeps = PreparerDeps & { readonly baseImages: BaseImages; readonly baseDigests: BaseDigests };
+type DiskDeps = PreparerDeps & { readonly baseImages: BaseImages };
 type Running = Abortable & { readonly download: RunningDownload };
-type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
+type Place = (file: BaseFile, disk: NewDisk, onCloned?: () => void) => Promise<void>;
 
 /** The chunks of a whole base file lie in that file, so they need no room in the cache. */
 const NO_ROOM = 'the cache of this host has no room for its changes';
@@ -83,15 +83,18 @@ async function fetchAndPlace(
     const isSpared = copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(manifest, unchanged);
     await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
     download.follow(fallback);
+    let isCloned = false;
+    const placeAndNote: Place = (file, disk) => place(file, disk, () => (isCloned = true));
     try {
       const found = { ...unshelve, baseImage, lazyObstacle, changes, copy };
-      await placeChanges({ ...deps, swarm: fallback.swarm }, found, place, { download, signal });
+      await placeChanges({ ...deps, swarm: fallback.swarm }, found, placeAndNote, { download, signal });
     } catch (error) {
       // Without the spared chunks, the ordinary download would make a store without ranges send the file again.
       if (fallback.hasRead())
         await takeFromCopy(deps, snapshot, { copy, ranges: unchanged }, { signal }).catch(() => {}); // `error` says more
       throw error;
     }
+    download.end({ result: 'ok', isCloned });
     return receivedOf(download.bytes().bytesBySource);
   });
 }
@@ -163,8 +166,11 @@ async function placeChanges(
   if (reservation) {
     await takeFromCopy(deps, snapshot, { copy, ranges: outsideBase }, { signal });
     // The lazy file reads its head at once, and cannot use Glance.
-    const isInHead = chunksInImage(manifest, [{ from: 0, to: HEAD_BYTES }]);
-    await snapshot.fill(selectRanges(manifest, isInHead, changed), { signal });
+    const inHead = changed.filter(({ from }) => from < HEAD_BYTES);
+    await snapshot.fill(
+      inHead.map(({ from, to }) => ({ from, to: Math.min(to, HEAD_BYTES) })),
+      { signal },
+    );
   }
 
   const disk = { instance, baseImage: baseImage?.ref, data, zeroed };

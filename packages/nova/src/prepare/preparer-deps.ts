@@ -8,6 +8,7 @@ import type { Compute } from '@quarry/image';
 import type { FileNames } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { Placer } from '../placer/placer.ts';
+import type { BaseDigests } from './base-digests.ts';
 
 export type PreparerDeps = ImageFileDeps &
   ManifestDeps & {
@@ -15,6 +16,7 @@ export type PreparerDeps = ImageFileDeps &
     /** Whether this host can ask a seeder for the image now. */
     readonly hasSeeder: (image: ImageRef) => boolean;
     readonly compute: Pick<Compute, 'blocks' | 'digests' | 'digestRanges'>;
+    readonly baseDigests: BaseDigests;
     readonly downloads: Downloads;
     readonly reads: ImageReads;
     readonly room: PreparerRoom;

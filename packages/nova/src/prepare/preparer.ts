@@ -12,7 +12,6 @@ import { slowByError, slowByUnconfirmed } from '../slow/causes.ts';
 import type { PlanTrace } from '../slow/decide-cause.ts';
 import { notePlan, withStoreReads, withTrace } from './note-plan.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
-import { createBaseDigests } from './base-digests.ts';
 import { downloadOf, findBaseObstacle } from './decide.ts';
 import { createDeclines, type Declines } from './declines.ts';
 import { createHostLoad, type HostLoad } from './host-load.ts';
@@ -80,8 +79,7 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): Pr
 
 function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, notes: UnshelveNotes) {
   const { placer, observer, clock } = deps;
-  const baseDigests = createBaseDigests(deps);
-  const baseImages = createBaseImages({ ...deps, baseDigests });
+  const baseImages = createBaseImages(deps);
   /** Images that get the ordinary download, so that an action that has failed can be repeated. */
   const failures = createRecentFailures(clock);
   /** Nova asks as soon as it has the lock. So the first client counts as Nova, until it is done or stays away. */
@@ -99,13 +97,13 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
         const tokens = disk && tokensIn(options.caller.headers);
         const onDrawback = (cause: SlowUnshelve): void => notes.noteDrawback(image.ref, cause);
         let unconfirmed: Unconfirmed | undefined;
-        const place = async (file: BaseFile, newDisk?: NewDisk): Promise<void> => {
+        const place = async (file: BaseFile, newDisk?: NewDisk, onCloned?: () => void): Promise<void> => {
           using _alone = options.excludeOthers();
-          unconfirmed = await placer.place({ ...file, request, tokens, disk: newDisk }, placing);
+          unconfirmed = await placer.place({ ...file, request, tokens, disk: newDisk }, { ...placing, onCloned });
           if (unconfirmed) onDrawback(slowByUnconfirmed(unconfirmed));
         };
         const { origin } = options;
-        const timed = { ...deps, baseImages, baseDigests, planMs: counted.timeoutMs() };
+        const timed = { ...deps, baseImages, planMs: counted.timeoutMs() };
         if (disk) {
           const unshelve = { ...disk, origin, lazyObstacle, onFlat: onDrawback };
           const fetchedBytes = await placeDisk(timed, unshelve, place, placing);

@@ -5,13 +5,12 @@ import { chmod, mkdir, mkdtemp, open, readdir, rm, writeFile } from 'node:fs/pro
 import { hostname, tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { encodeDisk } from '@quarry/qcow2';
-import { silentLogger, systemClock, type FileRange } from '@quarry/runtime';
+import { hasReliableCtime, silentLogger, systemClock, type FileRange } from '@quarry/runtime';
 import type { NovaInstance } from '../../src/nova-api.ts';
 import type { PlacerDeps } from '../../src/placer/open-placer.ts';
 import type { NewDisk, Placement } from '../../src/placer/placer.ts';
 import { parseNovaConfig } from '../../src/placer/nova-config.ts';
 import type { NovaConfig } from '../../src/placer/nova-config.ts';
-import { hasReliableCtime } from '../../src/prepare/base-digests.ts';
 
 export const snapshot = '11111111-2222-4333-8444-555555555555';
 export const baseImage = '66666666-7777-4888-9999-aaaaaaaaaaaa';

@@ -1,8 +1,9 @@
 import { createDownloadTable } from '@quarry/download/records';
 import { createCompute } from '@quarry/image';
-import { createFileNames, systemClock } from '@quarry/runtime';
+import { createComparisons, createFileNames, systemClock } from '@quarry/runtime';
+import { onTestFinished } from 'vitest';
 import type { FetchNode } from '../../../image/test/support/fetch-node.ts';
-import { createBaseDigests, type BaseDigests } from '../../src/prepare/base-digests.ts';
+import { createBaseDigests } from '../../src/prepare/base-digests.ts';
 import type { PreparerDeps } from '../../src/prepare/preparer-deps.ts';
 
 const compute = createCompute({ maxThreads: 0 });
@@ -11,14 +12,17 @@ const compute = createCompute({ maxThreads: 0 });
 export function preparerDepsOf(
   node: FetchNode,
   own: Pick<PreparerDeps, 'placer' | 'lazyFiles' | 'settings'>,
-): PreparerDeps & { readonly baseDigests: BaseDigests } {
+): PreparerDeps {
+  const baseDeps = { clock: systemClock, compute, comparisons: createComparisons(systemClock) };
+  const baseDigests = createBaseDigests(baseDeps, own.settings.instancesPath);
+  onTestFinished(() => baseDigests.close());
   return {
     ...node,
     ...own,
     clock: systemClock,
     downloads: createDownloadTable({ clock: systemClock }),
     compute,
-    baseDigests: createBaseDigests({ clock: systemClock, compute }),
+    baseDigests,
     fileNames: createFileNames(),
     nova: undefined,
     hasSeeder: () => true,

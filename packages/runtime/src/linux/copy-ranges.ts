@@ -3,7 +3,7 @@ import { read, write } from 'node:fs';
 import { promisify } from 'node:util';
 import type { AbortOptions } from '../concurrency.ts';
 import type { FileRange } from '../files.ts';
-import { native } from './libc.ts';
+import { native, tryIoctl } from './libc.ts';
 
 /** A range, and its position in the target. */
 export interface RangeCopy extends FileRange {
@@ -14,9 +14,10 @@ export interface RangeCopy extends FileRange {
 export interface RangeCopier {
   /**
    * Writes nothing outside of the target ranges, and uses no descriptor after it has settled. Syncs nothing.
+   * Resolves to whether it could clone all ranges.
    * @throws the system's errors; Error with the code ENODATA if a source ends early; the signal's reason
    */
-  copy(targetFd: number, copies: readonly RangeCopy[], options?: AbortOptions): Promise<void>;
+  copy(targetFd: number, copies: readonly RangeCopy[], options?: AbortOptions): Promise<boolean>;
 }
 
 /** Copies that fill one write. */
@@ -45,7 +46,8 @@ export function createRangeCopier({ isDirect = false }: { readonly isDirect?: bo
   const buffers: Uint8Array[] = [];
   return {
     async copy(targetFd, copies, { signal } = {}) {
-      const blocks = blocksOf(await cloneAll(targetFd, joinCopies(copies), { signal }), blockBytes);
+      const rest = await cloneAll(targetFd, joinCopies(copies), { signal });
+      const blocks = blocksOf(rest, blockBytes);
       const copyBlocks = async (_: unknown, lane: number): Promise<void> => {
         for (const block of blocks) {
           signal?.throwIfAborted();
@@ -55,6 +57,7 @@ export function createRangeCopier({ isDirect = false }: { readonly isDirect?: bo
       };
       for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_UNDER_WAY }, copyBlocks)))
         if (result.status === 'rejected') throw result.reason;
+      return rest.length === 0;
     },
   };
 }
@@ -86,19 +89,11 @@ async function cloneAll(targetFd: number, copies: readonly RangeCopy[], { signal
   return rest;
 }
 
-type Ioctl = (fd: number, request: number, argument: BigInt64Array) => Promise<number>;
-let ioctl: Ioctl | undefined;
-
 /** Resolves to false after any error. The ordinary copy then reports those that matter. */
-async function clone(targetFd: number, { fd, position, length, to }: RangeCopy): Promise<boolean> {
-  try {
-    ioctl ??= promisify(native().libc.func('int ioctl(int, unsigned long, void *)').async) as Ioctl;
-  } catch {
-    return false; // libc cannot be loaded
-  }
+function clone(targetFd: number, { fd, position, length, to }: RangeCopy): Promise<boolean> {
   const range = new BigInt64Array(new ArrayBuffer(4 * BigInt64Array.BYTES_PER_ELEMENT));
   range.set([fd, position, length, to].map(BigInt));
-  return (await ioctl(targetFd, FICLONERANGE, range)) === 0;
+  return tryIoctl(targetFd, FICLONERANGE, range);
 }
 
 function* blocksOf(copies: readonly RangeCopy[], maxBytes: number): Generator<Block> {

@@ -1,5 +1,6 @@
 /** System calls of Linux that Node lacks. The native module is loaded with the first call. */
 export type { TypeObject } from 'koffi';
+export { openClone, openNamelessFile, sharesAllBlocks } from './clone-file.ts';
 export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';
 export { duplicateSocket } from './duplicate-socket.ts';
 export { isOpenForWriting } from './is-open-for-writing.ts';

@@ -1,6 +1,6 @@
 /** Calls functions of the C library. */
 import { createRequire } from 'node:module';
-import { getSystemErrorMessage, getSystemErrorName } from 'node:util';
+import { getSystemErrorMessage, getSystemErrorName, promisify } from 'node:util';
 import type * as Koffi from 'koffi';
 
 let loaded: { readonly koffi: typeof Koffi; readonly libc: Koffi.LibraryHandle } | undefined;
@@ -25,6 +25,19 @@ export function callLibc(prototype: string, ...args: readonly unknown[]): number
   const result = Number(call(...args));
   if (result !== -1) return result;
   throw systemError(-koffi.errno(), /(\w+)\(/.exec(prototype)?.[1]);
+}
+
+type Ioctl = (fd: number, request: number, argument: ArrayBufferView | bigint) => Promise<number>;
+let ioctl: Ioctl | undefined;
+
+/** Runs on Node's pool, where `errno` is lost. Resolves to false after any error, also if libc cannot be loaded. */
+export async function tryIoctl(fd: number, request: number, argument: ArrayBufferView | number): Promise<boolean> {
+  try {
+    ioctl ??= promisify(native().libc.func('int ioctl(int, unsigned long, void *)').async) as Ioctl;
+  } catch {
+    return false; // the caller has another way
+  }
+  return (await ioctl(fd, request, typeof argument === 'number' ? BigInt(argument) : argument)) === 0;
 }
 
 /** An error like those of Node's own functions. `errno` is negative. */

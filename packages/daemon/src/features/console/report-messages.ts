@@ -32,7 +32,7 @@ type Downloads = HostProgress['downloads'];
 
 type Figures = Omit<MemberFigures, 'version' | 'atMs'>;
 type Transfer = Omit<RunningSummary, 'node' | 'zone'>;
-type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'slowUnshelve' | 'bottleneck'>;
+type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'changes' | 'slowUnshelve' | 'bottleneck'>;
 
 export interface HostReport {
   readonly figures: Figures;

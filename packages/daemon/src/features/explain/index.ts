@@ -142,10 +142,10 @@ function downloadsText(downloads: readonly DownloadSummary[], names: Names): str
   );
   const table = textTable(
     ['download', 'image', 'purpose', 'took', 'size', 'from the store', 'main reason for the time'],
-    downloads.map(({ fetch, image, via, durationMs, isOk, imageBytes, bytesBySource, cause, slowUnshelve }) => [
+    downloads.map(({ fetch, image, durationMs, isOk, imageBytes, bytesBySource, cause, ...purpose }) => [
       fetch,
       names.image(image),
-      purposeText({ via, slowUnshelve }),
+      purposeText(purpose),
       `${(durationMs / 1000).toFixed(2)} s`,
       formatBytes(imageBytes),
       formatBytes(bytesBySource.seeder + bytesBySource.origin),
@@ -155,6 +155,11 @@ function downloadsText(downloads: readonly DownloadSummary[], names: Names): str
   return remedies.length === 0 ? table : [table, '', ...new Set(remedies)].join('\n');
 }
 
-function purposeText({ via, slowUnshelve }: Pick<DownloadSummary, 'via' | 'slowUnshelve'>): string {
-  return slowUnshelve ? `slow unshelve (${slowUnshelve.cause})` : purposeOf(via);
+function purposeText({
+  via,
+  changes,
+  slowUnshelve,
+}: Pick<DownloadSummary, 'via' | 'changes' | 'slowUnshelve'>): string {
+  if (slowUnshelve) return `slow unshelve (${slowUnshelve.cause})`;
+  return changes ? `${purposeOf(via)} (${changes})` : purposeOf(via);
 }

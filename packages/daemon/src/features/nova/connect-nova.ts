@@ -5,7 +5,7 @@ import type { ImageRef, Manifest } from '@quarry/content';
 import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
-import { checkBaseFiles, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
+import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
 import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { checkLastingCauses, createUnshelveNotes, findLastingCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
@@ -68,6 +68,8 @@ async function openPreparer(
   node.addCheck('base files', (options) => checkBaseFiles(placer, host, options));
   const nova = url === '' ? undefined : createNovaApi({ url, caFile: base.config.origin.caFile });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
+  const directories = { cacheDirectory: disk.cacheDirectory, novaDirectory: novaLazyDirectory(instancesPath) };
+  if (nova) node.addCheck('clones', (options) => checkClones(disk.fileNames, directories, options));
   const findCauses = () => findLastingCauses(cluster.downloads.records(), base.clock.wallMs());
   if (nova) {
     const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, (options) =>
@@ -82,6 +84,7 @@ async function openPreparer(
     ...unlessCutOff(cluster.swarm),
     placer,
     fileNames: disk.fileNames,
+    baseDigests: disk.baseDigests,
     downloads: cluster.downloads,
     lazyFiles,
     nova,

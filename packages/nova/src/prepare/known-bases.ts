@@ -1,0 +1,108 @@
+/** The digests of the base files whose comparison is still valid. See `Comparisons` and `BaseClone`. */
+import { fstat, type BigIntStats } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { promisify } from 'node:util';
+import type { Clock, Comparison, Comparisons } from '@quarry/runtime';
+import type { BaseClone } from './base-clone.ts';
+import type { DiskDigests } from './compare-disks.ts';
+
+export interface FileDigests {
+  readonly rawBytes: number;
+  readonly digests: DiskDigests;
+}
+
+/** At least one of both proofs is needed. */
+export interface KnownBase extends FileDigests {
+  /** Of the base file itself. */
+  comparison: Comparison | undefined;
+  readonly clone: BaseClone | undefined;
+}
+
+export interface KnownBases {
+  /** Undefined: the open file needs a pass. Reads no data. */
+  recall(fd: number): Promise<(FileDigests & { readonly usedPart: number }) | undefined>;
+  /** Takes over the clone. */
+  remember(stats: BigIntStats, base: KnownBase): Promise<void>;
+  close(): Promise<void>;
+}
+
+/** Enough for base files with 128 GiB of data. */
+const MAX_MEMORY_BYTES = 64 * 2 ** 20;
+/** A clone takes two descriptors. */
+const MAX_FILES = 128;
+/** A clone keeps the room of a base file that Nova has deleted for at most this time. */
+const SWEEP_MS = 10_000;
+
+export function createKnownBases(clock: Pick<Clock, 'after'>, comparisons: Comparisons): KnownBases {
+  /** By device and inode. The file that was used last comes last. */
+  const bases = new Map<string, KnownBase>();
+  let cancelSweep: (() => void) | undefined;
+  let isClosed = false;
+
+  const usedPartOf = ({ clone, comparison = clone?.comparison }: KnownBase): number =>
+    comparison ? comparisons.usedPart(comparison) : Infinity;
+  const drop = async (key: string, base: KnownBase | undefined): Promise<undefined> => {
+    if (bases.get(key) !== base || !bases.delete(key)) return;
+    await Promise.allSettled([base?.clone?.[Symbol.asyncDispose]()]); // nothing of it is needed
+  };
+  const sweep = async (): Promise<void> => {
+    cancelSweep = bases.size > 0 ? clock.after(SWEEP_MS, () => void sweep()) : undefined;
+    for (const [key, base] of bases) {
+      const isOrphan = await base.clone?.isOrphan().catch(() => true); // a file that cannot be examined is of no use
+      if (isOrphan || usedPartOf(base) >= 1) await drop(key, base);
+    }
+  };
+  /** Gives the base file a new stamp if it has the bytes of its clone, so that the next calls need no maps. */
+  const isEqual = async (base: KnownBase, clone: BaseClone, fd: number): Promise<boolean> => {
+    await using file = await open(`/proc/self/fd/${fd}`);
+    const stamp = (await comparisons.beforePass(file))?.stamp;
+    if (!(await clone.isEqual())) return false;
+    base.comparison = stamp === undefined ? undefined : { ...clone.comparison, stamp };
+    return true;
+  };
+  const onError = (error: unknown): false => {
+    comparisons.noteError(error);
+    return false;
+  };
+
+  return {
+    async recall(fd) {
+      const stats = await promisify(fstat)(fd, { bigint: true });
+      const key = keyOf(stats);
+      const base = bases.get(key);
+      if (!base) return undefined;
+      const isKnown =
+        comparisons.holds(base.comparison, stats) ||
+        (base.clone && (await isEqual(base, base.clone, fd).catch(onError)));
+      if (!isKnown || bases.get(key) !== base) return await drop(key, base);
+      bases.delete(key);
+      bases.set(key, base);
+      return { rawBytes: base.rawBytes, digests: base.digests, usedPart: usedPartOf(base) };
+    },
+    async remember(stats, base) {
+      const key = keyOf(stats);
+      const dropping = [drop(key, bases.get(key))];
+      bases.set(key, base);
+      if (isClosed || usedPartOf(base) >= 1 || memoryOf([base]) > MAX_MEMORY_BYTES) dropping.push(drop(key, base));
+      for (const [oldest, other] of bases)
+        if (bases.size > MAX_FILES || memoryOf(bases.values()) > MAX_MEMORY_BYTES) dropping.push(drop(oldest, other));
+      if (bases.size > 0) cancelSweep ??= clock.after(SWEEP_MS, () => void sweep());
+      await Promise.all(dropping);
+    },
+    async close() {
+      isClosed = true;
+      cancelSweep?.();
+      await Promise.all([...bases].map(([key, base]) => drop(key, base)));
+    },
+  };
+}
+
+function keyOf({ dev, ino }: BigIntStats): string {
+  return `${dev} ${ino}`;
+}
+
+function memoryOf(bases: Iterable<KnownBase>): number {
+  let bytes = 0;
+  for (const base of bases) for (const { digests } of base.digests) bytes += digests.length;
+  return bytes;
+}
