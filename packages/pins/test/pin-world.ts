@@ -211,6 +211,7 @@ export function createWorld() {
       isExpelled,
       deleteCopy: async (image) => void (await removeImage({ cache, catalog }, image)),
       openBaseFile: async () => undefined,
+      readBaseFile: async () => {},
       recordKey: async () => {},
       isSigned: isValid,
       hasTombstone: ({ ref }) => tombstones.has(ref),

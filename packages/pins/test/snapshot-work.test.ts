@@ -1,4 +1,6 @@
 // The pin of a shelved snapshot also keeps its raw image, whenever a seeder signs that.
+import { imageRef } from '@quarry/content';
+import { removeImage } from '@quarry/image';
 import { expect, test } from 'vitest';
 import { createWorld, DAY_MS, imageOf, PACK_BYTES, packId, rawImageOf, wanted } from './pin-world.ts';
 
@@ -105,4 +107,23 @@ test('a copy keeps only its changes while its base image would take most of the 
   host.state.maxWithBasesBytes = Infinity;
   await clock.advance(60_000);
   await expectWholeCopy();
+});
+
+test('a new copy has its base file read in advance, and the base image stays when the snapshot goes', async () => {
+  const { add, clock, signing } = createWorld();
+  const baseRawImage = await rawImageOf(await imageOf('linux', [0, 1]), [0, 1]);
+  signing.rawImages.push(rawImage.record, baseRawImage.record);
+  const read: string[] = [];
+  const seeder = await add('seeder');
+  const host = await add('host', { readBaseFile: async (image) => void read.push(image) });
+  await seeder.request(host, { add: [{ ...wanted('shelve', file), baseImage: imageRef('linux') }] });
+  await clock.advance(1000);
+  await host.stop();
+  await host.start();
+  await clock.advance(1000);
+  expect(read).toEqual(['linux']);
+
+  await host.pins().endWith([file.record, rawImage.record], { isWholeImage: true });
+  for (const { record } of [file, rawImage]) await removeImage(host, record.ref, { keepsPublic: true });
+  expect(Object.keys(host.content())).toEqual(['0']);
 });

@@ -16,10 +16,13 @@ export interface FillDeps extends DescribeDeps {
   readonly downloads: Downloads;
 }
 
+type Turn = (options: Abortable) => Promise<unknown>;
+
 export interface FillPolicy {
   /** Limits the number of downloads at once. */
   readonly downloading: ReturnType<typeof createSemaphore>;
-  readonly fill: (file: ImageFile, ranges: readonly ImageRange[], options: Abortable) => Promise<unknown>;
+  /** Divides a download into turns. After each of them it waits behind the other downloads. */
+  readonly turnsOf: (file: ImageFile, ranges: readonly ImageRange[]) => Iterable<Turn>;
 }
 
 /** Maximum number of images whose descriptors are read at once. After a start, all pins are checked again. */
@@ -30,7 +33,7 @@ export function createImageWork(deps: FillDeps): PinWork {
   const describing = createSemaphore(MAX_DESCRIBED);
   const policy: FillPolicy = {
     downloading: createSemaphore(MAX_DOWNLOADS),
-    fill: (file, _, options) => file.fill(undefined, { isBackground: true, ...options }),
+    turnsOf: (file) => [(options) => file.fill(undefined, { isBackground: true, ...options })],
   };
   return {
     async complete(job) {
@@ -54,7 +57,7 @@ export function createImageWork(deps: FillDeps): PinWork {
 export async function fetchMissing(
   deps: FillDeps,
   { found, needs }: NeededImage,
-  { downloading, fill }: FillPolicy,
+  { downloading, turnsOf }: FillPolicy,
   { signal }: Abortable,
 ): Promise<void> {
   const present = (pack: PackId) => deps.cache.present(pack);
@@ -67,13 +70,18 @@ export async function fetchMissing(
     const { wantedBytes, presentBytes } = progressOf(needs, present);
     return { peer: 0, seeder: 0, origin: 0, missingBytes: Math.ceil(wantedBytes - presentBytes) };
   };
-  const download = (): Promise<void> =>
-    deps.downloads.run(start, async ({ follow }) => {
-      follow({ progress });
-      await using file = follow(openImageFile(deps, found));
-      await fill(file, ranges, { signal });
-    });
-  await downloading.run(download, { signal });
+  // The record begins with the first turn, and goes on while the download waits for a later one.
+  using firstTurn = await downloading.acquire({ signal });
+  await deps.downloads.run(start, async ({ follow }) => {
+    follow({ progress });
+    await using file = follow(openImageFile(deps, found));
+    let isFirst = true;
+    for (const turn of turnsOf(file, ranges)) {
+      using _turn = isFirst ? firstTurn : await downloading.acquire({ signal });
+      isFirst = false;
+      await turn({ signal });
+    }
+  });
 }
 
 /** Groups ranges into lists of at most `maxBytes`, and splits the ranges that cross such a border. */

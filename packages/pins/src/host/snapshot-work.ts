@@ -11,20 +11,30 @@ import type { Abortable, Clock } from '@quarry/runtime';
 import { keepsBase } from '../pin.ts';
 import { packSizesOf, progressOf, sumOf, unionOf } from './decide-space.ts';
 import { findNeeds, findPinned, type NeededImage } from './describe-pinned.ts';
-import { fillBase, type BaseDeps, type BasePolicy } from './fill-base.ts';
+import { fillBase, readBaseAhead, type BaseDeps, type BasePolicy, type Pace } from './fill-base.ts';
 import { fetchMissing, MAX_DESCRIBED, sliceRanges, type FillPolicy } from './fill-work.ts';
 import { keyOfPin, type SavedPin } from './pin-table.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
 import { createRawImageSearch, type RawImageSearch, type RawImageSearchDeps } from './raw-image-search.ts';
 
-export type SnapshotDeps = BaseDeps & RawImageSearchDeps;
+export type SnapshotDeps = BaseDeps &
+  RawImageSearchDeps & {
+    /** The speed of this host's link. Undefined: unknown. */
+    readonly linkBytesPerSecond?: number | undefined;
+  };
 
-/** The speed at which a host copies shelved snapshots. That is an eighth of a link of 1 Gbit/s. */
-const SLOW_BYTES_PER_SECOND = 16 * 2 ** 20;
-/** A slow copy fetches about one segment at a time. */
-const SLICE_BYTES = 16 * 2 ** 20;
-/** Maximum time for which a pin stays `filling` while a seeder makes its raw image. The second copy waits meanwhile. */
-const RAW_IMAGE_WAIT_MS = 30_000;
+/** Copies of shelved snapshots take this part of the link. An unknown or slower one counts as 1 Gbit/s. */
+const LINK_PART = 1 / 8;
+const MIN_BYTES_PER_SECOND = 16 * 2 ** 20;
+/** The speed of the work with Nova's base files. Guests use the same disk. */
+const DISK_BYTES_PER_SECOND = 128 * 2 ** 20;
+/** A copy fetches at least one segment at a time, and on a fast link the bytes of a quarter of a second. */
+const MIN_SLICE_BYTES = 16 * 2 ** 20;
+const SLICE_SECONDS = 0.25;
+/** Most copies end within one turn. A huge one lets the others pass after this time. */
+const TURN_SECONDS = 300;
+/** Maximum time for which a pin stays `filling` for its raw image, or for a pass. The second copy waits meanwhile. */
+const MAX_WAIT_MS = 30_000;
 
 /**
  * Laws:
@@ -43,15 +53,19 @@ export class SnapshotWork implements PinWork {
 
   constructor(deps: SnapshotDeps) {
     this.#deps = deps;
-    const pace = createPace(deps.clock);
-    this.#policy = createSlowPolicy(pace);
+    const bytesPerSecond = Math.max(MIN_BYTES_PER_SECOND, LINK_PART * (deps.linkBytesPerSecond ?? 0));
+    const pace = createPace(deps.clock, bytesPerSecond);
+    this.#policy = createSlowPolicy(pace, bytesPerSecond);
+    const diskPace = createPace(deps.clock, DISK_BYTES_PER_SECOND);
     // The pin of a new snapshot must not wait behind the long copy of another one.
-    this.#basePolicy = { downloading: createSemaphore(1), pace };
+    this.#basePolicy = { downloading: createSemaphore(1), pace, diskPace };
     this.#findRawImage = createRawImageSearch(deps);
   }
 
   async complete(job: PinJob): Promise<string | undefined> {
     const { signal } = job;
+    // After a restart, all pins are checked again. They should not all read their base files at once.
+    const isNew = job.savedPacks().length === 0;
     const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
     if (!job.isComplete) await this.#pin(job, file, []);
     await fetchMissing(this.#deps, file, this.#policy, { signal });
@@ -64,6 +78,9 @@ export class SnapshotWork implements PinWork {
     const rawImage = await this.#copyRawImage(job, file).catch(
       noteLack('the raw image, so a fast unshelve needs a seeder'),
     );
+    const { baseImage } = job.pin;
+    const ahead = { pace: this.#basePolicy.diskPace, waitMs: MAX_WAIT_MS, signal };
+    if (baseImage && isNew) await readBaseAhead(this.#deps, baseImage, ahead);
     await this.#copyBase(job, rawImage ? [file, rawImage] : [file]).catch(noteLack('blocks of its base image'));
     await this.#deps.cache.sync();
     return remark;
@@ -78,7 +95,7 @@ export class SnapshotWork implements PinWork {
   /** Rejects with the reason why this host cannot have the whole raw image now. */
   async #copyRawImage(job: PinJob, file: NeededImage): Promise<NeededImage> {
     const { signal } = job;
-    const waitMs = job.isComplete ? Infinity : RAW_IMAGE_WAIT_MS;
+    const waitMs = job.isComplete ? Infinity : MAX_WAIT_MS;
     const found = await this.#findRawImage(file.found.record, { waitMs, signal });
     const rawImage = await this.#describe(async () => found, { signal });
     await this.#pin(job, rawImage, [file]);
@@ -148,20 +165,29 @@ export class SnapshotWork implements PinWork {
   }
 }
 
-function createPace(clock: Clock): BasePolicy['pace'] {
-  const bucket = createTokenBucket({ tokensPerSecond: SLOW_BYTES_PER_SECOND, burst: SLICE_BYTES, nowMs: clock.now() });
+/** In whole segments, so that no chunk lies in two slices. */
+function sliceBytesAt(bytesPerSecond: number): number {
+  return MIN_SLICE_BYTES * Math.ceil((SLICE_SECONDS * bytesPerSecond) / MIN_SLICE_BYTES);
+}
+
+function createPace(clock: Clock, bytesPerSecond: number): Pace {
+  const burst = sliceBytesAt(bytesPerSecond);
+  const bucket = createTokenBucket({ tokensPerSecond: bytesPerSecond, burst, nowMs: clock.now() });
   return (bytes, options) => clock.sleep(bucket.take(clock.now(), bytes), options);
 }
 
-function createSlowPolicy(pace: BasePolicy['pace']): FillPolicy {
+function createSlowPolicy(pace: Pace, bytesPerSecond: number): FillPolicy {
+  const sliceBytes = sliceBytesAt(bytesPerSecond);
+  const turnBytes = sliceBytes * Math.ceil((TURN_SECONDS * bytesPerSecond) / sliceBytes);
   return {
     downloading: createSemaphore(1),
-    async fill(file, ranges, options) {
-      for (const slice of sliceRanges(ranges, SLICE_BYTES)) {
-        const { wantedBytes, presentBytes } = await file.fill(slice, { isBackground: true, ...options });
-        await pace(wantedBytes - presentBytes, options);
-      }
-    },
+    turnsOf: (file, ranges) =>
+      sliceRanges(ranges, turnBytes).map((ofTurn) => async (options) => {
+        for (const slice of sliceRanges(ofTurn, sliceBytes)) {
+          const { wantedBytes, presentBytes } = await file.fill(slice, { isBackground: true, ...options });
+          await pace(wantedBytes - presentBytes, options);
+        }
+      }),
   };
 }
 
