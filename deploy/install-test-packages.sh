@@ -6,7 +6,7 @@
 #   keystone                           a real Keystone, which tells that Glance whose token it is and of which project
 #   uwsgi-core, uwsgi-plugin-python3   the server that Keystone and Glance run under
 #   python3-nova                       Nova's own image code, the client that must not see a difference
-#   python3-setuptools                 makes the plug-in for Nova known to it
+#   python3-{setuptools,wheel,pip}     build and install the package with the weigher and the plug-in for Nova
 #   btrfs-progs                        mkfs.btrfs, for a file system with reflinks
 #   xfsprogs                           mkfs.xfs, for base files that share blocks
 #   nginx-light                        a file server to measure ours against, and a proxy in front of the gateway
@@ -28,7 +28,7 @@ set -euo pipefail
 
 packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
-  python3-setuptools btrfs-progs nginx-light qemu-utils e2fsprogs chromium curl openssl
+  python3-setuptools python3-wheel python3-pip btrfs-progs nginx-light qemu-utils e2fsprogs chromium curl openssl
   prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs ceph-mon ceph-osd python3-rbd
 )
 [ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh needs fewer

@@ -46,7 +46,7 @@ const TASKS = {
   deb: { command: ['tools/package/main.ts', 'deb'], about: 'a package for Debian and Ubuntu, into deploy/dist/' },
   rpm: { command: ['tools/package/main.ts', 'rpm'], about: 'a package for Rocky Linux and RHEL, into deploy/dist/' },
   image: { command: ['tools/package/image.ts'], here: true, about: 'the container image; podman or Docker' },
-  release: { command: ['tools/package/release.ts'], about: 'both packages, their SBOM and SHA256SUMS' },
+  release: { command: ['tools/package/release.ts'], about: 'deb, rpm, the weigher, an SBOM and SHA256SUMS' },
   build: { command: [bin('tsc'), '-b'], about: 'compile every package to dist/' },
   lint: { command: [bin('oxlint'), '--type-aware'], about: 'lint, with types' },
   format: { command: [bin('biome'), 'format', '--write'], about: 'format in place' },

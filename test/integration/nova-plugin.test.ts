@@ -30,7 +30,7 @@ function reachableDirectory(): string {
   return [tmpdir(), '/tmp', '/var/tmp'].find((path) => existsSync(path) && isOpen(path)) ?? tmpdir();
 }
 
-describeWith([...glancePackages, 'python3-nova', 'python3-setuptools'], 'the plug-in for Nova', () => {
+describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel'], 'the plug-in for Nova', () => {
   let root: string;
   let cluster: Cluster;
   let glance: Glance;

@@ -16,7 +16,9 @@ import { describeIf, isInstalled } from '../setup/describe-with.ts';
 
 const run = promisify(execFile);
 const missing = [
-  ...(['binutils', 'lintian', 'rpm'] as const).filter((name) => !isInstalled(name)),
+  ...(['binutils', 'lintian', 'python3-setuptools', 'python3-wheel', 'rpm'] as const).filter(
+    (name) => !isInstalled(name),
+  ),
   ...(process.getuid?.() === 0 ? [] : ['root']),
 ];
 

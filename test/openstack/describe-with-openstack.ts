@@ -3,5 +3,5 @@ import { describeWith } from '../setup/describe-with.ts';
 
 /** A suite that drives real OpenStack services and Nova's own code. */
 export function describeWithOpenStack(title: string, suite: () => void): void {
-  describeWith([...glancePackages, 'keystone', 'python3-nova'], title, suite);
+  describeWith([...glancePackages, 'keystone', 'python3-nova', 'python3-pip', 'python3-wheel'], title, suite);
 }

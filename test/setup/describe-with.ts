@@ -21,9 +21,11 @@ const PACKAGES = {
   python3: '/usr/bin/python3',
   'python3-boto3': '/usr/lib/python3/dist-packages/boto3',
   'python3-nova': '/usr/lib/python3/dist-packages/nova/image/glance.py',
+  'python3-pip': '/usr/lib/python3/dist-packages/pip',
   'python3-rbd': '/var/lib/dpkg/info/python3-rbd.list', // the name of its module depends on the platform
   'python3-setuptools': '/usr/lib/python3/dist-packages/setuptools',
   'python3-swiftclient': '/usr/lib/python3/dist-packages/swiftclient',
+  'python3-wheel': '/usr/lib/python3/dist-packages/wheel',
   'qemu-utils': 'qemu-img',
   radosgw: 'radosgw',
   rpm: 'rpmbuild',
