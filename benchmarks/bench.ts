@@ -10,8 +10,6 @@ export interface BenchOptions {
   readonly only: readonly string[];
   /** Number of snapshots. Undefined: the default of the benchmark. */
   readonly count?: number | undefined;
-  /** Path of the bundle of another build, to compare with. */
-  readonly against?: string | undefined;
   readonly signal: AbortSignal;
   /** For a person to see that something happens; goes to standard error. */
   readonly notify: (line: string) => void;

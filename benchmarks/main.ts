@@ -1,6 +1,5 @@
 // `npm run bench -- NAME…`: runs benchmarks, prints a table, and with --json writes the figures.
 import { execFileSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -9,11 +8,11 @@ import { errorCode, parseBytes } from '@quarry/runtime';
 import type { Bench } from './bench.ts';
 import { chunks } from './chunks/chunks.ts';
 import { compact } from './compact.ts';
-import { cpu } from './cpu/cpu.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { joins } from './joins.ts';
 import { memory } from './memory.ts';
+import { night } from './night/night.ts';
 import { offers } from './offers.ts';
 import { snapshots } from './snapshots/snapshots.ts';
 import { storms } from './storms.ts';
@@ -21,7 +20,7 @@ import { tracker } from './tracker/tracker.ts';
 import { transfer } from './transfer.ts';
 
 const benches: Readonly<Record<string, Bench>> = {
-  cpu,
+  night,
   transfer,
   tracker,
   joins,
@@ -50,11 +49,11 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE     size of the image (default 1GiB; of cpu: 320MiB; of offers: 8MiB; of chunks: 64GiB; of compact: 20GiB)
-  --runs N        rounds; the median counts (default 5; of cpu: 3)
+  --size SIZE     size of the image (default 1GiB; of offers: 8MiB; of chunks: 64GiB; of compact: 20GiB),
+                  or of the changes in a night (512MiB)
+  --runs N        rounds; the median counts (default 5)
   --dir DIR       where files are made, and removed again (default: the system's temporary directory)
   --only NAMES    of a benchmark with many parts: these alone, separated by commas
-  --against FILE  of cpu: compare with another build, whose "npm run bundle" has made this dist/quarry.mjs
   --count N       number of images (default of offers and compact: 300; of snapshots: 3000)
   --json FILE     write the figures there
   --help          this`;
@@ -67,7 +66,6 @@ interface Arguments {
   readonly runs: number | undefined;
   readonly dir: string;
   readonly only: readonly string[];
-  readonly against: string | undefined;
   readonly json: string | undefined;
   readonly count: number | undefined;
 }
@@ -81,13 +79,12 @@ function parse(args: string[]): Arguments | 'help' {
       runs: { type: 'string' },
       dir: { type: 'string', default: tmpdir() },
       only: { type: 'string', default: '' },
-      against: { type: 'string' },
       json: { type: 'string' },
       count: { type: 'string' },
       help: { type: 'boolean', short: 'h' },
     },
   });
-  const { size, dir, against, json } = values;
+  const { size, dir, json } = values;
   if (values.help === true) return 'help';
   const known = Object.keys(benches).join(', ');
   if (names.length === 0) throw new UsageError(`Which benchmark? There are: ${known}.`);
@@ -96,7 +93,6 @@ function parse(args: string[]): Arguments | 'help' {
   const sizeBytes = size === undefined ? undefined : parseBytes(size);
   if (size !== undefined && !(Number(sizeBytes) >= 2 ** 22))
     throw new UsageError(`--size takes a size from 4MiB, not "${size}".`);
-  if (against !== undefined && !existsSync(against)) throw new UsageError(`--against: there is no file ${against}.`);
   const runs = values.runs === undefined ? undefined : parseCount('--runs', values.runs);
   const count = values.count === undefined ? undefined : parseCount('--count', values.count);
   const only = values.only.split(',').filter((part) => part !== '');
@@ -108,7 +104,7 @@ function parse(args: string[]): Arguments | 'help' {
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
-  return { names, sizeBytes, runs, dir, only, against, json, count };
+  return { names, sizeBytes, runs, dir, only, json, count };
 }
 
 function parseCount(flag: string, text: string): number {

@@ -1,4 +1,4 @@
-// What operators and CI jobs rely on when they run `npm run bench`. No test checks the measured figures.
+// What operators and CI jobs rely on when they run `npm run bench`. No test checks a measured time.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -6,7 +6,8 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { checkSame } from '../../benchmarks/files.ts';
-import { describeIf } from '../setup/describe-with.ts';
+import type { Step } from '../../benchmarks/night/ledger.ts';
+import { describeIf, isInstalled } from '../setup/describe-with.ts';
 import { missingForFuse } from './support/fuse-host.ts';
 
 const main = resolve(import.meta.dirname, '../../benchmarks', 'main.ts');
@@ -61,19 +62,19 @@ describe('npm run bench', () => {
     );
   });
 
-  describeIf(missingForFuse, 'cpu', () => {
-    test('reports the threads of the host or the seeder for each job, and leaves nothing behind', () => {
-      const { status, stdout, stderr, left } = run('cpu', '--size', '4MiB');
+  // These are counts, so they hold on any machine. The benchmark itself fails if a disk is wrong.
+  describeIf([...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])], 'night', () => {
+    test('on XFS, a host with a copy reads at most 1 % for an unshelve, and all of it once after a restart', () => {
+      const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', 'xfs');
       expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
-      const withThreads = (...labels: readonly string[]) => ({
-        all: expect.any(Number),
-        threads: Object.fromEntries(labels.map((label) => [label, [expect.any(Number)]])),
-      });
-      const host = withThreads('node main', 'placer main', 'files main');
-      const unshelves = { contiguous: host, scattered: host, firstPass: host, secondPass: host };
-      const others = { sign: withThreads('seeder main'), send: withThreads('peer main') };
-      const costs = { shelve: host, ...unshelves, download: host, ...others };
-      expect(jsonLine(stdout)).toMatchObject({ bench: 'cpu', costs });
+      const { xfs } = (jsonLine(stdout) as unknown as { nights: { xfs: readonly Step[] } }).nights;
+      expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(8).fill(0));
+      const [onA = 0, onB = 0, restarted = 0, again = 0] = xfs.slice(3).map(({ readBytes }) => readBytes / 2 ** 20);
+      // The first unshelve of a process also reads program files. A pass over the base image would read 25 MiB.
+      const [changedMiB, codeMiB] = [128, 8];
+      expect(Math.max(onA, onB)).toBeLessThan(changedMiB / 100 + codeMiB);
+      expect(restarted).toBeGreaterThan(changedMiB);
+      expect(again).toBeLessThan(changedMiB / 100);
       expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
     });
   });

@@ -1,0 +1,129 @@
+// Disks that are computed instead of stored, so that a night needs room only for Quarry's own copies.
+import { createCipheriv } from 'node:crypto';
+import { open } from 'node:fs/promises';
+import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
+import { createSeededRandom, type Abortable } from '@quarry/runtime';
+import { runToEnd } from '@quarry/storm';
+
+/** One byte for each cluster: `HOLE`, `OF_BASE` or `CHANGED`. */
+export type Disk = Uint8Array;
+const [HOLE, OF_BASE, CHANGED] = [0, 1, 2];
+
+export interface Content {
+  readonly sizeBytes: number;
+  read(): Iterable<Uint8Array>;
+}
+
+const BLOCK_CLUSTERS = 16;
+const NOISE_BYTES = 8 * 2 ** 20;
+const SECTOR_BYTES = 512;
+const zeroKey = Buffer.alloc(16);
+const noise = createCipheriv('aes-128-ctr', zeroKey, zeroKey).update(Buffer.alloc(NOISE_BYTES + CLUSTER_BYTES));
+/** Lengths in clusters, and their part of all runs. Most runs are short, and most bytes lie in long ones. */
+const RUNS = [
+  { part: 0.5, least: 1, most: 1 },
+  { part: 0.3, least: 2, most: 4 },
+  { part: 0.15, least: 5, most: 32 },
+  { part: 0.05, least: 33, most: 256 },
+] as const;
+/** This part of the changes overwrites the base image. */
+const OVERWRITING_PART = 0.05;
+/** A disk is this many times as large as its data. */
+const SPARSENESS = 16;
+
+/** No two clusters are equal, and none can be compressed. A seeder would refuse a random partition table. */
+function fillCluster(target: Buffer, index: number, kind: number): Buffer {
+  const from = (Math.imul(index, 0x9e3779b1) >>> 0) % NOISE_BYTES;
+  noise.copy(target, 0, from, from + CLUSTER_BYTES);
+  target.fill(0, 0, SECTOR_BYTES).write(`${kind} ${index}`, 128);
+  return target;
+}
+
+export function baseDisk(bytes: number): Disk {
+  return new Uint8Array(Math.ceil(bytes / CLUSTER_BYTES)).fill(OF_BASE);
+}
+
+/** The disk after its guest has written `bytes` at random places. The result is the same in each run. */
+export function changedDisk(base: Disk, bytes: number): Disk {
+  const count = Math.ceil(bytes / CLUSTER_BYTES);
+  const disk = new Uint8Array(SPARSENESS * (base.length + count));
+  disk.set(base);
+  const random = createSeededRandom(1);
+  const scatter = (wanted: number, from: number, to: number): void => {
+    for (let left = wanted; left > 0; ) {
+      let lot = random.next();
+      const { least, most } = RUNS.find(({ part }) => (lot -= part) < 0) ?? RUNS[0];
+      const first = from + Math.floor(random.next() * (to - from));
+      const end = Math.min(to, first + least + Math.floor(random.next() * (most - least + 1)));
+      for (let i = first; i < end && left > 0; i += 1) if (disk[i] !== CHANGED) [disk[i], left] = [CHANGED, left - 1];
+    }
+  };
+  const inBase = Math.floor(Math.min(OVERWRITING_PART * count, base.length / 5));
+  scatter(inBase, 0, base.length);
+  scatter(count - inBase, base.length, disk.length);
+  return disk;
+}
+
+export function countRuns(disk: Disk): number {
+  return disk.reduce((sum, kind, i) => sum + Number(kind === CHANGED && disk[i - 1] !== CHANGED), 0);
+}
+
+/** The clusters with data, one after another. That is the raw file of a disk without holes. */
+export function* dataOf(disk: Disk, clusters = clustersOf(disk)): Generator<Uint8Array> {
+  for (let at = 0; at < clusters.length; at += BLOCK_CLUSTERS) {
+    const inBlock = clusters.subarray(at, at + BLOCK_CLUSTERS);
+    const block = Buffer.allocUnsafeSlow(inBlock.length * CLUSTER_BYTES);
+    for (const [i, cluster] of inBlock.entries())
+      fillCluster(block.subarray(i * CLUSTER_BYTES), cluster, disk[cluster] ?? HOLE);
+    yield block;
+  }
+}
+
+function clustersOf(disk: Disk): Uint32Array {
+  return Uint32Array.from(disk.keys().filter((cluster) => disk[cluster] !== HOLE));
+}
+
+export function qcow2Of(disk: Disk): Content {
+  const data = clustersOf(disk);
+  const encode = () => encodeDisk({ virtualBytes: disk.length * CLUSTER_BYTES, data });
+  return {
+    sizeBytes: encode().fileBytes,
+    *read() {
+      yield* encode().head;
+      yield* dataOf(disk, data);
+    },
+  };
+}
+
+/** A line of `qemu-img map`. `depth` is 1 for the backing file. */
+interface Extent {
+  readonly start: number;
+  readonly length: number;
+  readonly data: boolean;
+  readonly depth: number;
+  readonly offset?: number;
+}
+
+/** Compares a prepared disk and its backing file with what the guest had. Rejects if a cluster differs. */
+export async function checkDisk(paths: readonly [string, string], disk: Disk, { signal }: Abortable): Promise<void> {
+  const [path, backingPath] = paths;
+  await runToEnd(['qemu-img', 'check', '-q', path], { signal });
+  const extents = JSON.parse(
+    (await runToEnd(['qemu-img', 'map', '--output=json', path], { signal })).stdout,
+  ) as Extent[];
+  await using own = await open(path);
+  await using backing = await open(backingPath);
+  const [block, expected] = [Buffer.alloc(BLOCK_CLUSTERS * CLUSTER_BYTES), Buffer.alloc(CLUSTER_BYTES)];
+  let cluster = 0;
+  for (const { start, length, data, depth, offset = 0 } of extents)
+    for (let at = 0; at < length; at += CLUSTER_BYTES, cluster += 1) {
+      const inBlock = at % block.length;
+      if (data && inBlock === 0)
+        await (depth > 0 ? backing : own).read(block, 0, Math.min(block.length, length - at), offset + at);
+      const kind = disk[cluster] ?? HOLE;
+      const found = block.subarray(inBlock, inBlock + CLUSTER_BYTES);
+      const isRight = data ? fillCluster(expected, cluster, kind).equals(found) : kind === HOLE;
+      if (!isRight || start + at !== cluster * CLUSTER_BYTES) throw new Error(`cluster ${cluster} of ${path} is wrong`);
+    }
+  if (cluster !== disk.length) throw new Error(`${path} has the wrong size`);
+}

@@ -1,0 +1,115 @@
+// A stand-in for Glance and the Nova API. It hashes an upload, and keeps no bytes, because the disks are computed.
+import { createHash, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { pipeline } from 'node:stream/promises';
+import type { Lifecycle } from '@quarry/runtime';
+import type { Content } from './disks.ts';
+
+export const TOKEN = 'token-of-the-night';
+
+type Fields = Record<string, unknown>;
+type Answer = readonly [status: number, body?: object];
+
+export interface Image {
+  readonly id: string;
+  readonly record: Fields;
+  readonly content: Content;
+}
+
+export interface Glance {
+  readonly url: string;
+  /** Bytes of images that have left the store. */
+  sentBytes(): number;
+  /** The image waits for its upload. */
+  create(content: Content, fields: Fields): Image;
+  add(content: Content, fields: Fields): Promise<Image>;
+}
+
+const timeOf = (ms = Date.now()): string => new Date(ms).toISOString().replace(/\.\d+Z$/, 'Z');
+const DAY_MS = 86_400_000;
+const UNSHELVING = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
+
+export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
+  const images = new Map<string, Image>();
+  let sentBytes = 0;
+
+  const create: Glance['create'] = (content, fields) => {
+    const id = randomUUID();
+    const unknown = { size: null, checksum: null, os_hash_algo: null, os_hash_value: null };
+    const usual = { visibility: 'private', owner: 'project', disk_format: 'qcow2', container_format: 'bare' };
+    const times = { created_at: timeOf(), updated_at: timeOf() };
+    const image = { id, content, record: { id, status: 'queued', ...unknown, ...usual, ...times, ...fields } };
+    images.set(id, image);
+    return image;
+  };
+  /** Like Ceph, the store has no ranges. */
+  const send = async ({ headers }: IncomingMessage, response: ServerResponse, { content }: Image) => {
+    const first = /^bytes=(\d+)/.exec(headers.range ?? '')?.[1];
+    if (first !== undefined) return [Number(first) >= content.sizeBytes ? 416 : 400, {}] as const;
+    response.writeHead(200, { 'content-type': 'application/octet-stream', 'content-length': content.sizeBytes });
+    await pipeline(function* () {
+      for (const part of content.read()) {
+        sentBytes += part.length;
+        yield part;
+      }
+    }, response);
+    return undefined;
+  };
+  const answer = async (request: IncomingMessage, response: ServerResponse): Promise<Answer | undefined> => {
+    const { pathname: path, searchParams } = new URL(request.url ?? '', 'http://glance');
+    if (request.headers['x-auth-token'] !== TOKEN) {
+      response.setHeader('www-authenticate', `Keystone uri="http://${request.headers.host}"`);
+      return [401, {}];
+    }
+    if (path === '/v3/auth/tokens') return [200, { token: { expires_at: timeOf(Date.now() + DAY_MS) } }];
+    if (path === '/v2/schemas/image') return [200, { name: 'image', properties: {} }];
+    if (path === '/v2/images') return [200, { images: list([...images.values()], searchParams) }];
+    const [, , kind, id = '', file] = path.split('/');
+    if (kind === 'servers') {
+      const snapshot = images.values().find(({ record }) => record.instance_uuid === id);
+      const server = snapshot && { id, image: { id: snapshot.id }, flavor: { disk: 0 }, ...UNSHELVING };
+      return server ? [200, { server }] : [404, {}];
+    }
+    const image = images.get(id);
+    if (!image) return [404, { message: `No image found with ID ${id}` }];
+    if (request.method === 'GET') return file ? await send(request, response, image) : [200, image.record];
+    if (request.method === 'PUT') await store(image, request);
+    if (request.method === 'DELETE') images.delete(id);
+    return [204];
+  };
+  const server = createServer({ keepAliveTimeout: 0, requestTimeout: 0 }, (request, response) => {
+    const finish = ([status, body]: Answer): void =>
+      void response.writeHead(status, { 'content-type': 'application/json' }).end(body && JSON.stringify(body));
+    answer(request, response).then(
+      (result) => result && finish(result),
+      () => response.destroy(), // the client has left
+    );
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  lifecycle.onClose('Glance', () => server.close().closeAllConnections());
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    sentBytes: () => sentBytes,
+    create,
+    add: (content, fields) => store(create(content, fields), content.read()),
+  };
+}
+
+async function store(image: Image, bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<Image> {
+  const hash = createHash('sha512');
+  image.record.status = 'saving';
+  for await (const part of bytes) hash.update(part);
+  const value = hash.digest('hex');
+  const hashes = { os_hash_algo: 'sha512', os_hash_value: value, checksum: value.slice(0, 32) };
+  Object.assign(image.record, { status: 'active', size: image.content.sizeBytes, ...hashes, updated_at: timeOf() });
+  return image;
+}
+
+function list(images: readonly Image[], query: URLSearchParams): readonly Fields[] {
+  if (query.has('marker') || query.get('os_hidden') === 'true') return [];
+  const fits = (record: Fields): boolean =>
+    ['visibility', 'status', 'image_type'].every((name) => [null, 'all', record[name]].includes(query.get(name)));
+  return images.map(({ record }) => record).filter(fits);
+}

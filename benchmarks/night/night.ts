@@ -1,0 +1,107 @@
+// One snapshot through one night. Host A shelves it, the seeder signs it, and B gets the second copy. Then it is
+// unshelved on each of them, and on C, which has no copy. Each disk is compared with what the guest had.
+import { existsSync } from 'node:fs';
+import { utimes } from 'node:fs/promises';
+import { createLifecycle, formatBytes, type Abortable } from '@quarry/runtime';
+import { findCommand, runToEnd } from '@quarry/storm';
+import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import type { Bench, BenchOptions } from '../bench.ts';
+import { bundled } from '../processes.ts';
+import { baseDisk, changedDisk, checkDisk, countRuns, type Disk } from './disks.ts';
+import { beginStep, tableOf, type Step } from './ledger.ts';
+import { destroy, diskPathOf, shelve, unshelve } from './nova.ts';
+import { MKFS, startSite, waitFor, type Host, type Site } from './site.ts';
+
+/** The size of the base image, as a part of the changes. */
+const BASE_PART = 0.2;
+const fileSystems = Object.keys(MKFS) as readonly (keyof typeof MKFS)[];
+
+export const night: Bench = {
+  about: 'what each machine reads and computes for a shelve, its copies and its unshelves',
+  parts: fileSystems,
+  sizeBytes: 512 * 2 ** 20,
+  runs: 1,
+  async run(options) {
+    const { directory, sizeBytes, only, signal } = options;
+    const why = whyNot();
+    if (why !== undefined) return { text: `not run: ${why}`, figures: { notRun: [{ name: 'night', why }] } };
+    const command = await bundled(directory, signal);
+    const base = baseDisk(BASE_PART * sizeBytes);
+    const disk = changedDisk(base, sizeBytes);
+    const nights: Record<string, readonly Step[]> = {};
+    for (const fileSystem of fileSystems.filter((name) => only.length === 0 || only.includes(name))) {
+      const lifecycle = createLifecycle();
+      try {
+        const site = await startSite(base, { command, directory, fileSystem, lifecycle, signal });
+        nights[fileSystem] = await play(site, disk, options);
+      } finally {
+        await lifecycle.close();
+      }
+    }
+    const changedRuns = countRuns(disk);
+    const tables = Object.entries(nights).map(([fileSystem, steps]) => tableOf(fileSystem, steps));
+    const heading = `${formatBytes(sizeBytes)} changed in ${changedRuns} runs. Sizes are in MiB.`;
+    return { text: [heading, ...tables].join('\n\n'), figures: { runs: 1, changedRuns, nights } };
+  },
+};
+
+function whyNot(): string | undefined {
+  if (!['qemu-img', 'mkfs.xfs'].every((name) => findCommand(name))) return 'it needs qemu-utils and xfsprogs';
+  if (process.getuid?.() !== 0 || !existsSync('/dev/fuse')) return 'its mounts need root and /dev/fuse';
+  return undefined;
+}
+
+async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): Promise<readonly Step[]> {
+  const { glance, seeder } = site;
+  const steps: Step[] = [];
+  const begin = async (title: string, pids: readonly number[]) => {
+    const end = await beginStep(title, pids, () => glance.sentBytes());
+    return async (): Promise<void> => notify(`${steps.push(await end())}. ${title}`);
+  };
+  const a = await site.startHost('a', { hasBaseFile: true });
+  const b = await site.startHost('b', { hasBaseFile: false });
+  const evening = [
+    await begin('A shelves, and sends two copies', a.pids()),
+    await begin('the seeder signs', [seeder.member().process.pid]),
+    await begin('B gets its copy and the base image', b.pids()),
+  ];
+  const image = await shelve(site, a, disk, { signal });
+  for (const host of [a, b]) await waitForCopy(host, { signal });
+  for (const end of evening) await end();
+
+  const morning = async (title: string, host: Host): Promise<void> => {
+    // Nova's cache manager touches the base files, and a night empties the page cache.
+    if (existsSync(host.baseFile)) await utimes(host.baseFile, new Date(), new Date());
+    await emptyPageCache(site.root, { signal });
+    const end = await begin(title, host.pids());
+    await unshelve(site, host, image, { signal });
+    await end();
+    await checkDisk([diskPathOf(host, image), host.baseFile], disk, { signal });
+    await destroy(host, image, { signal });
+  };
+  await morning('unshelve on A, with a touched base file', a);
+  await morning('unshelve on B, without a base file', b);
+  await a.restart();
+  await waitForCopy(a, { signal });
+  await morning('on A after a restart of its node', a);
+  await morning('on A once more', a);
+  await a.remove(); // only to save room
+  await morning('unshelve on C, without a copy', await site.startHost('c', { hasBaseFile: true }));
+  return steps;
+}
+
+function waitForCopy(host: Host, { signal }: Abortable): Promise<void> {
+  const findProblem = async (): Promise<string | undefined> => {
+    const metrics = await host.node().client.call(showMetrics, {}, { signal });
+    const lines = ['quarry_pins{owner="shelve"} 1\n', 'quarry_incomplete_pins{owner="shelve"} 0\n'];
+    return lines.every((line) => metrics.includes(line)) ? undefined : 'a host has no whole copy';
+  };
+  return waitFor(findProblem, { signal });
+}
+
+/** Leaves the pages of other file systems alone. */
+async function emptyPageCache(root: string, options: Abortable): Promise<void> {
+  await runToEnd(['sync', '--file-system', root], options);
+  const drop = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];
+  await runToEnd(['find', root, '-xdev', '-type', 'f', '-size', '+1M', '-exec', ...drop, ';'], options);
+}

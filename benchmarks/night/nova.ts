@@ -1,0 +1,75 @@
+// Nova's part of a shelve and an unshelve. Each rejects if Quarry takes another way than the fast one.
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
+import { Agent, request, type IncomingMessage } from 'node:http';
+import { dirname, join } from 'node:path';
+import { pipeline } from 'node:stream/promises';
+import { systemClock as clock, type Abortable } from '@quarry/runtime';
+import { runToEnd } from '@quarry/storm';
+import { acceptDownload, acquireLock, basePathOf } from '../../packages/storm/src/nova-compute.ts';
+import { qcow2Of, type Disk } from './disks.ts';
+import { TOKEN, type Image } from './glance.ts';
+import { waitFor, type Host, type Site } from './site.ts';
+
+/** One action of Nova has one connection and one request id. */
+function beginAction(host: Host, { signal }: Abortable) {
+  const headers = { 'x-auth-token': TOKEN, 'x-openstack-request-id': `req-${randomUUID()}` };
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 });
+  const call = async (path: string, body?: Iterable<Uint8Array>): Promise<IncomingMessage> => {
+    const ofBody = body && { method: 'PUT', headers: { ...headers, 'content-type': 'application/octet-stream' } };
+    const sent = request(`${host.node().url}/v2/images/${path}`, { headers, agent, signal, ...ofBody });
+    const [[answer]] = await Promise.all([once(sent, 'response'), body ? pipeline(body, sent) : sent.end()]);
+    const { statusCode = 0 } = answer as IncomingMessage;
+    if (statusCode >= 300) throw new Error(`the gateway has answered ${statusCode} for ${path}`);
+    return answer as IncomingMessage;
+  };
+  const finish = async (...args: Parameters<typeof call>): Promise<void> =>
+    void (await (await call(...args)).toArray());
+  return { call, finish, [Symbol.dispose]: () => agent.destroy() };
+}
+
+export async function shelve(site: Site, host: Host, disk: Disk, options: Abortable): Promise<Image> {
+  const fields = { image_type: 'snapshot', instance_uuid: randomUUID(), base_image_ref: site.baseImage };
+  const image = site.glance.create(qcow2Of(disk), { name: 'server-shelved', ...fields });
+  using action = beginAction(host, options);
+  await action.finish(image.id);
+  await action.finish(`${image.id}/file`, image.content.read());
+  await action.finish(image.id);
+  return image;
+}
+
+export function diskPathOf({ instances }: Host, { record }: Image): string {
+  return join(instances, String(record.instance_uuid), 'disk');
+}
+
+/** Nova's steps until the guest could start. */
+export async function unshelve({ prefix }: Site, host: Host, image: Image, { signal }: Abortable): Promise<void> {
+  const disk = diskPathOf(host, image);
+  const snapshotFile = basePathOf(host.instances, image.id);
+  await mkdir(dirname(disk));
+  await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));
+  {
+    await using _lock = await acquireLock(snapshotFile, { clock, signal });
+    using action = beginAction(host, { signal });
+    await action.finish(image.id);
+    const answer = await action.call(`${image.id}/file`);
+    await writeFile(`${snapshotFile}.part`, '');
+    for await (const _ of answer) throw new Error('the host has not prepared the disk');
+    await action.finish(image.id);
+    await acceptDownload(snapshotFile, { isQcow2: false }, { prefix, signal });
+  }
+  await runToEnd(['qemu-img', 'rebase', '-F', 'raw', '-b', host.baseFile, disk], { prefix, signal });
+}
+
+/** Removes what an unshelve has left in Nova's directory, except the file of the base image. */
+export async function destroy(host: Host, image: Image, options: Abortable): Promise<void> {
+  const directory = dirname(diskPathOf(host, image));
+  // The placer would take files that vanish before it has removed its marks for a failure of Nova.
+  await waitFor(async () => {
+    const names = [...(await readdir(directory)), ...(await readdir(dirname(host.baseFile)))];
+    return names.find((name) => name.includes('.quarry'));
+  }, options);
+  await rm(directory, { recursive: true });
+  await rm(basePathOf(host.instances, image.id));
+}

@@ -1,0 +1,132 @@
+// A small cloud on one file system: Glance, a seeder, and hosts with fast unshelves.
+import { existsSync } from 'node:fs';
+import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { systemClock } from '@quarry/runtime';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { pollUntilSolved, runToEnd, startProcess } from '@quarry/storm';
+import type { RunningProcess } from '@quarry/storm';
+import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
+import { createCluster, flagWords } from '../../test/integration/support/cluster.ts';
+import { startGatewayNode } from '../../test/integration/support/gateway-node.ts';
+import type { GatewayNode } from '../../test/integration/support/gateway-node.ts';
+import { startGlanceSeeder } from '../../test/integration/support/glance-seeder.ts';
+import type { Seeder } from '../../test/integration/support/glance-seeder.ts';
+import { dataOf, qcow2Of, type Disk } from './disks.ts';
+import { startGlance, TOKEN, type Glance } from './glance.ts';
+
+export interface Host {
+  node(): GatewayNode;
+  /** The node comes first. */
+  pids(): readonly number[];
+  /** Nova's `instances_path`, and its file of the base image. */
+  readonly instances: string;
+  readonly baseFile: string;
+  restart(): Promise<void>;
+  /** Ends the host, and frees its room. */
+  remove(): Promise<void>;
+}
+
+export interface Site {
+  readonly root: string;
+  readonly glance: Glance;
+  readonly seeder: Seeder;
+  readonly baseImage: string;
+  /** Words before a command that must see the lazy files. */
+  readonly prefix: readonly string[];
+  /** `hasBaseFile`: Nova has made that file before Quarry came. */
+  startHost(name: string, options: { readonly hasBaseFile: boolean }): Promise<Host>;
+}
+
+interface SiteOptions extends Abortable {
+  /** Arguments of Node.js that run Quarry. */
+  readonly command: readonly string[];
+  readonly directory: string;
+  readonly fileSystem: keyof typeof MKFS;
+  /** Stops the processes, and removes their files. */
+  readonly lifecycle: Lifecycle;
+}
+
+export const MKFS = {
+  xfs: ['mkfs.xfs', '-q', '-K', '-l', 'size=64m'],
+  ext4: ['mkfs.ext4', '-q', '-T', 'largefile4', '-J', 'size=64', '-E', 'nodiscard,lazy_journal_init=1'],
+} as const;
+
+/** No cache evicts anything. The link decides how fast the second copy may be. */
+const FLAGS = ['--cache-size=1TiB', '--min-free=0', '--link-rate=25Gbit/s'];
+
+/** Resolves when `findProblem` resolves to undefined. Rejects after an hour. */
+export function waitFor(findProblem: () => Promise<string | undefined>, { signal }: Abortable): Promise<void> {
+  return pollUntilSolved({ clock: systemClock, signal }, { everyMs: 250, limitMs: 3_600_000 }, findProblem);
+}
+
+/** The file of the volume is sparse, and gives freed blocks back. */
+async function mountVolume({ directory, fileSystem, lifecycle, signal }: SiteOptions): Promise<string> {
+  const [root, volume] = [join(directory, fileSystem), join(directory, 'volume')];
+  await mkdir(root);
+  await runToEnd(['truncate', '--size=500G', volume], { signal });
+  await runToEnd([...MKFS[fileSystem], volume], { signal });
+  await runToEnd(['mount', '-o', 'loop,discard', volume, root]);
+  lifecycle.onClose('the volume', async () => void (await runToEnd(['umount', '--lazy', root])));
+  const { stdout: device } = await runToEnd(['findmnt', '-no', 'SOURCE', root]);
+  await runToEnd(['losetup', '--direct-io=on', device.trim()]).catch(() => {}); // the data is then cached twice
+  await rm(volume);
+  return root;
+}
+
+/** Needs root. Resolves when the seeder has the base image. Rejects if a process does not start. */
+export async function startSite(base: Disk, options: SiteOptions): Promise<Site> {
+  const { command, lifecycle, signal } = options;
+  const cluster = await createCluster({ command, directory: await mountVolume(options) });
+  lifecycle.onClose('the daemons', () => cluster.stop());
+  const glance = await startGlance(lifecycle);
+  const { url } = glance;
+  const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility: 'public', owner: 'operator' });
+  const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, '--watch', '1m'] });
+  await waitFor(async () => ((await seeder.hasRawImage(baseImage)) ? undefined : 'no raw image'), { signal });
+
+  // The mounts of `quarry files` end with this namespace.
+  const namespace = startProcess('unshare', ['unshare', '--mount', 'sh', '-c', 'echo ready; exec cat'], { signal });
+  lifecycle.onClose('the mounts', () => namespace.stop());
+  await namespace.findLine((line) => line === 'ready', { signal });
+  const prefix = ['nsenter', `--mount=/proc/${namespace.pid}/ns/mnt`];
+  const startService = (name: string, flags: Readonly<Record<string, string>>): RunningProcess => {
+    const service = startProcess(name, [process.execPath, ...command, name, ...flagWords(flags)], { prefix, signal });
+    lifecycle.onClose(name, () => service.stop());
+    return service;
+  };
+
+  const startHost: Site['startHost'] = async (name, { hasBaseFile }) => {
+    const instances = join(cluster.root, `${name}-instances`);
+    const socket = join(cluster.root, `${name}.sock`);
+    const baseFile = basePathOf(instances, baseImage);
+    await mkdir(join(instances, '_base'), { recursive: true });
+    if (hasBaseFile) await writeFile(baseFile, dataOf(base));
+    const nova = { 'unshelve-nova': `${url}/v2.1` };
+    const placer = startService('placer', { ...nova, listen: socket, 'nova-set': `instances_path=${instances}` });
+    const flags = flagWords({ ...nova, 'unshelve-instances': instances, 'unshelve-placer': socket });
+    const startNode = () => startGatewayNode(cluster, name, url, [...seeder.joining, ...FLAGS, ...flags]);
+    let node = await startNode();
+    const files = startService('files', { data: node.directory, 'unshelve-instances': instances });
+    const findProblem = async (): Promise<string | undefined> => {
+      const mounts = await readFile(`/proc/${namespace.pid}/mounts`, 'utf8');
+      return mounts.includes(`/${name}-instances/`) && existsSync(socket) ? undefined : 'the services do not start';
+    };
+    await Promise.race([waitFor(findProblem, { signal }), placer.fails, files.fails]);
+    return {
+      node: () => node,
+      pids: () => [node.process.pid, placer.pid, files.pid],
+      instances,
+      baseFile,
+      async restart() {
+        await node.kill('SIGTERM');
+        node = await startNode();
+      },
+      async remove() {
+        await Promise.all([node.kill(), placer.stop(), files.stop()]);
+        await rm(node.directory, { recursive: true });
+      },
+    };
+  };
+  return { root: cluster.root, glance, seeder, baseImage, prefix, startHost };
+}
