@@ -22,6 +22,8 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
               compare shelves and unshelves with those of Nova alone. MIB: what the guest has changed (128,2048)
               The rows "prepared" show the first unshelve of a host, "again" a later one, and "at-once" one right
               after its shelve. QUARRY_TIMING_WAYS='prepared again' measures only these rows and Nova alone
+  --copy-timings[=MIB,...]
+              measure a host's first unshelve where the weigher finds its copy. It implies --xfs
   --volume-timings
               measure the unshelve of an instance that boots from a volume
   --boot-timings[=PART,...]
@@ -30,7 +32,7 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
   --kolla HOST
               the compute host that runs Nova and Quarry in containers: c1, c2 or none.
               Default: c2, or none for timings and --bare
-  --xfs       put /var/lib/nova/instances of the compute hosts on XFS, in a loop file. It implies --kolla none
+  --xfs       put the instances and the cache of each compute host on one XFS, in a loop file. It implies --kolla none
   --bare      only start a cloud without Quarry, to try an installation by hand
   --keep      leave the cloud running at the end
   --reuse     use the running cloud, upgrade its Quarry, and leave it running
@@ -121,10 +123,11 @@ while [ $# -gt 0 ]; do
       exit ;;
     --short) selected+=("${SHORT[@]}") ;;
     --timings) selected+=(timings) ;;
-    --timings=*)
+    --copy-timings) selected+=(copy-timings) instances=xfs ;;
+    --timings=* | --copy-timings=*)
       export TIMING_SIZES=${1#*=}
       [[ $TIMING_SIZES =~ ^[0-9]+(,[0-9]+)*$ ]] || refuse "--timings takes sizes in MiB, such as 128,2048."
-      selected+=(timings) ;;
+      if [[ $1 == --copy* ]]; then selected+=(copy-timings) instances=xfs; else selected+=(timings); fi ;;
     --volume-timings) selected+=(volume-timings) ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;

@@ -19,7 +19,12 @@ mount --bind "$2" shared
 
 if [ -e "$1.xfs" ]; then
   owner=$(stat -c %u:%g var/lib/nova/instances)
-  mount -o loop "$1.xfs" var/lib/nova/instances
+  mkdir -p srv/xfs
+  mount -o loop "$1.xfs" srv/xfs
+  for directory in nova/instances quarry; do
+    mkdir -p "srv/xfs/$directory" "var/lib/$directory"
+    mount --bind "srv/xfs/$directory" "var/lib/$directory"
+  done
   chown "$owner" var/lib/nova/instances
 fi
 

@@ -50,8 +50,8 @@ time_task() {
   echo $(($(now_ms) - start))
 }
 
-# prepare_base_file WAY IMAGE: a node remembers the digests of a base file while its ctime stays the same, if that time
-# was two seconds old when it read the file. So a touch makes the next unshelve on c2 a first one.
+# prepare_base_file WAY IMAGE: without XFS, a node remembers the digests of a base file while its ctime stays the same, if
+# that time was two seconds old when it read the file. So a touch makes the next unshelve on c2 a first one.
 prepare_base_file() {
   local file stamp=$CLOUD/base-ctime
   file=$(base_of "$2")
@@ -156,5 +156,62 @@ timings() {
       times=$(measure_medians "$way" "$image" "$mib")
       print_times "$way" "$mib" "$times" "${alone[$mib]}"
     done
+  done
+}
+
+has_two_copies() {
+  local host
+  for host in "${COMPUTES[@]}"; do
+    on "$host" quarry pin --json |
+      jq -e --arg image "$1" '[.. | objects | select(.image == $image)] | any(.state == "complete")' || return 1
+  done
+}
+
+node_read_mib() { on "$1" sh -c 'cat /proc/$(systemctl show -P MainPID quarry-node)/io' | awk '/^rchar/ { print int($2 / 2^20) }'; }
+
+# measure_copy IMAGE CHANGED_MIB: prints the milliseconds of an unshelve after a night, in which Nova has touched the base
+# file, the page cache was lost, and no unshelve has run.
+measure_copy() {
+  local id snapshot read_mib
+  {
+    on c1 systemctl restart quarry-node quarry-placer
+    wait_for_node c1
+    id=$(create "$1" c1 big)
+    stop_guest "$id"
+    change_disk "$id" c1 "$2"
+    shelve "$id"
+    snapshot=$(shelved_image "$id")
+    POLL_SECONDS=3 wait_until 900 has_two_copies "$snapshot"
+    on c1 touch "$(base_of "$1")"
+    sync
+    on c1 find /srv/xfs -xdev -type f -size +1M -exec dd if={} iflag=nocache count=0 status=none ';'
+    read_mib=$(node_read_mib c1)
+  } >&2
+  time_task "$id" act "$id" '{unshelve: {availability_zone: null}}'
+  {
+    read_mib=$(($(node_read_mib c1) - read_mib))
+    [ "$read_mib" -le 21 ] || fail "the node has read $read_mib MiB, which is more than 1 % of the snapshot"
+    settle "$id" ACTIVE
+    check_guest "$id"
+    on c1 quarry explain "$snapshot" | tee /dev/stderr | grep -q 'were cloned' || fail "c1 has not cloned the changes"
+    delete_server "$id"
+    on_each "${COMPUTES[*]}" trim_xfs
+  } >&2
+}
+
+copy_timings() {
+  local image mib run times
+  on c1 quarry doctor --quick --verbose | grep 'clones its changes' || fail "the doctor finds no clones"
+  build_large_image
+  install_plug_in controller
+  trap 'use_weighers ""' EXIT
+  use_weighers nova.scheduler.weights.all_weighers,quarry_nova.weigher.ShelvedHostWeigher
+  image=$(new_image large.qcow2)
+  await_raw_image "$image"
+  for mib in ${TIMING_SIZES//,/ }; do
+    times=()
+    for run in 1 2 3; do times[run]=$(measure_copy "$image" "$mib"); done
+    figure "copy.$mib.unshelve" "$(median "${times[@]}")"
+    echo "TIMING $mib MiB, with a copy on XFS: unshelve $(median "${times[@]}") ms (median of ${times[*]})"
   done
 }
