@@ -12,6 +12,7 @@ import { createGlanceOrigin, originDefaults } from '@quarry/origin';
 import { createVirtualClock, systemClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
+import { QUEUED_TIMEOUTS } from '../../packages/origin/src/call-scope.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
@@ -149,7 +150,7 @@ describeWithGlance('Glance as an origin', () => {
     await glance.pause();
     const describing = origin.describe(ref);
     describing.catch(() => {});
-    await clock.advance(originDefaults.idleTimeoutMs);
+    await clock.advance(QUEUED_TIMEOUTS * originDefaults.idleTimeoutMs);
     await expectCode(describing, 'ORIGIN_STALLED');
     glance.resume();
     expect((await origin.describe(ref)).imageBytes).toBe(7);
