@@ -29,8 +29,9 @@ export interface WantedBase {
 }
 
 export interface BasePolicy extends Pick<FillPolicy, 'downloading'> {
-  /** For transfers, and for work with Nova's base file. */
+  /** For transfers. */
   readonly pace: Pace;
+  /** For work with Nova's base file. */
   readonly diskPace: Pace;
 }
 
