@@ -1,6 +1,6 @@
 import type { Hash } from 'node:crypto';
 import { readSync } from 'node:fs';
-import { digestOf } from '@quarry/content/chunk-bytes';
+import { digestOf, isZero } from '@quarry/content/chunk-bytes';
 
 /** Bytes of an open file. All threads of a process share file descriptors. */
 export interface FileRange {
@@ -15,6 +15,8 @@ export interface DataPart {
   readonly source: Uint8Array | FileRange;
   /** The BLAKE3 digest that the data must have, in base64. Undefined: the data is not checked. */
   readonly digest?: string | undefined;
+  /** True for a chunk of a pack. It counts as damaged if it has only zeros, as in `DigestRanges`. */
+  readonly isChunk?: boolean;
 }
 
 export type HashPart = DataPart | { readonly zeros: number };
@@ -40,7 +42,7 @@ export function hashParts(hash: Hash, parts: readonly HashPart[]): number[] {
       continue;
     }
     const bytes = 'fd' in part.source ? readRange(part.source) : part.source;
-    if (bytes && hasDigest(bytes, part.digest)) hash.update(bytes);
+    if (bytes && !(part.isChunk && isZero(bytes)) && hasDigest(bytes, part.digest)) hash.update(bytes);
     else damaged.push(index);
   }
   return damaged;

@@ -4,10 +4,12 @@
  */
 import {
   asImage,
+  chooseCutter,
   chunkNeeds,
   countChunks,
   decodeManifest,
   encodeManifest,
+  fixed64k,
   isRawImage,
   isOfImage,
   limits,
@@ -85,6 +87,17 @@ export async function addOfferedPacks(
     await addPacks({ cache }, descriptors.values(), { signal });
   }
   return true;
+}
+
+/**
+ * An image with another cutter would share no chunks with its snapshots. `head` has its first bytes.
+ * @throws SeederError SEEDER_BAD_OFFER
+ */
+export function checkCutter({ record }: Offer, { cutter, imageBytes }: Manifest, head: Uint8Array): void {
+  // A host may have cut an upload before it knew the size.
+  const ofImage = [imageBytes, limits.maxImageBytes].map((size) => chooseCutter(head, size));
+  const possible = isRawImage(record.ref) ? [fixed64k] : ofImage;
+  if (!possible.some(({ name }) => name === cutter.name)) throw badOffer(`Quarry never cuts it with ${cutter.name}`);
 }
 
 /** The readers of the image can read all of each new pack, so it must contain nothing else. */

@@ -1,9 +1,12 @@
 /** Computes the hash of an image from its manifest. The main thread passes ranges, and no bytes. */
-import { addChunk, chunkDigest, createChunkSet } from '@quarry/content';
+import { read } from 'node:fs';
+import { promisify } from 'node:util';
+import { addChunk, chunkDigest, chunkLength, createChunkSet, digestEquals, digestOf } from '@quarry/content';
 import type { ImageHash, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { createDescriptorCache, ImageError, imageSteps, cacheFailure } from '@quarry/image';
 import type { HashPart, ImageHasher, ImageStep, StepPart } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
 import { chunksOfPart, type ChunkLocator, type LocatedChunks } from './locate-chunks.ts';
 
 interface HashDeps {
@@ -19,6 +22,8 @@ interface HashOptions extends Abortable {
   readonly freshPacks: ReadonlySet<PackId>;
   /** Called with the number of further bytes of the image. */
   readonly onBytes: (bytes: number) => void;
+  /** A buffer of zeros. It gets the first bytes of the image. */
+  readonly head?: Uint8Array;
 }
 
 /** Maximum bytes in one task of the thread. Other images wait for the thread meanwhile. */
@@ -36,12 +41,13 @@ interface Entry {
 
 /**
  * The caller references the packs. The result covers only chunks that match their digests.
- * @throws ImageError IMAGE_CHUNK_BAD if chunks in the cache were damaged, which are absent afterwards;
+ * @throws SeederError SEEDER_BAD_OFFER if a pack has a chunk of zeros;
+ * ImageError IMAGE_CHUNK_BAD if chunks in the cache were damaged, which are absent afterwards;
  * IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_PARTS, IMAGE_CACHE_FAILED, IMAGE_THREAD_FAILED; as the locator and the signal
  */
 export async function hashManifest(deps: HashDeps, manifest: Manifest, options: HashOptions): Promise<ImageHash> {
   const { locator, hasher } = deps;
-  const { freshPacks, onBytes, signal } = options;
+  const { freshPacks, onBytes, head, signal } = options;
   const steps = imageSteps(manifest, createDescriptorCache(deps, manifest, { signal }));
   const uses = new Set<PromiseWithResolvers<void>>();
   const underWay: (() => Promise<void>)[] = [];
@@ -52,6 +58,7 @@ export async function hashManifest(deps: HashDeps, manifest: Manifest, options: 
       uses.add(use);
       const parts = batch.flatMap((step) => step.parts);
       const entries = entriesOf(batch, await locator.locate(parts, use.promise), freshPacks);
+      if (head && batch[0]) await copyStart(entries, head.subarray(batch[0].offset));
       const { damaged } = await hasher.updateWithoutCopy(entries.map(({ part }) => part));
       const giveBack = (): void => {
         use.resolve();
@@ -104,12 +111,34 @@ function entriesOf(batch: readonly ImageStep[], located: LocatedChunks, freshPac
     const { source, isVerified } = located.find(descriptor.id, chunk);
     const isChecked = !isVerified && !freshPacks.has(descriptor.id);
     const digest = isChecked ? Buffer.from(chunkDigest(descriptor, chunk)).toString('base64') : undefined;
-    return { part: { source, digest }, location: { descriptor, chunk } };
+    return { part: { source, digest, isChunk: true }, location: { descriptor, chunk } };
   };
   return batch.flatMap(({ parts, length }): Entry[] => {
     if (parts.length === 0) return [{ part: { zeros: length } }];
     return parts.flatMap((part) => chunksOfPart(part).map((chunk) => entryOf(part.descriptor, chunk)));
   });
+}
+
+/** Copies as much of the entries as fits into a buffer of zeros. */
+async function copyStart(entries: readonly Entry[], target: Uint8Array): Promise<void> {
+  let rest = target;
+  for (const { part } of entries) {
+    if (rest.length === 0) return;
+    if ('zeros' in part) {
+      rest = rest.subarray(part.zeros);
+      continue;
+    }
+    const { source } = part;
+    const length = Math.min(source.length, rest.length);
+    // The hashing thread reads the same range, and reports it as damaged if that fails.
+    if ('fd' in source) await promisify(read)(source.fd, rest, 0, length, source.position).catch(() => undefined);
+    else rest.set(source.subarray(0, length));
+    rest = rest.subarray(length);
+  }
+}
+
+function hasDigestOfZeros({ descriptor, chunk }: NonNullable<Entry['location']>): boolean {
+  return digestEquals(chunkDigest(descriptor, chunk), digestOf(new Uint8Array(chunkLength(descriptor, chunk))));
 }
 
 /** Deletes the entries with these indexes from the cache, and throws if there are any. */
@@ -121,6 +150,8 @@ async function rejectDamaged(
 ): Promise<void> {
   if (indexes.length === 0) return;
   const locations = indexes.flatMap((index) => entries[index]?.location ?? []);
+  // A manifest names zeros without a chunk. Each later check of such a chunk would call it damaged.
+  if (locations.some(hasDigestOfZeros)) throw new SeederError('SEEDER_BAD_OFFER', 'it has a chunk of zeros in a pack');
   for (const [descriptor, group] of Map.groupBy(locations, (location) => location.descriptor)) {
     const chunks = group.map(({ chunk }) => chunk);
     logger.warn('chunks in the cache are damaged', { pack: descriptor.id, chunks });

@@ -1,10 +1,10 @@
 /** Checks the offer of a host. Its chunks come from hosts and from the cache, and never from the image in Glance. */
-import { imageKeyOf, isEmpty } from '@quarry/content';
+import { imageKeyOf, isEmpty, limits } from '@quarry/content';
 import type { ImageHash, Manifest, PackId } from '@quarry/content';
 import { fillFromSwarm } from '@quarry/download';
 import { createImageHasher, ImageError, withoutThoseInUse } from '@quarry/image';
 import { countMissingBytes, describedParts, signManifest } from './adopt-manifest.ts';
-import { addOfferedPacks, requestOffered } from './check-offer.ts';
+import { addOfferedPacks, checkCutter, requestOffered } from './check-offer.ts';
 import { cutOffer } from './cut-offer.ts';
 import { hashManifest } from './hash-manifest.ts';
 import { createHostFetch } from './host-reads.ts';
@@ -40,7 +40,9 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
     job.progress.leftBytes = newBytes + image.imageBytes;
     const freshPacks = findEmptyPacks(deps, manifest);
     await cacheIfFitting(deps, job, manifest, newBytes);
-    await compareHash(deps, job, manifest, { expected: key.hash, freshPacks });
+    const head = new Uint8Array(Math.min(manifest.imageBytes, limits.cutterHeadBytes));
+    await compareHash(deps, job, manifest, { expected: key.hash, freshPacks, head });
+    checkCutter(offer, manifest, head);
     await job.confirm?.();
     await signManifest(deps, image, manifest, job);
     return { manifest, way: 'offered', newBytes };
@@ -70,12 +72,19 @@ function findEmptyPacks({ cache }: SigningDeps, { packs }: Manifest): ReadonlySe
   return new Set(packs.filter(hasNoChunk));
 }
 
+interface Comparison {
+  readonly expected: ImageHash;
+  /** See `hashManifest`. */
+  readonly freshPacks: ReadonlySet<PackId>;
+  readonly head: Uint8Array;
+}
+
 /** @throws ImageError IMAGE_HASH_MISMATCH, and as `hashManifest` */
 async function compareHash(
   deps: SigningDeps,
   job: Job,
   manifest: Manifest,
-  { expected, freshPacks }: { readonly expected: ImageHash; readonly freshPacks: ReadonlySet<PackId> },
+  { expected, freshPacks, head }: Comparison,
 ): Promise<void> {
   const { cache, logger, compute } = deps;
   const { signal, onBytes, slack } = job;
@@ -86,7 +95,12 @@ async function compareHash(
   const chunkFiles = hasher.isThreaded ? cache.chunkFiles : undefined;
   const pool = compute.blocks.openPool();
   const locator = createChunkLocator({ cache, chunkFiles, pool, fetchAbsent }, { signal });
-  const { value } = await hashManifest({ cache, logger, locator, hasher }, manifest, { freshPacks, onBytes, signal });
+  const { value } = await hashManifest({ cache, logger, locator, hasher }, manifest, {
+    freshPacks,
+    head,
+    onBytes,
+    signal,
+  });
   if (value === expected.value) return;
   const message = `manifest ${manifest.id} has the ${algorithm} hash ${value} instead of ${expected.value}`;
   const details = { manifest: manifest.id, algorithm, expected: expected.value, actual: value };

@@ -1,5 +1,6 @@
 // Whatever hosts offer, the signed manifest has the bytes of the image, nothing else stays, and the effort is bounded.
 import { countChunks, publicDomain, type PackDescriptor } from '@quarry/content';
+import { imageDefaults } from '@quarry/image';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Offer } from '../../src/signing/signing-port.ts';
@@ -147,6 +148,25 @@ test.for(kinds)(
     expect(seeder.originUse.readBytes).toBe(0);
   },
 );
+
+test.for([
+  { what: 'a chunk of zeros', chunk: Buffer.alloc(CHUNK_BYTES), at: 2, reason: 'chunk of zeros' },
+  { what: 'another cutter', chunk: Buffer.alloc(CHUNK_BYTES, 'no disk'), at: 0, reason: 'never cuts' },
+])('a true offer with $what is refused, because no host would make it', async ({ chunk, at, reason }) => {
+  const seeder = await openDiskSeeder({});
+  onTestFinished(seeder.close);
+  // The larger image is hashed on a thread.
+  for (const whose of [RED, publicDomain])
+    for (const length of [5, imageDefaults.threadsFromBytes / CHUNK_BYTES + 1]) {
+      const chunks = diskChunks(length, whose.length + length).with(at, chunk);
+      const image = await putImage(seeder, `${whose.length}-${length}`, Buffer.concat(chunks), whose);
+      const offers = [await offerOf({ seeder, host: seeder.addHost(), image, chunks, at }, chunks)];
+      expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ way: 'cut' });
+      expect(JSON.stringify(seeder.logged('offer rejected').at(-1))).toContain(reason);
+    }
+  expect(seeder.logged('chunks in the cache are damaged')).toEqual([]);
+  expect(await strayPacks(seeder)).toEqual([]);
+});
 
 // A host that knows only digests must not get their chunks, nor learn whether the seeder has them.
 test.for([BLUE, RED])('offered chunks are never taken from another private image of %s', async (owner) => {
