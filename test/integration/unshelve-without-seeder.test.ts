@@ -1,9 +1,15 @@
 // Unshelves while seeders are dead, with real daemons, a real Glance and Nova's own code.
 import { expect, test } from 'vitest';
-import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCopySite, type Snapshot } from './support/copy-site.ts';
+import type { Member } from './support/cluster.ts';
+import { startCopySite } from './support/copy-site.ts';
 import { until } from './support/until.ts';
+
+/** The image data that a seeder has sent to nodes. */
+async function countSentBytes({ client }: Member): Promise<number> {
+  return Number(/^quarry_origin_egress_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1]);
+}
 
 describeWithOpenStack('a shelved snapshot in each format', () => {
   test('gets a prepared disk on any host with one of two seeders, and on its own hosts with none', async () => {
@@ -20,14 +26,21 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     const privateBase = await site.publish('shared');
     for (const seeder of [first, second]) await seeder.seed(base.id, { getsRawImage: true });
     await site.boot(shelving, base);
-    const snapshots: Snapshot[] = [];
-    for (const format of ['qcow2', 'compressed', 'raw'] as const)
-      snapshots.push(await site.shelve(shelving, base, format));
+    const awaitCopies = async (count: number): Promise<void> => {
+      for (const host of [shelving, keeping]) await until(async () => (await host.countWholeCopies()) === count);
+    };
+    const countSeederBytes = () => Promise.all([first, second].map((seeder) => countSentBytes(seeder.member())));
+    const snapshots = [await site.shelve(shelving, base, 'qcow2')];
+    await awaitCopies(1);
+    // Both hosts have the base image now. They make the raw image of a compressed snapshot from its file.
+    const sentBefore = await countSeederBytes();
+    for (const format of ['compressed', 'raw'] as const) snapshots.push(await site.shelve(shelving, base, format));
+    await awaitCopies(3);
+    expect(await countSeederBytes()).toEqual(sentBefore);
     const ofPrivateBase = await site.shelve(shelving, privateBase, 'qcow2');
-    for (const host of [shelving, keeping]) await until(async () => (await host.countWholeCopies()) === 4);
+    await awaitCopies(4);
 
-    // This host has no room for copies. The second seeder could otherwise move some to it when it takes over.
-    const other = await site.startHost('other', [...joining, '--pin-size=1KiB']);
+    const other = await site.startHost('other', joining);
     await first.kill();
     await until(async () => (await second.member().client.call(showStatus)).members === 4);
     for (const snapshot of snapshots) await site.expectPrepared(other, snapshot);

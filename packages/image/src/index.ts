@@ -41,6 +41,7 @@ export {
 } from './select-chunks.ts';
 export type { ChunkTest } from './select-chunks.ts';
 export { readCachedImage, writeCachedImage, type CachedImageDeps } from './cached-image.ts';
+export { createRangeReader, type ReadRange } from './create-range-reader.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
 export type { DataPart, HashPart } from './threads/hash-tasks.ts';
 export { createImageHasher, type ImageHasher } from './threads/image-hasher.ts';

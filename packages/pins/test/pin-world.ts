@@ -105,6 +105,7 @@ export const WITHOUT_STORE = {
   isMakingRawImage: () => false,
   recentMs: 30 * DAY_MS,
   pinnedPart: 0.8,
+  secretOf: (image: string) => image,
 };
 
 /** A signed snapshot as a seeder lists it. */
@@ -240,6 +241,7 @@ export function createWorld() {
     };
     return {
       peer,
+      deps,
       cache,
       catalog,
       state,

@@ -1,11 +1,12 @@
 // Holds everything against qemu's own tools.
 import { execFileSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
-import { CLUSTER_BYTES, encodeDisk, Qcow2Error, readGuestRuns } from '../src/index.ts';
+import { CLUSTER_BYTES, encodeDisk, openClusters, Qcow2Error, readGuestRuns } from '../src/index.ts';
 
 const MIB = 2 ** 20;
 
@@ -42,6 +43,23 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     cwd = mkdtempSync(join(tmpdir(), 'quarry-qcow2-'));
   });
   afterAll(() => rmSync(cwd, { recursive: true }));
+
+  test('each cluster of a compressed disk is read as the guest reads it, in any order', async () => {
+    const masks = [0x0f, 0xff, 0x01, 0x7f, 0xff, 0x03];
+    const data = Buffer.concat(masks.map((mask) => randomBytes(4 * CLUSTER_BYTES).map((byte) => byte & mask)));
+    writeFileSync(join(cwd, 'data'), data);
+    const starts = [1100 * MIB, 511.5 * MIB, 0];
+    create('plain.qcow2', 1100 * MIB + data.length);
+    write('plain.qcow2', ...starts.map((start) => `-s data ${start} ${data.length}`));
+    run('qemu-img', 'convert', '-c', '-O', 'qcow2', 'plain.qcow2', 'compressed.qcow2');
+    const file = readFileSync(join(cwd, 'compressed.qcow2'));
+    const read = async (offset: number, length: number) =>
+      Buffer.concat([file.subarray(offset, offset + length)], length);
+    const readCluster = await openClusters({ fileBytes: file.length, read });
+    for (const start of starts)
+      for (let at = 0; at < data.length; at += CLUSTER_BYTES)
+        expect(Buffer.compare(await readCluster(start + at), data.subarray(at, at + CLUSTER_BYTES))).toBe(0);
+  });
 
   test.for([
     ['that ends within a cluster', 3 * MIB + 1536, ['-P 1 0 64k', '-P 2 100k 300k', '-P 3 3M 1536']],

@@ -6,16 +6,18 @@
 import { imageKeyOf } from '@quarry/content';
 import type { Manifest, PackId, PackReference } from '@quarry/content';
 import { addPublicPacks, listImage, type FoundManifest } from '@quarry/download';
-import { createSemaphore, createTokenBucket, messageOf } from '@quarry/runtime';
-import type { Abortable, Clock } from '@quarry/runtime';
+import { createSemaphore, messageOf } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
 import { keepsBase } from '../pin.ts';
+import { createCopyPolicy, createPace } from './copy-policy.ts';
 import { packSizesOf, progressOf, sumOf, unionOf } from './decide-space.ts';
 import { findNeeds, findPinned, type NeededImage } from './describe-pinned.ts';
-import { fillBase, readBaseAhead, type BaseDeps, type BasePolicy, type Pace } from './fill-base.ts';
-import { fetchMissing, MAX_DESCRIBED, sliceRanges, type FillPolicy } from './fill-work.ts';
+import { fillBase, readBaseAhead, type BaseDeps, type BasePolicy } from './fill-base.ts';
+import { fetchMissing, MAX_DESCRIBED, type FillPolicy } from './fill-work.ts';
 import { keyOfPin, type SavedPin } from './pin-table.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
 import { createRawImageSearch, type RawImageSearch, type RawImageSearchDeps } from './raw-image-search.ts';
+import { unpackRawImage } from './unpack-raw-image.ts';
 
 export type SnapshotDeps = BaseDeps &
   RawImageSearchDeps & {
@@ -23,16 +25,8 @@ export type SnapshotDeps = BaseDeps &
     readonly linkBytesPerSecond?: number | undefined;
   };
 
-/** Copies of shelved snapshots take this part of the link. An unknown or slower one counts as 1 Gbit/s. */
-const LINK_PART = 1 / 8;
-const MIN_BYTES_PER_SECOND = 16 * 2 ** 20;
-/** The speed of the work with Nova's base files. Guests use the same disk. */
+/** The speed of the work with Nova's base files, and with compressed snapshots. Guests use the same disk. */
 const DISK_BYTES_PER_SECOND = 128 * 2 ** 20;
-/** A copy fetches at least one segment at a time, and on a fast link the bytes of a quarter of a second. */
-const MIN_SLICE_BYTES = 16 * 2 ** 20;
-const SLICE_SECONDS = 0.25;
-/** Most copies end within one turn. A huge one lets the others pass after this time. */
-const TURN_SECONDS = 300;
 /** Maximum time for which a pin stays `filling` for its raw image, or for a pass. The second copy waits meanwhile. */
 const MAX_WAIT_MS = 30_000;
 
@@ -53,9 +47,8 @@ export class SnapshotWork implements PinWork {
 
   constructor(deps: SnapshotDeps) {
     this.#deps = deps;
-    const bytesPerSecond = Math.max(MIN_BYTES_PER_SECOND, LINK_PART * (deps.linkBytesPerSecond ?? 0));
-    const pace = createPace(deps.clock, bytesPerSecond);
-    this.#policy = createSlowPolicy(pace, bytesPerSecond);
+    const { pace, ...policy } = createCopyPolicy(deps.clock, deps.linkBytesPerSecond);
+    this.#policy = policy;
     const diskPace = createPace(deps.clock, DISK_BYTES_PER_SECOND);
     // The pin of a new snapshot must not wait behind the long copy of another one.
     this.#basePolicy = { downloading: createSemaphore(1), pace, diskPace };
@@ -99,6 +92,14 @@ export class SnapshotWork implements PinWork {
     const found = await this.#findRawImage(file.found.record, { waitMs, signal });
     const rawImage = await this.#describe(async () => found, { signal });
     await this.#pin(job, rawImage, [file]);
+    const { diskPace: pace } = this.#basePolicy;
+    await unpackRawImage(this.#deps, { file, rawImage }, { pace, signal }).catch((error: unknown) => {
+      signal.throwIfAborted();
+      this.#deps.logger.debug('cannot unpack a raw image, so it comes from other hosts', {
+        image: job.pin.image,
+        error,
+      });
+    });
 
     // The seeder may have evicted the raw image. A wait for a source would delay all other copies of this host.
     const lost = new AbortController();
@@ -163,32 +164,6 @@ export class SnapshotWork implements PinWork {
       references.set(manifest.id, cache.reference(publicPacksOf(manifest), { keepsOnlyDescriptors: true }));
     await addPublicPacks(this.#deps, manifest, { signal });
   }
-}
-
-/** In whole segments, so that no chunk lies in two slices. */
-function sliceBytesAt(bytesPerSecond: number): number {
-  return MIN_SLICE_BYTES * Math.ceil((SLICE_SECONDS * bytesPerSecond) / MIN_SLICE_BYTES);
-}
-
-function createPace(clock: Clock, bytesPerSecond: number): Pace {
-  const burst = sliceBytesAt(bytesPerSecond);
-  const bucket = createTokenBucket({ tokensPerSecond: bytesPerSecond, burst, nowMs: clock.now() });
-  return (bytes, options) => clock.sleep(bucket.take(clock.now(), bytes), options);
-}
-
-function createSlowPolicy(pace: Pace, bytesPerSecond: number): FillPolicy {
-  const sliceBytes = sliceBytesAt(bytesPerSecond);
-  const turnBytes = sliceBytes * Math.ceil((TURN_SECONDS * bytesPerSecond) / sliceBytes);
-  return {
-    downloading: createSemaphore(1),
-    turnsOf: (file, ranges) =>
-      sliceRanges(ranges, turnBytes).map((ofTurn) => async (options) => {
-        for (const slice of sliceRanges(ofTurn, sliceBytes)) {
-          const { wantedBytes, presentBytes } = await file.fill(slice, { isBackground: true, ...options });
-          await pace(wantedBytes - presentBytes, options);
-        }
-      }),
-  };
 }
 
 function publicPacksOf({ packs, secrets }: Manifest): readonly PackId[] {

@@ -5,10 +5,10 @@ import { createManifestBuilder, createPackDescriptor, digestOf, fixed64k, isZero
 import { limits, packSalt, publicDomain, hashedPiece } from '@quarry/content';
 import type { Manifest, ManifestBuilder, PackDescriptor, VerifiedPiece } from '@quarry/content';
 import { extentAtOffset } from '@quarry/image';
+import type { ReadRange } from '@quarry/image';
 import { readGuestRuns } from '@quarry/qcow2';
 import type { GuestRun } from '@quarry/qcow2';
 import { refusal } from './inspect-image.ts';
-import type { ReadRange } from './read-range.ts';
 
 export interface ReorderedChunks {
   readonly manifest: Manifest;

@@ -1,13 +1,11 @@
 /** Publishes the raw images that have the chunks of their image. They need no qemu-img and no room. */
 import { deriveImageSecret, findFormats, fixed64k, SIGNATURE_BYTES } from '@quarry/content';
 import type { ImageKey, Manifest } from '@quarry/content';
-import { publishRawImage } from '@quarry/image';
-import type { IngestDeps, CachedImageDeps } from '@quarry/image';
+import { createRangeReader, publishRawImage } from '@quarry/image';
+import type { IngestDeps, CachedImageDeps, ReadRange } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
-import { createRangeReader } from './read-range.ts';
-import type { ReadRange } from './read-range.ts';
 import { reorderChunks } from './reorder-chunks.ts';
 
 /** An image that this seeder has signed. The caller keeps its packs from eviction. */

@@ -1,6 +1,6 @@
 import type { Manifest } from '@quarry/content';
-import { readCachedImage, type CachedImageDeps } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
+import { readCachedImage, type CachedImageDeps } from './cached-image.ts';
 
 /**
  * Resolves to exactly `length` bytes of an image. Those after its end are zeros.
