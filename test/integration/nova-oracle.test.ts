@@ -46,9 +46,18 @@ const NOVA_ALONE_EVERY = 5;
 const MIN_FOR_TWO_SITES = 12;
 
 const TIGHT_HOSTS = [
-  { name: 'a gateway', flags: ['--min-free', '0.01', '--unshelve-nova', ''], prepared: 0 },
-  { name: 'fast unshelves, while the reserve is not free', flags: ['--min-free', '0.4'], prepared: 1 },
+  { name: 'a gateway', flags: ['--min-free', '0.01', '--unshelve-nova', ''], prepared: 0, seed: 1 },
+  { name: 'fast unshelves, while the reserve is not free', flags: ['--min-free', '0.4'], prepared: 1, seed: 2 },
 ];
+
+/** In a longer run, the hosts with a tight disk take turns with every n-th seed. */
+const TIGHT_EVERY = 8;
+
+function tightHostsOf(seeds: readonly number[]): typeof TIGHT_HOSTS {
+  if (seeds === USUAL_SEEDS.whole) return TIGHT_HOSTS;
+  const chosen = seeds.filter((seed) => seed % TIGHT_EVERY === 0);
+  return chosen.map((seed) => ({ ...itemOf(TIGHT_HOSTS, (seed / TIGHT_EVERY) % TIGHT_HOSTS.length), seed }));
+}
 
 const REPAIRS = {
   'from Glance after all data directories were wiped': withSnapshot('wipe-all'),
@@ -166,11 +175,12 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       if (difference !== undefined) throw new Error(`Quarry differs from Nova alone in ${difference}\n${repeat}`);
     });
 
-    if (seedsOf(mode) !== USUAL_SEEDS.whole) return;
-    test.for(missingForFuse.length === 0 ? TIGHT_HOSTS : [])(
-      'whatever fits on the disk with Nova alone, fits with Quarry: $name',
+    if (mode !== 'whole') return;
+    const tightHosts = missingForFuse.length === 0 ? tightHostsOf(seedsOf(mode)) : [];
+    test.for(tightHosts.filter((_, index) => isOwn(index)))(
+      'whatever fits on the disk with Nova alone, fits with Quarry: $name, seed $seed',
       { concurrent: false },
-      async ({ flags, prepared }, { onTestFinished }) => {
+      async ({ flags, prepared, seed }, { onTestFinished }) => {
         const { cloud, api, mounts, seeder, hosts } = withQuarry;
         if (!seeder) throw new Error('the site has no seeder');
         const disk = await mountTightDisk(cluster, mounts.prefix);
@@ -185,11 +195,12 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
         const world = new World({ ...withQuarry, hosts: [tightHost, hosts[1]], snapshotPath });
         onTestFinished(() => world.clear());
         const tally = newTally();
-        await playOnTightDisk(world, disk, tally);
+        await playOnTightDisk(world, disk, seed, tally);
         expect(tally.prepared).toBe(prepared);
       },
     );
 
+    if (seedsOf(mode) !== USUAL_SEEDS.whole) return;
     test('an action that begins in any outage of the node ends as with Nova alone', { concurrent: false }, async () => {
       const tally = newTally();
       const calm = drawSteps(11).map((step) => ({ ...step, fault: undefined }));

@@ -1,16 +1,19 @@
 // Whatever fits on the disk with Nova alone, fits with Quarry. Cache and instances share a disk that guests have filled.
 import { randomBytes } from 'node:crypto';
-import { copyFile, mkdtemp, rm, statfs } from 'node:fs/promises';
+import { copyFile, mkdtemp, readFile, rm, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { runToEnd } from '@quarry/storm';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { expect } from 'vitest';
+import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { createDraws } from '../corpus/draws.ts';
 import { createCluster, type Cluster } from '../integration/support/cluster.ts';
 import { MIB, type Step } from './model.ts';
 import { playStep, type Tally } from './play-step.ts';
 import type { World } from './world.ts';
 
-const IMAGE_MIB = 80;
-const CHANGED_MIB = 48;
+/** The image that fills the cache. */
+const UNUSED_MIB = 80;
+const DISK_MIB = 256;
 /** The promise holds if the free space and the evictable cache exceed Nova's own need by this much. */
 const SLACK_MIB = 64;
 
@@ -38,38 +41,59 @@ export async function mountTightDisk({ root, keyFile }: Cluster, prefix: readonl
   };
 }
 
-/** A boot, a shelve and an unshelve on host 0, each with little more room than Nova alone needs. */
-export async function playOnTightDisk(world: World, { cluster }: TightDisk, tally: Tally): Promise<void> {
+/**
+ * A boot, a shelve, an unshelve and two downloads at once on host 0, each with little more room than Nova alone needs.
+ * The seed chooses the sizes.
+ */
+export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed: number, tally: Tally): Promise<void> {
   const { cloud, hosts, seeder } = world.site;
   const [host] = hosts;
   const guests = join(cluster.root, 'guests');
-  const unused = { name: 'unused', diskFormat: 'raw', bytes: randomBytes(IMAGE_MIB * MIB) } as const;
+  const unused = { name: 'unused', diskFormat: 'raw', bytes: randomBytes(UNUSED_MIB * MIB) } as const;
   const { id } = await cloud.as(cloud.nova).createImage({ ...unused, more: { visibility: 'public' } });
   await seeder?.seed(id, { getsRawImage: false });
+  const download = () =>
+    fetch(`${host.endpoint()}/v2/images/${id}/file`, { headers: { 'x-auth-token': cloud.nova.token } });
 
-  const playWithRoom = async (neededMib: number, step: Step): Promise<void> => {
-    const headers = { 'x-auth-token': cloud.nova.token };
-    await (await fetch(`${host.endpoint()}/v2/images/${id}/file`, { headers })).arrayBuffer();
+  const withRoom = async (neededMib: number, action: () => Promise<void>): Promise<void> => {
     await runToEnd(['sync', '--file-system', cluster.root]);
     const { cachedBytes } = (await host.daemon().client.call(showStatus)).cache;
     const { bavail, bsize } = await statfs(cluster.root);
     const takenBytes = bavail * bsize + cachedBytes - (neededMib + SLACK_MIB) * MIB;
     await runToEnd(['fallocate', '--length', `${Math.min(takenBytes, bavail * bsize - MIB)}`, guests]);
-    await playStep(world, step, tally);
+    await action();
     await rm(guests);
   };
-  const content = { sizeMib: 160, extents: [{ offset: MIB, bytes: IMAGE_MIB * MIB, pattern: 7 }] };
-  const extent = { offset: 100 * MIB, bytes: CHANGED_MIB * MIB, pattern: 8 };
-  const snapshotMib = IMAGE_MIB + CHANGED_MIB;
+  const playWithRoom = async (neededMib: number, step: Step): Promise<void> => {
+    await (await download()).arrayBuffer();
+    await withRoom(neededMib, () => playStep(world, step, tally));
+  };
+  const draws = createDraws(seed);
+  const imageMib = 16 + draws.below(96);
+  const changedMib = 1 + draws.below(96);
+  const content = { sizeMib: DISK_MIB, extents: [{ offset: MIB, bytes: imageMib * MIB, pattern: 7 }] };
+  const extent = { offset: (DISK_MIB / 2) * MIB, bytes: changedMib * MIB, pattern: 8 };
+  const snapshotMib = imageMib + changedMib;
 
   const claims = { name: 'large' };
   await playStep(world, { do: 'upload', owner: 'operator', host: 1, format: 'qcow2', content, claims }, tally);
   await playStep(world, { do: 'seed', image: 0 }, tally);
   // Nova downloads an image, and converts it beside the download.
-  await playWithRoom(2 * IMAGE_MIB, { do: 'create', owner: 'alice', image: 0, flavorMib: 160, host: 0 });
+  await playWithRoom(2 * imageMib, { do: 'create', owner: 'alice', image: 0, flavorMib: DISK_MIB, host: 0 });
   await playStep(world, { do: 'write', instance: 0, extent }, tally);
   await playWithRoom(snapshotMib, { do: 'shelve', instance: 0 });
   await playStep(world, { do: 'seed', image: 1 }, tally);
   await playWithRoom(2 * snapshotMib, { do: 'unshelve', instance: 0, host: 0, retryHost: 0 });
+
+  // The first download alone fits beside its chunks. It must give them up for the second one.
+  await host.daemon().client.call(evictPacks, { maxBytes: 0 });
+  await withRoom(2 * UNUSED_MIB, async () => {
+    const answers = [await download(), await download()];
+    for (const [index, { body }] of [...answers.entries()].reverse()) {
+      const path = join(cluster.root, `download-${index}`);
+      await writeFile(path, body ?? '');
+      expect(unused.bytes.equals(await readFile(path))).toBe(true);
+    }
+  });
   await cloud.as(cloud.nova).delete(id);
 }

@@ -28,6 +28,7 @@ has_raw_image() { grep -q "$1.*raw image published" $JOURNAL; }
 seeded() { local id; id=$(nova upload "/images/$1") && echo "$id" && within 90 has_raw_image "$id"; }
 is_seeded() { seeded "$1" > /dev/null; }
 restarts() { systemctl show -P NRestarts "$1"; }
+has_restarted() { [ "$(restarts "$1")" -gt 0 ]; }
 
 # answers COMMAND...: shows the output, and returns the exit code. `says PATTERN` then searches that output.
 answers() { local status=0; "$@" > /run/answer 2>&1 || status=$?; show < /run/answer; return $status; }

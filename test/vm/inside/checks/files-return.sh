@@ -1,0 +1,14 @@
+# The disk of the instances is mounted late. quarry-files waits for it, and the doctor reports a service that is off.
+use_lazy_files
+umount --lazy --quiet $INSTANCES/_base/quarry/lazy
+systemctl stop quarry-files
+expect 'the doctor warns' not answers quarry doctor --quick
+expect '... and names the service' says quarry-files
+
+mv $INSTANCES $INSTANCES.away
+systemctl start --no-block quarry-files
+expect 'quarry-files tries again' within 60 has_restarted quarry-files
+expect '... after a pause' test "$(restarts quarry-files)" -le 2
+mv -T $INSTANCES.away $INSTANCES
+expect 'it runs when the directory is back' within 60 systemctl is-active -q quarry-files
+expect 'the doctor has no warning' answers quarry doctor --quick
