@@ -79,7 +79,7 @@ test('no host keeps a deactivated image', async () => {
     await until(async () => (await statusOf(node)).cache.presentBytes === locked.bytes.length);
   }
   await stopped.kill('SIGTERM');
-  watched.glance.deactivate(locked);
+  watched.glance.change(locked, { status: 'deactivated' });
   const isEmpty = async (host: Member): Promise<boolean> => (await statusOf(host)).cache.presentBytes === 0;
   for (const host of [watched.seeder, running]) await until(() => isEmpty(host));
   const returned = await watched.startNode('stopped');

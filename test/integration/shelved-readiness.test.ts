@@ -6,10 +6,13 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { startPrefetch } from '../../packages/daemon/src/features/prefetch/api.ts';
+import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { statusOf } from './support/attacked-cluster.ts';
 import { createCluster } from './support/cluster.ts';
+import { startGatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { imageOfBytes, newImage, startSmallGlance } from './support/small-glance.ts';
 import { until } from './support/until.ts';
@@ -106,4 +109,38 @@ test('a snapshot that has aged out is no warning, and its remedy makes it ready'
   expect(await runOn(seeder, 'prefetch', snapshot.id, '--hosts', roomy.id)).toMatchObject({ code: 0 });
   await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
   expect(glance.readsOf(snapshot)).toBe(1);
+});
+
+test('a snapshot with a new owner gets new copies with one read of the store, and its old ones end', async () => {
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  const glance = await startSmallGlance([]);
+  onTestFinished(glance.stop);
+  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1s'] });
+  const nodes = await Promise.all(
+    ['a', 'b'].map((name) => startGatewayNode(cluster, name, glance.url, seeder.joining)),
+  );
+  await until(async () => (await statusOf(seeder.member())).members === 3);
+  const snapshot = { id: glance.queueSnapshot() };
+  const url = `${nodes[0]?.url}/v2/images/${snapshot.id}/file`;
+  const headers = { 'x-auth-token': 'of-a', 'content-type': 'application/octet-stream' };
+  const body = randomBytes(DISK_BYTES);
+  expect((await fetch(url, { method: 'PUT', headers, body })).status).toBe(204);
+  glance.change(snapshot, { created_at: new Date().toISOString() });
+  const awaitCopies = async (): Promise<void> => {
+    await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
+    const listStates = async () => (await seeder.member().client.call(showPins)).pins.map(({ state }) => state);
+    await until(async () => (await listStates()).join() === 'complete,complete');
+  };
+  await awaitCopies();
+  expect(glance.readsOf(snapshot)).toBe(0);
+
+  glance.change(snapshot, { owner: 'b', updated_at: new Date().toISOString() });
+  await until(async () => (await seeder.countSigned()).cut === 1);
+  await awaitCopies();
+  expect(body.equals(Buffer.from(await (await fetch(url, { headers })).arrayBuffer()))).toBe(true);
+  expect(glance.readsOf(snapshot)).toBe(1);
+  glance.delete(snapshot);
+  await seeder.member().client.call(listNow);
+  for (const node of nodes) await until(async () => (await statusOf(node)).cache.presentBytes === 0);
 });

@@ -12,7 +12,11 @@ import { SnapshotWork, type SnapshotDeps } from './host/snapshot-work.ts';
 import { openPinCalls } from './pin-calls.ts';
 import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
 
-export type PinsDeps = SnapshotDeps & LazyDeps & PinCallsDeps & KeyGuardDeps & Omit<PinServiceDeps, 'works'>;
+export type PinsDeps = SnapshotDeps &
+  LazyDeps &
+  PinCallsDeps &
+  KeyGuardDeps &
+  Omit<PinServiceDeps, 'works' | 'self' | 'isApproved'>;
 
 /** Loads the pins of this host, continues their downloads, and answers other hosts until the lifecycle closes. */
 export async function openPins(
@@ -25,7 +29,8 @@ export async function openPins(
     shelve: new SnapshotWork({ ...deps, swarm: backgroundSwarm(deps.swarm, { isPublicOnly: true }) }),
     lazy: createLazyWork(deps),
   };
-  const pins = new PinService({ ...deps, works });
+  const isApproved = (peer: string): boolean => deps.trustsPeer(peer) || deps.hostList.groupOf(peer) !== undefined;
+  const pins = new PinService({ ...deps, works, self: deps.network.peerId, isApproved });
   lifecycle.onClose('pins', () => pins.close());
   await pins.open();
   const call = openPinCalls(deps, (request, from, options) => pins.answer(request, from, options));

@@ -2,6 +2,7 @@
 import type { PackId, PeerId } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { sumOf } from '../src/host/decide-space.ts';
 import type { Copy, HostRoom, Snapshot } from '../src/shelved/copy-facts.ts';
 import { decideCopies } from '../src/shelved/decide-copies.ts';
@@ -135,6 +136,98 @@ test('a project cannot take the room of others with small snapshots of large bas
   const greedy = [1, 2, 3].map((n) => snapshotOf(`${n}`, [0], { basePacks: new Map([[`${n}` as PackId, 9]]) }));
   const modest = [4, 5].map((n) => snapshotOf(`${n}`, [0], { project: 'modest', bytes: 4 }));
   expect(countsOf(settle([...greedy, ...modest], hostsOf([20])))).toEqual([1, 0, 0, 1, 1]);
+});
+
+/** Each host is full of copies from last week, in snapshots of size 1. */
+function fillHosts(hosts: readonly HostRoom[], projectOf: (n: number) => string): Snapshot[] {
+  return hosts.flatMap(({ roomBytes }, host) =>
+    Array.from({ length: roomBytes }, (_, n) =>
+      snapshotOf(`old ${host} ${n}`, [host], { project: projectOf(n), ageMs: 3 * DAY_MS + n }),
+    ),
+  );
+}
+
+test('whatever a host claims, it gets the keys of a quarter of the snapshots at most, and in a large group of 8 in 100', () => {
+  const clouds = fc.record({
+    hostCount: fc.oneof(fc.constantFrom(11, 100), fc.integer({ min: 9, max: 100 })),
+    honestRoom: fc.constantFrom(0, 1, 4),
+    claim: fc.constantFrom(5000, 2 ** 50, Infinity),
+    bytes: fc.constantFrom(1, 5),
+    isOwnZone: fc.boolean(),
+    salt: fc.nat(),
+  });
+  const NIGHT = 600;
+  const property = fc.property(clouds, ({ hostCount, honestRoom, claim, bytes, isOwnZone, salt }) => {
+    const honest = hostsOf(Array(hostCount - 1).fill(honestRoom));
+    const sizes = { roomBytes: claim, roomWithBasesBytes: claim };
+    const liar = { ...(honest[0] as HostRoom), ...sizes, peer: 'liar' as PeerId, zone: isOwnZone ? 'own' : 'z0' };
+    const night = Array.from({ length: NIGHT }, (_, n) => snapshotOf(`${salt} ${n}`, [n % honest.length], { bytes }));
+    const settled = settle([...night, ...fillHosts(honest, (n) => `p${n}`)], [...honest, liar]).slice(0, NIGHT);
+    const keys = settled.filter(({ copies }) => copies.some(({ host }) => host === 'liar')).length;
+    const expected = NIGHT * Math.min(1 / 4, 8 / honest.length);
+    expect(Math.abs(keys - expected)).toBeLessThan(5 * Math.sqrt(expected));
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
+});
+
+test('whatever its base images, a project takes at most half of the room from the recent snapshots of others', () => {
+  const ROOM = 12;
+  const clouds = fc.record({
+    hostCount: fc.integer({ min: 1, max: 100 }),
+    bytes: fc.constantFrom(0.125, 1, 3),
+    bases: fc.integer({ min: 1, max: 30 }),
+    baseBytes: fc.constantFrom(0, 1, 5, 6, 7),
+    ageMs: fc.constantFrom(HOUR_MS, 2 * DAY_MS),
+  });
+  const property = fc.property(clouds, ({ hostCount, bytes, bases, baseBytes, ageMs }) => {
+    const hosts = hostsOf(Array(hostCount).fill(ROOM));
+    const others = fillHosts(hosts, (n) => `p${n % 3}`);
+    const flood = Array.from({ length: 6 * hostCount }, (_, n) => {
+      const basePacks = new Map([[`${Math.floor(n / hostCount) % bases}` as PackId, baseBytes]]);
+      return snapshotOf(`${n}`, [n % hostCount], { project: 'greedy', bytes, basePacks, ageMs });
+    });
+    const kept = countsOf(settle([...others, ...flood], hosts).slice(0, others.length)).filter((count) => count > 0);
+    // A host can have a rest of room that is too small for a snapshot, or for which none has drawn that host.
+    expect(kept.length).toBeGreaterThanOrEqual((hostCount * ROOM) / 2 - hostCount);
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
+});
+
+test('a host that claims endless room does not open the room of the others to one project', () => {
+  const honest = hostsOf(Array(10).fill(20));
+  const liar = { ...(honest[0] as HostRoom), peer: 'liar' as PeerId, roomBytes: 2 ** 50, roomWithBasesBytes: 2 ** 50 };
+  const others = fillHosts(honest, (n) => `p${n % 3}`);
+  const flood = Array.from({ length: 300 }, (_, n) => snapshotOf(`${n}`, [n % 10], { project: 'greedy' }));
+  const kept = settle([...others, ...flood], [...honest, liar]).slice(0, others.length);
+  expect(countsOf(kept).filter((count) => count > 0).length).toBeGreaterThanOrEqual(100);
+});
+
+test('below half of the room, the night of one project comes first', () => {
+  const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), isShelvedEvenly: fc.boolean() });
+  const property = fc.property(clouds, ({ hostCount, isShelvedEvenly }) => {
+    const hosts = hostsOf(Array(hostCount).fill(18));
+    const basePacks = new Map([['debian' as PackId, 2]]);
+    const night = Array.from({ length: 3 * hostCount }, (_, n) =>
+      snapshotOf(`${n}`, [isShelvedEvenly ? n % hostCount : 0], { basePacks }),
+    );
+    const tooLarge = snapshotOf('huge', [0], { bytes: 10_000, ageMs: 1 });
+    const settled = settle([...night, tooLarge, ...fillHosts(hosts, (n) => `p${n % 3}`)], hosts);
+    expect(countsOf(settled.slice(0, night.length))).toEqual(night.map(() => 2));
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
+});
+
+test('a night that fits once, but not twice, has a copy of each snapshot', () => {
+  const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), perHost: fc.integer({ min: 4, max: 7 }) });
+  const property = fc.property(clouds, ({ hostCount, perHost }) => {
+    const night = Array.from({ length: perHost * hostCount }, (_, n) =>
+      snapshotOf(`${n}`, [n % hostCount], { ageMs: HOUR_MS - n }),
+    );
+    const hosts = hostsOf(Array(hostCount).fill(7));
+    const evening = settle(night.slice(0, night.length / 2), hosts);
+    expect(countsOf(settle([...evening, ...night.slice(evening.length)], hosts))).not.toContain(0);
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
 test('a host that is alone in its zone gets copies of few snapshots', () => {

@@ -1,12 +1,13 @@
 // A seeder keeps a raw image exactly while a host needs it.
 import { fullChunkSet, type PeerId } from '@quarry/content';
+import type { FoundManifest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createLazyPins } from '../src/cluster/lazy-pins.ts';
 import type { LazyPin } from '../src/cluster/lazy-pins.ts';
-import { createWorld, DAY_MS, imageOf, PACK_CHUNKS, packId, wanted } from './pin-world.ts';
+import { createWorld, DAY_MS, imageOf, PACK_BYTES, PACK_CHUNKS, packId, wanted } from './pin-world.ts';
 import type { Host } from './pin-world.ts';
 
 const rawImage = await imageOf('raw-image:web', [4, 5]);
@@ -143,4 +144,39 @@ test('a seeder keeps only whole raw images whose record the host has read, and a
   const answers = await greedy.request(seeder, { add: rawImages.map((one) => wanted('lazy', one)) });
   const kept = answers.filter(({ state }) => state !== 'refused').length;
   expect([kept, await isKept(a)]).toEqual([1024, true]);
+});
+
+test('lazy files take a quarter of the room for each approved host and for all waiting ones, and half in all', async () => {
+  const rawImages = await Promise.all([0, 1, 2, 3, 4, 5, 6, 7].map((pack) => imageOf(`raw-image:${pack}`, [pack])));
+  const names = ['a', 'b', 'c', 'waiting1', 'waiting2', 'waiting3'];
+  const requests = fc.array(fc.tuple(fc.constantFrom(...names), fc.nat(7)), {
+    minLength: 1,
+    maxLength: 30,
+    size: 'max',
+  });
+  const property = fc.asyncProperty(requests, async (sequence) => {
+    const world = createWorld();
+    const seeder = await world.add('seeder');
+    seeder.state.maxPinnedBytes = 8 * PACK_BYTES;
+    for (const found of rawImages) await seeder.download(found);
+    for (const name of names.slice(3)) world.groups.set(name, undefined);
+    const hosts = await Promise.all(names.map((name) => world.add(name)));
+    const kept = new Map<string, Set<number>>();
+    for (const [name, index] of sequence) {
+      const payer = name.replace(/\d/, '');
+      const own = new Set(kept.get(payer)).add(index);
+      const fits = own.size <= 2 && new Set([index, ...[...kept.values()].flatMap((some) => [...some])]).size <= 4;
+      const add = [wanted('lazy', rawImages[index] as FoundManifest)];
+      const [status] = await (hosts[names.indexOf(name)] as Host).request(seeder, { add });
+      expect(status?.state).toBe(fits ? 'complete' : 'refused');
+      if (fits) kept.set(payer, own);
+    }
+    // Guests depend on these pins, so a smaller cache ends none.
+    const before = seeder.pins().list().length;
+    seeder.state.maxPinnedBytes = 1;
+    await seeder.stop().then(() => seeder.start());
+    await world.clock.advance(1000);
+    expect(seeder.pins().list()).toHaveLength(before);
+  });
+  await fc.assert(property, { numRuns: propertyRuns(15) });
 });

@@ -5,7 +5,7 @@ import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { sliceRanges } from '../src/host/fill-work.ts';
-import { pinAnswer } from '../src/pin-messages.ts';
+import { pinAnswer, pinRequest } from '../src/pin-messages.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
 import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
 import { ShelvedCopies, type Offer, type ShelvedCopiesDeps } from '../src/shelved/shelved-copies.ts';
@@ -95,26 +95,34 @@ describe('the seeder', () => {
 
   test('has two other hosts copy the snapshot of a host that takes no pin', async () => {
     const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
-    nodes[0].state.isDraining = true;
+    nodes[0].state.maxPinnedBytes = 1;
     await shelve(nodes[0], web);
     expect(hostsOf(web)).toEqual(['n2', 'n3']);
+  });
+
+  test('moves a new snapshot out of the cache of a drained host', async () => {
+    const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
+    nodes[0].state.isDraining = true;
+    await shelve(nodes[0], web);
+    expect([hostsOf(web), nodes[0].content()[4]]).toEqual([['n2', 'n3'], undefined]);
   });
 
   test('gives a snapshot to no other host if one copy is wanted, also if its own host takes no pin', async () => {
     const { nodes, shelve, hostsOf, settings } = await start(['a', 'b']);
     settings.copies = 1;
-    nodes[0].state.isDraining = true;
+    nodes[0].state.maxPinnedBytes = 1;
     await shelve(nodes[0], web);
     expect(hostsOf(web)).toEqual([]);
   });
 
   test.for([
-    { isDraining: false, expected: ['n1', 'n3'] },
-    { isDraining: true, expected: ['n2', 'n3'] },
-  ])('pins the snapshot of a host that is no member during its offer: %j', async ({ isDraining, expected }) => {
+    { state: {}, expected: ['n1', 'n3'] },
+    { state: { isDraining: true }, expected: ['n2', 'n3'] },
+    { state: { maxPinnedBytes: 1 }, expected: ['n2', 'n3'] },
+  ])('pins the snapshot of a host that is no member during its offer: %j', async ({ state, expected }) => {
     const { nodes, shelve, hostsOf, members, clock } = await start(['a', 'a', 'b']);
     const before = new Map(members);
-    nodes[0].state.isDraining = isDraining;
+    Object.assign(nodes[0].state, state);
     members.delete(nodes[0].peer);
     await shelve(nodes[0], web);
     for (const [peer, member] of before) members.set(peer, member);
@@ -137,30 +145,57 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
   });
 
-  test.for([0, 5000, 12_000])('moves no copy when it takes over, and a host follows %i ms later', async (lateMs) => {
-    const { nodes, shelve, hostsOf, settings, deps, reported, clock, groups, members } = await start(['a', 'a', 'b']);
-    settings.isDeciding = false;
-    groups.set('n3', undefined);
-    const first = createLifecycle();
-    const deciding = new ShelvedCopies({ ...deps, isDeciding: () => true });
-    void deciding.run(first);
-    await clock.advance(20_000);
-    await shelve(nodes[0], web);
-    for (const offer of reported) deciding.noteOffer(offer);
-    await clock.advance(5000);
-    await first.close();
+  test.for([0, 5000, 20_000, 8 * MINUTE_MS])(
+    'moves no copy after a takeover, if a host follows %i ms later',
+    async (lateMs) => {
+      const { nodes, shelve, hostsOf, settings, deps, reported, clock, groups, members } = await start(['a', 'a', 'b']);
+      settings.isDeciding = false;
+      groups.set('n3', undefined);
+      const first = createLifecycle();
+      const deciding = new ShelvedCopies({ ...deps, isDeciding: () => true });
+      void deciding.run(first);
+      await clock.advance(20_000);
+      await shelve(nodes[0], web);
+      for (const offer of reported) deciding.noteOffer(offer);
+      await clock.advance(5000);
+      await first.close();
 
-    const before = new Map(members);
+      const before = new Map(members);
+      groups.set('n3', 'default');
+      members.delete(nodes[1].peer);
+      settings.isDeciding = true;
+      await clock.advance(lateMs);
+      for (const [peer, member] of before) members.set(peer, member);
+      await clock.advance(3 * MINUTE_MS);
+      expect(hostsOf(web)).toEqual(['n1', 'n2']);
+      settings.copies = 3;
+      await clock.advance(20_000);
+      expect(hostsOf(web)).toEqual(['n1', 'n2', 'n3']);
+    },
+  );
+
+  test('moves no copy if it learns of a snapshot between the lists of its two hosts', async () => {
+    const { nodes, shelve, hostsOf, deps, clock, settings, groups } = await start(['a', 'a', 'b']);
+    groups.set('n3', undefined);
+    await shelve(nodes[0], web);
+    settings.isDeciding = false;
     groups.set('n3', 'default');
-    members.delete(nodes[1].peer);
-    settings.isDeciding = true;
-    await clock.advance(lateMs);
-    for (const [peer, member] of before) members.set(peer, member);
-    await clock.advance(3 * MINUTE_MS);
-    expect(hostsOf(web)).toEqual(['n1', 'n2']);
-    settings.copies = 3;
+    let isKnown = false;
+    const describe: typeof deps.describe = (image) => (isKnown ? deps.describe(image) : undefined);
+    const other = new ShelvedCopies({ ...deps, describe, isDeciding: () => true });
+    const lifecycle = createLifecycle();
+    onTestFinished(() => lifecycle.close());
+    void other.run(lifecycle);
     await clock.advance(20_000);
-    expect(hostsOf(web)).toEqual(['n1', 'n2', 'n3']);
+    isKnown = true;
+    other.noteOffer({
+      image: web.record.ref,
+      host: nodes[0].peer,
+      shelvedOn: { host: 'n1', group: 'default' },
+      isPinned: true,
+    });
+    await clock.advance(10_000);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
   });
 
   test('after its own restart, also waits ten minutes for a host that is away', async () => {
@@ -279,8 +314,8 @@ describe('the seeder', () => {
     for (const node of nodes) node.state.maxPinnedBytes = 2 * PACK_BYTES;
     const many = await Promise.all([4, 5, 6, 7, 8].map((pack) => imageOf(`vm${pack}`, [pack])));
     for (const image of many) await shelve(nodes[0], image);
-    expect(many.map((image) => hostsOf(image).length)).toEqual([0, 0, 0, 2, 2]);
-    for (const node of nodes) expect(Object.keys(node.content())).toEqual(['7', '8']);
+    expect(many.map((image) => hostsOf(image).length)).toEqual([0, 1, 1, 1, 1]);
+    expect(nodes.flatMap((node) => Object.keys(node.content())).sort()).toEqual(['5', '6', '7', '8']);
   });
 
   test('moves the copies off a host that is drained, or whose room a prefetch has taken', async () => {
@@ -355,7 +390,7 @@ describe('the seeder', () => {
     await shelve(nodes[0], web);
     await clock.advance(5 * MINUTE_MS);
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
-    expect(Math.max(...received.map(({ length }) => length))).toBeLessThan(16);
+    expect(received.flatMap((bytes) => pinRequest.decode(bytes).add)).toEqual([]);
   });
 });
 

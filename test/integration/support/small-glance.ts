@@ -76,7 +76,7 @@ export async function startSmallGlance(images: readonly GlanceImage[], onUpload?
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     /** Number of requests for the data of an image. */
-    readsOf: ({ id }: GlanceImage): number => entries.get(id)?.reads ?? 0,
+    readsOf: ({ id }: Pick<GlanceImage, 'id'>): number => entries.get(id)?.reads ?? 0,
     /** Adds the private snapshot of a shelved instance, which waits for its upload. Returns its id. */
     queueSnapshot(): string {
       const id = randomUUID();
@@ -86,9 +86,9 @@ export async function startSmallGlance(images: readonly GlanceImage[], onUpload?
       entries.set(id, { bytes, record: { ...glanceRecord(id, bytes), ...queued, ...fields }, reads: 0 });
       return id;
     },
-    deactivate: ({ id }: GlanceImage): void =>
-      void Object.assign(entries.get(id)?.record ?? {}, { status: 'deactivated' }),
-    delete({ id }: GlanceImage): void {
+    change: ({ id }: Pick<GlanceImage, 'id'>, fields: GlanceImage['fields']): void =>
+      void Object.assign(entries.get(id)?.record ?? {}, fields),
+    delete({ id }: Pick<GlanceImage, 'id'>): void {
       entries.delete(id);
       deleted.add(id);
     },

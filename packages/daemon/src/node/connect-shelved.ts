@@ -1,5 +1,5 @@
 /** Connects what a seeder does for shelved snapshots: their pins on compute hosts, and the count of the ready ones. */
-import { publicDomain } from '@quarry/content';
+import { deriveImageSecret, imageRef, publicDomain } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createReadiness, findGroupObstacle, isOnHosts, isShelvedName, ShelvedCopies } from '@quarry/pins';
@@ -54,7 +54,10 @@ const refusalSchema = v.object({
   detail: v.optional(v.string()),
 });
 
-export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelved {
+/** No image has this key, so no host gets its secret. */
+const LOTTERY = { ref: imageRef('lottery'), imageBytes: 0, hash: undefined };
+
+export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Promise<Shelved> {
   const { base, disk, operator, cluster, glance } = parts;
   const { self } = disk;
   const { swarm, hostList, metrics } = cluster;
@@ -64,6 +67,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
   const logFailure = (error: unknown): void => base.logger.debug('a seeder did not take a report', { error });
   const report = (seeder: PeerId, name: string, content: object): void =>
     void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
+  const lotterySecret = glance && Buffer.from(await deriveImageSecret(disk.signer, LOTTERY)).toString('hex');
   let isStarted = false;
   let copies: ShelvedCopies | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
@@ -122,6 +126,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         },
         reportRefusal: (refusal) => otherSeeders().forEach((seeder) => report(seeder, 'refusal', refusal)),
         wantedCopies: () => parts.pinLimits.shelvedCopies,
+        secretOf: (image) => `${lotterySecret} ${image}`,
         pinnedPart: MAX_PINNED_PART,
       });
       cluster.memberReports.provide('offer', (offer) => {

@@ -122,7 +122,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   };
   return {
     ...pinning,
-    shelved: connectShelved(
+    shelved: await connectShelved(
       { base, disk, operator, cluster, requestPins, pinLimits, glance, rawImageMaker: seeder?.rawImageMaker },
       lifecycle,
     ),

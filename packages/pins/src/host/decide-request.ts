@@ -6,6 +6,8 @@ import type { WantedPin } from '../pin.ts';
 import type { Requester } from '../pin-calls.ts';
 
 export interface HostFacts {
+  /** The peer id of this host. */
+  readonly self: string;
   readonly isSeeder: boolean;
   readonly isDraining: boolean;
   /** Number of pins of this owner that count for `OwnerRules.maxPins`. */
@@ -16,7 +18,11 @@ export interface HostFacts {
 }
 
 /** Returns the reason for a refusal. Undefined: the host accepts. */
-export function findObstacle({ owner, record }: WantedPin, from: Requester, host: HostFacts): string | undefined {
+export function findObstacle(
+  { owner, record, shelvedOn }: WantedPin,
+  from: Requester,
+  host: HostFacts,
+): string | undefined {
   const { requester, maxPins } = ownerRules[owner];
   if (requester === 'none') return 'only a command on this host makes such a pin';
   if (requester === 'member' && !host.isSeeder) return 'only a seeder takes such a pin';
@@ -25,7 +31,8 @@ export function findObstacle({ owner, record }: WantedPin, from: Requester, host
   if (host.pinCount >= maxPins) return `this host takes at most ${maxPins} such pins`;
   // The seeder has this raw image already, so the signature and the state of the image do not matter.
   if (owner === 'lazy') return undefined;
-  if (host.isDraining) return 'this host takes no new images';
+  // A drained host has its own new snapshot already. With a pin, the seeder moves it away like any other copy.
+  if (host.isDraining && shelvedOn?.host !== host.self) return 'this host takes no new images';
   if (isRawImage(record.ref)) return 'only a lazy file pins a raw image';
   if (!host.isSigned(record)) return 'no seeder of this cluster has signed the image';
   if (host.hasTombstone(record)) return 'the image was deleted';

@@ -1,4 +1,4 @@
-/** Decides whether a host has space for one more weak pin. Pure. */
+/** Decides whether a host has space for one more pin. Pure. */
 import { addPackSets, addRun, chunksOf, chunksPerSegment, countChunks, createChunkSet } from '@quarry/content';
 import { minusPackSets, segmentChunks } from '@quarry/content';
 import type { ChunkSet, PackId, UsedChunks } from '@quarry/content';
@@ -12,6 +12,8 @@ export interface Reservation {
   readonly needs: PinNeeds;
   /** Whether it is the copy of a shelved snapshot. A seeder fits these into the room that the other pins leave. */
   readonly isCopy: boolean;
+  /** Only for the pin of a lazy file. The pins with the same value share one budget. */
+  readonly payer?: string | undefined;
 }
 
 export interface Space {
@@ -23,16 +25,26 @@ export interface Space {
 
 export type PresentChunks = (pack: PackId) => ChunkSet | undefined;
 
+/** The parts of a seeder's room for pins that lazy files may take: those of one payer, and all together. */
+const LAZY_PARTS = { payer: 1 / 4, all: 1 / 2 };
+
 /** Returns why the host refuses the new reservation. Undefined: it fits. Chunks that pins share count once. */
 export function findLackOfSpace(
   added: Reservation,
   others: readonly Reservation[],
   { maxPinnedBytes }: Space,
 ): string | undefined {
-  const withoutCopies = others.filter(({ isCopy }) => !isCopy);
-  const bytes = totalBytesOf(unionOf([added, ...withoutCopies]));
-  if (bytes <= maxPinnedBytes || bytes <= totalBytesOf(unionOf(withoutCopies))) return undefined;
-  return `pins may take ${formatBytes(maxPinnedBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
+  const check = (what: string, maxBytes: number, counts: (other: Reservation) => boolean): string | undefined => {
+    const counted = others.filter(counts);
+    const bytes = totalBytesOf(unionOf([added, ...counted]));
+    if (bytes <= maxBytes || bytes <= totalBytesOf(unionOf(counted))) return undefined;
+    return `${what} may take ${formatBytes(maxBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
+  };
+  if (added.payer === undefined) return check('pins', maxPinnedBytes, ({ isCopy }) => !isCopy);
+  return (
+    check('the lazy files of one host', LAZY_PARTS.payer * maxPinnedBytes, ({ payer }) => payer === added.payer) ??
+    check('lazy files', LAZY_PARTS.all * maxPinnedBytes, ({ payer }) => payer !== undefined)
+  );
 }
 
 /** See `PinAnswer`. */

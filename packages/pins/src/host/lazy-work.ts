@@ -2,11 +2,12 @@
  * The work of a seeder for the lazy file of a host: it keeps the raw image, also after the image is deleted. The
  * record goes with the image, so only hosts that have the manifest already can still read the chunks.
  */
-import { countChunks, isRawImage, isOfImage, limits } from '@quarry/content';
+import { countChunks, fullChunkSet, isRawImage, isOfImage, limits } from '@quarry/content';
 import type { ImageCatalog, PackId, PackCache } from '@quarry/content';
 import type { FoundManifest, Trust } from '@quarry/download';
 import { isAllPresent, rangeOf, removeUnnamedPacks } from '@quarry/image';
 import { refusal } from '../pin-error.ts';
+import type { PinNeeds } from './decide-space.ts';
 import type { Pin, SavedPin } from './pin-table.ts';
 import { findListed } from './pin-work.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
@@ -29,6 +30,7 @@ export function createLazyWork(deps: LazyDeps): PinWork {
       const packs = findSameRawImage(job.savedPins(), job.pin)?.packs ?? (await findWholeRawImage(deps, job));
       const bytes = bytesOf(cache, packs);
       job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(cache, packs)) }));
+      await job.reserve(wholePacksOf(cache, packs));
       if (!job.record) return undefined;
       await job.save(packs);
       if (packs.some((pack) => !cache.present(pack))) throw refusal('the image was deleted');
@@ -61,6 +63,18 @@ async function findWholeRawImage(
   const isProven = found && record && isRawImage(record.ref) && isOfImage(found.record)(record);
   if (isProven && isAllPresent(cache, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
   throw refusal('this seeder does not have the whole raw image');
+}
+
+/** A pin keeps whole packs, also the chunks that arrive later. */
+function wholePacksOf(cache: Pick<PackCache, 'present'>, packs: readonly PackId[]): PinNeeds {
+  const chunks = packs.flatMap((pack) => {
+    const present = cache.present(pack);
+    return present ? [[pack, fullChunkSet(present.chunkCount)] as const] : [];
+  });
+  return {
+    chunks: new Map(chunks),
+    meanChunkBytes: new Map(packs.map((pack) => [pack, limits.fixedChunkBytes])),
+  };
 }
 
 function bytesOf(cache: Pick<PackCache, 'present'>, packs: readonly PackId[]): number {

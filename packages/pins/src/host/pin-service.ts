@@ -17,13 +17,15 @@ import type { PinWork } from './pin-work.ts';
 import { RunningPin } from './running-pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 
-export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' | 'hasTombstone'> {
+export interface PinServiceDeps extends Pick<HostFacts, 'self' | 'isSeeder' | 'isSigned' | 'hasTombstone'> {
   readonly cache: PackCache;
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly works: Readonly<Record<PinOwner, PinWork>>;
   readonly isDraining: () => boolean;
   /** Whether the whole cluster has banned or removed the peer. */
   readonly isExpelled: (peer: string) => boolean;
+  /** Whether the peer is a seeder, or a node that an operator has approved. */
+  readonly isApproved: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
   /** Deletes a snapshot whose pin a seeder has ended, unless a download uses it. */
   readonly deleteCopy: (image: ImageRef) => Promise<void>;
@@ -39,7 +41,10 @@ const KEEP_REFUSAL_MS = 60_000;
 /** Time after a start in which hosts can renew the lazy pins that have run out while this seeder was off. */
 const RENEWAL_GRACE_MS = 3_600_000;
 const OUTLIVED_EVERY_MS = 3_600_000;
+/** One join token can make any number of hosts that wait for approval. So these count as one requester. */
+const WAITING_HOSTS = 'waiting';
 const DELETED = 'the image was deleted';
+const NEW_MANIFEST = 'the image has a new manifest';
 const EVICTED = 'this host needed the disk space';
 
 /**
@@ -47,6 +52,7 @@ const EVICTED = 'this host needed the disk space';
  * - A saved pin survives a restart, and its download continues.
  * - A pin ends at its time, on request, and with its image unless `outlivesImage`. A weak pin also ends when the cache
  *   evicts one of its packs. The pins of a requester end with its ban or its removal.
+ * - A new pin that another host has requested fits into its budget. See `findLackOfSpace`.
  * - A host that is not trusted learns nothing about the pins of other requesters.
  */
 export class PinService {
@@ -119,7 +125,7 @@ export class PinService {
     if (running.state === 'refused' || running.state === 'failed') throw refusal(running.status().reason);
     const isOlder = (other: RunningPin): boolean =>
       other !== running && other.pin.owner === pin.owner && other.pin.image === pin.image;
-    await this.#endAll(isOlder, 'the image has a new manifest');
+    await this.#endAll(isOlder, NEW_MANIFEST);
   }
 
   /** Ends the operator's pin of this image. Resolves to whether there was one. */
@@ -169,13 +175,22 @@ export class PinService {
     // The refusals of a stranger count too, because they take memory for a minute.
     const counted = from.isTrusted ? this.#live() : [...this.#pins.values()].filter((other) => other !== known);
     const pinCount = counted.filter(
-      (other) => other.pin.owner === pin.owner && other.pin.requester === pin.requester,
+      (other) => other.pin.owner === pin.owner && this.#payerOf(other.pin) === this.#payerOf(pin),
     ).length;
     const reason = findObstacle(wanted, from, { ...this.#deps, isDraining: isDraining(), pinCount });
     if (reason !== undefined) return refusedStatus(pin, reason);
     const running = this.#create(pin, wanted.record);
-    running.start(known?.settled);
+    running.start(pin.owner === 'shelve' ? this.#replaceCopy(running, known) : known?.settled);
     return running;
+  }
+
+  /** A snapshot with a new owner has new packs. Those of its earlier manifest would outlast its deletion. Never rejects. */
+  async #replaceCopy(added: RunningPin, known: RunningPin | undefined): Promise<void> {
+    const { image } = added.pin;
+    const isOlder = (other: RunningPin): boolean =>
+      other !== added && other.pin.owner === 'shelve' && other.pin.image === image;
+    if ((await this.#endAll(isOlder, NEW_MANIFEST)) > 0) await this.#deleteCopy(image, added);
+    await known?.settled;
   }
 
   #remove(name: PinName, from: Requester): RunningPin | undefined {
@@ -189,9 +204,9 @@ export class PinService {
   }
 
   /** A host that should not keep a tenant's disk must not have it in its cache either. Never rejects. */
-  async #deleteCopy(image: ImageRef): Promise<void> {
+  async #deleteCopy(image: ImageRef, successor?: RunningPin): Promise<void> {
     const { deleteCopy, logger } = this.#deps;
-    if (this.#live().some(({ pin }) => pin.image === image)) return;
+    if (this.#live().some((other) => other.pin.image === image && other !== successor)) return;
     await deleteCopy(image).catch((error: unknown) => logger.error('could not delete an image', { image, error }));
   }
 
@@ -211,10 +226,19 @@ export class PinService {
   async #reserve(running: RunningPin, needs: PinNeeds): Promise<void> {
     const space = await this.#deps.readSpace();
     // No await from here on: concurrent pins must not count the same free space.
-    const added = { needs, isCopy: running.pin.owner === 'shelve' };
-    const reason = findLackOfSpace(added, this.#reservations(), space);
-    if (reason !== undefined) throw refusal(reason);
+    const { pin, record } = running;
+    const added = { needs, isCopy: pin.owner === 'shelve' };
+    // Guests depend on the lazy pins of an earlier run, also if the cache is smaller now.
+    const mustStay = record === undefined && !ownerRules[pin.owner].isWeak;
+    const reason = findLackOfSpace({ ...added, payer: this.#payerOf(pin) }, this.#reservations(), space);
+    if (reason !== undefined && !mustStay) throw refusal(reason);
     running.reservation = added;
+  }
+
+  /** Undefined for a shared pin. */
+  #payerOf({ owner, requester }: Pin): string | undefined {
+    if (ownerRules[owner].isShared) return undefined;
+    return this.#deps.isApproved(requester) ? requester : WAITING_HOSTS;
   }
 
   async #readRoom(): Promise<CopyRoom & { readonly isVacating: boolean }> {
@@ -325,7 +349,9 @@ export class PinService {
   }
 
   #reservations(): readonly Reservation[] {
-    return this.#live().flatMap(({ reservation }) => reservation ?? []);
+    return this.#live().flatMap(({ pin, reservation }) =>
+      reservation ? { ...reservation, payer: this.#payerOf(pin) } : [],
+    );
   }
 }
 

@@ -3,7 +3,7 @@ import type { PackId } from '@quarry/content';
 import { keepsBase } from '../pin.ts';
 import type { HostRoom, Snapshot } from './copy-facts.ts';
 
-export type Size = Pick<Snapshot, 'bytes' | 'basePacks' | 'baseBytes'>;
+type Size = Pick<Snapshot, 'bytes' | 'basePacks' | 'baseBytes'>;
 
 /** A copy that a host has already. */
 export interface Resident {
@@ -75,13 +75,12 @@ export class Bin {
     return victim;
   }
 
-  /** 0 or less if the copy fits. The packs are compared only if they matter, because each copy tries each host. */
+  /** 0 or less if the copy fits. */
   #missingBytes(size: Size, usedBytes: number, bases: Bases): number {
     const { roomBytes, roomWithBasesBytes } = this.host;
     const withoutBases = usedBytes + size.bytes - roomBytes;
     let withBases = usedBytes + size.bytes + bases.bytes - roomWithBasesBytes;
-    const mayMatter = withBases + size.baseBytes > Math.max(0, withoutBases);
-    if (mayMatter && keepsBase(size.baseBytes, roomWithBasesBytes))
+    if (keepsBase(size.baseBytes, roomWithBasesBytes))
       for (const [pack, bytes] of size.basePacks) withBases += bases.packs.has(pack) ? 0 : bytes;
     return Math.max(withoutBases, withBases);
   }

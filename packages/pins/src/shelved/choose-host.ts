@@ -1,6 +1,9 @@
-/** Chooses the host of a new copy: one with free room, or else the one on which it evicts the least. Pure. */
+/**
+ * Chooses the host of a new copy. Pure. A host with a copy can read the snapshot, and any host can lie about its room.
+ * So a lottery selects a few hosts for each snapshot, and room and zones decide only among these.
+ */
 import { digestHex } from '@quarry/content';
-import type { Bin, Size } from './bin.ts';
+import type { Bin } from './bin.ts';
 import type { Snapshot } from './copy-facts.ts';
 import { tiers } from './rank-copies.ts';
 
@@ -11,45 +14,51 @@ interface NewCopy {
   readonly taken: readonly Bin[];
 }
 
-/** A host with a copy can read the snapshot. Only about this many hosts gain by their zone, so a small zone does not get all. */
-const ZONE_CANDIDATES = 8;
+/** The lottery selects this part of a group on average, and at most this number of hosts. */
+const SELECTED = { part: 1 / 4, maxHosts: 8 };
 
-/** `bins` are the available hosts of the snapshot's group. Undefined if the copy is not worth the room on any of them. */
-export function chooseHost({ snapshot, tier, taken }: NewCopy, bins: readonly Bin[]): Bin | undefined {
-  const { copies, unable } = snapshot;
-  const seed = seedOf(snapshot.secret);
-  const scoreOf = (bin: Bin): number => {
+/**
+ * The hosts that may get a copy of the snapshot, those with the lowest lots first. `bins` are the hosts of its group that
+ * take copies. The result depends on no size, and has at least `minHosts` beside the host that has shelved.
+ */
+export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[], minHosts: number): readonly Bin[] {
+  const seed = seedOf(secret);
+  const first = bins.filter(({ host }) => host.peer === firstHost);
+  const roundedPart = Math.floor(SELECTED.part * (bins.length - first.length) + drawLot(seed, 0));
+  const count = Math.max(minHosts, Math.min(SELECTED.maxHosts, roundedPart));
+  const lowest: { readonly bin: Bin; readonly lot: number }[] = [];
+  for (const bin of bins) {
     const lot = drawLot(seed, bin.seed);
-    const addsZone = lot < ZONE_CANDIDATES / bins.length && !taken.some(({ host }) => host.zone === bin.host.zone);
-    return addsZone ? lot - 1 : lot;
-  };
+    if (lot >= (lowest[count - 1]?.lot ?? Infinity) || bin === first[0]) continue;
+    lowest.splice(lowest.findLastIndex((other) => other.lot <= lot) + 1, 0, { bin, lot });
+  }
+  return [...lowest.slice(0, count).map(({ bin }) => bin), ...first];
+}
+
+/**
+ * Takes one of the `selected` hosts: one with free room, or else the one on which the copy evicts the least. Among equal
+ * ones it prefers a further zone. Undefined if the copy is not worth the room on any of them.
+ */
+export function chooseHost({ snapshot, tier, taken }: NewCopy, selected: readonly Bin[]): Bin | undefined {
+  const { copies, unable } = snapshot;
   const { recentSpare } = tiers;
   /** Lower is better. Infinity: the copy is not worth the room. */
-  const harmOn = (bin: Bin, size: Size): number => {
-    if (!bin.hasRoom(size)) return Infinity;
-    const victim = bin.findVictim(size);
+  const harmOn = (bin: Bin): number => {
+    const { peer } = bin.host;
+    if (unable.has(peer) || taken.includes(bin) || copies.some(({ host }) => host === peer)) return Infinity;
+    if (!bin.hasRoom(snapshot)) return Infinity;
+    const victim = bin.findVictim(snapshot);
     if (!victim) return -Infinity;
     // Spare copies would otherwise chase each other from host to host.
     if (tier >= recentSpare && victim.tier <= tier) return Infinity;
     // All spare copies count alike, and so do all old ones. That leaves a choice of zones in a full cluster.
     return victim.tier >= recentSpare ? -victim.tier : 1 / (1 + victim.rank);
   };
-  let best: { readonly bin: Bin; readonly harm: number; readonly score: number } | undefined;
-  const isBetter = (bin: Bin, harm: number): boolean => {
-    if (!best) return harm < Infinity;
-    return harm === best.harm ? scoreOf(bin) < best.score : harm < best.harm;
-  };
-  const withoutBase: Size = { bytes: snapshot.bytes, basePacks: new Map(), baseBytes: 0 };
-  for (const bin of bins) {
-    // The base packs take long to compare, and can only add harm. So most hosts are ruled out without them.
-    if (!isBetter(bin, -Infinity) || !isBetter(bin, harmOn(bin, withoutBase))) continue;
-    const harm = harmOn(bin, snapshot);
-    if (!isBetter(bin, harm)) continue;
-    const { peer } = bin.host;
-    if (!unable.has(peer) && !taken.includes(bin) && !copies.some(({ host }) => host === peer))
-      best = { bin, harm, score: scoreOf(bin) };
-  }
-  return best?.bin;
+  const harms = selected.map(harmOn);
+  const leastHarm = Math.min(...harms);
+  if (leastHarm === Infinity) return undefined;
+  const best = selected.filter((_, index) => harms[index] === leastHarm);
+  return best.find((bin) => !taken.some(({ host }) => host.zone === bin.host.zone)) ?? best[0];
 }
 
 /** 32 bits of the text's digest. */

@@ -25,7 +25,7 @@ export interface Copy {
 }
 
 export interface Snapshot {
-  /** Only the readers of the snapshot know it, so no other host can predict the choice of hosts. */
+  /** Only seeders know it, so no host can predict the choice of hosts. It does not change when the snapshot is signed. */
   readonly secret: string;
   readonly project: string;
   /** The size of its private chunks. */
@@ -41,7 +41,10 @@ export interface Snapshot {
   readonly group: string | undefined;
   /** The host that has shelved it, if that is known. */
   readonly firstHost: string | undefined;
-  /** True if its copies have begun at the store, and the cluster has got a second group since. They all end then. */
+  /**
+   * True if all its copies must end. They have begun at the store, and the cluster has got a second group since. Or they
+   * have an outdated manifest, and another host has the present one.
+   */
   readonly isMisplaced?: boolean;
   readonly copies: readonly Copy[];
   /**

@@ -3,12 +3,12 @@
  * Each stays where it is if it still fits there, and else looks for another host. Laws:
  * - The copies that stay or arrive fit into the room of their host.
  * - A copy begins only if a compute host can send it or a seeder has read it for that, and only in the snapshot's
- *   group.
+ *   group, on a host that the lottery has selected for it.
  * - The last source of a snapshot that moves stays until the new copy is complete.
  */
 import type { PeerId } from '@quarry/content';
 import { Bin, type Resident } from './bin.ts';
-import { chooseHost, seedOf } from './choose-host.ts';
+import { chooseHost, seedOf, selectHosts } from './choose-host.ts';
 import type { Copy, HostRoom, Snapshot } from './copy-facts.ts';
 import { rankCopies } from './rank-copies.ts';
 
@@ -43,12 +43,12 @@ export function decideCopies<T extends Snapshot>(
 ): CopyChange<T>[] {
   const bins = new Map(hosts.map((host) => [host.peer, new Bin(host, seedOf(host.peer))]));
   const groups = Map.groupBy(
-    bins.values().filter(({ host }) => host.isAvailable),
+    bins.values().filter(({ host }) => host.isAvailable && !host.isVacating),
     ({ host }) => host.group,
   );
   const wantedOf = ({ isMisplaced }: Snapshot): number => (isMisplaced ? 0 : wantedCopies);
   const plans = snapshots.map((snapshot) => beginPlan(snapshot, bins, wantedOf(snapshot)));
-  const ranked = rankCopies(plans);
+  const ranked = rankCopies(plans, hosts);
   for (const [rank, { wish: plan, index, tier }] of ranked.entries())
     for (const copy of copiesAtRank(plan, index)) copy.resident = copy.bin.addResident(plan.snapshot, { rank, tier });
 
@@ -62,7 +62,8 @@ export function decideCopies<T extends Snapshot>(
       kept.push(staying);
     } else if (plan.canCopy) {
       const taken = [...kept.map(({ bin }) => bin), ...added];
-      const chosen = chooseHost({ snapshot, tier, taken }, groups.get(snapshot.group) ?? []);
+      const selected = selectHosts(snapshot, groups.get(snapshot.group) ?? [], wantedCopies);
+      const chosen = chooseHost({ snapshot, tier, taken }, selected);
       if (!chosen) continue;
       chosen.take(snapshot);
       added.push(chosen);

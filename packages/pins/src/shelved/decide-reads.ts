@@ -38,7 +38,7 @@ export function decideReads<T extends Snapshot>(
     const { add = [], remove = [] } = changes.get(snapshot) ?? {};
     return snapshot.copies.length + add.length - remove.length;
   };
-  const ranked = rankCopies(assumed).map(({ wish }) => wish);
+  const ranked = rankCopies(assumed, hosts).map(({ wish }) => wish);
   const { placed = [], left = [] } = Object.groupBy(ranked, ({ snapshot }) =>
     countOf(snapshot) > 0 ? 'placed' : 'left',
   );

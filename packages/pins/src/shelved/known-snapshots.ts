@@ -16,6 +16,8 @@ export interface KnownSnapshotsDeps {
   /** Has `describe` return this from now on, also after a restart. */
   readonly noteShelvedOn: (image: ImageRef, shelvedOn: ShelvedOn) => void;
   readonly recentMs: number;
+  /** See `Snapshot.secret`. All seeders return the same. */
+  readonly secretOf: (image: ImageRef) => string;
 }
 
 /** What the running loop knows. */
@@ -27,7 +29,7 @@ export interface RoundFacts {
   readonly storeGroup: string | undefined;
   /** The offer can be older than the entry of the image on this seeder. */
   readonly findOffer: (image: ImageRef) => ShelvedOn | undefined;
-  readonly findRecent: (image: ImageRef) => Pick<Snapshot, 'offer' | 'mayAdd' | 'unable'>;
+  readonly findRecent: (record: ImageRecord) => Pick<Snapshot, 'offer' | 'mayAdd' | 'unable'>;
   /** Called if a host has pinned a snapshot of which this seeder has no record. */
   readonly onUnsigned: (key: ImageKey) => void;
 }
@@ -49,9 +51,9 @@ export async function findKnownSnapshots(
     if (remembered?.host && remembered !== glance.shelvedOn) deps.noteShelvedOn(record.ref, remembered);
     return {
       ...size,
-      ...round.findRecent(record.ref),
+      ...round.findRecent(record),
       image: record.ref,
-      secret: record.manifest,
+      secret: deps.secretOf(record.ref),
       project: record.domain,
       group: home?.group,
       firstHost: home?.host,
@@ -78,7 +80,8 @@ export async function findKnownSnapshots(
       pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
     );
     if (found) snapshots.push({ ...snapshotOf(found, glance, proven), ...age });
-    snapshots.push(...unproven.map((listed) => unprovenSnapshotOf(listed, age)));
+    const isMisplaced = proven.some(({ pin }) => pin.state === 'complete');
+    snapshots.push(...unproven.map((listed) => ({ ...unprovenSnapshotOf(listed, age), isMisplaced })));
   }
   return snapshots;
 }

@@ -16,6 +16,8 @@ export interface Listing {
   isVacating: boolean;
   /** The pinned images that the seeder does not know. */
   unknownImages: readonly ImageRef[];
+  /** The last answer. The fields above come from it. */
+  answer: PinAnswer | undefined;
   /** Whether the host has answered the last request. */
   isAnswering: boolean;
   /** Times of `Clock.now`. */
@@ -26,6 +28,8 @@ export interface Listing {
 export interface Listings {
   /** Takes the hosts that are connected now. Returns them, and those that have left a short time ago. */
   update(hosts: readonly CopyHost[]): readonly Listing[];
+  /** Counts the pins of the images that the seeder has got to know since their hosts have answered. */
+  recognize(): void;
   all(): readonly Listing[];
   find(host: PeerId): Listing | undefined;
   /** A host that is no member at the moment counts as one that has just left. */
@@ -59,8 +63,7 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
     listing.roomBytes = Math.max(0, roomBytes - unknownBytes);
     listing.roomWithBasesBytes = Math.max(0, roomWithBasesBytes - unknownBytes);
     listing.unknownImages = unknown.map(({ image }) => image);
-    listing.isVacating = answer.isVacating === true;
-    listing.answeredAtMs = clock.now();
+    listing.answer = answer;
     if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
   };
   const findOrAdd = (peer: PeerId): Listing => {
@@ -76,10 +79,14 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
       for (const [peer, listing] of listings) {
         if (!listing.isConnected) listing.dueAtMs = -Infinity; // an absent host is asked as soon as it is back
         if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
-        if (listing.isConnected) listing.pins = new Map();
+        if (listing.isConnected) Object.assign(listing, { pins: new Map(), answer: undefined });
         else listings.delete(peer);
       }
       return [...listings.values()];
+    },
+    recognize() {
+      for (const listing of listings.values())
+        if (listing.answer && listing.unknownImages.some(isKnown)) take(listing, listing.answer);
     },
     all: () => [...listings.values()],
     find: (host) => listings.get(host),
@@ -90,6 +97,8 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
       try {
         const answer = await slots.run(() => requestPins(peer, { ...changes, isListing: true }, { signal }));
         take(listing, answer);
+        listing.isVacating = answer.isVacating === true;
+        listing.answeredAtMs = clock.now();
         listing.isAnswering = true;
       } catch (error) {
         signal.throwIfAborted();
@@ -109,6 +118,7 @@ function newListing(peer: PeerId): Listing {
     roomWithBasesBytes: 0,
     isVacating: false,
     unknownImages: [],
+    answer: undefined,
     isAnswering: true,
     answeredAtMs: -Infinity,
     dueAtMs: -Infinity,

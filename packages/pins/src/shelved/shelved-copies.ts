@@ -3,7 +3,7 @@
  * offered it, and one seeder decides all else. The hosts have the pins, so a seeder can take over at any time.
  */
 import { isOfImage } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, ManifestId, PeerId } from '@quarry/content';
 import { createExpiringMap, createSemaphore } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { Holder } from '../groups.ts';
@@ -60,22 +60,23 @@ export class ShelvedCopies {
   readonly #listings: Listings;
   readonly #table: SnapshotTable;
   readonly #fromStore: StoreCopies;
-  /** By image. A host that was asked for a pin, and has none now, is not asked again at once. */
+  /** By manifest. A host that was asked for a pin, and has none now, is not asked again at once. */
   readonly #requested;
   readonly #offers;
   readonly #adoptions;
   readonly #rounds = createSemaphore(1);
   readonly #startedAtMs: number;
   #restUntilMs = -Infinity;
-  #hasSeenAll = false;
+  /** The last time at which the lists of all hosts were known. */
+  #seenAllAtMs = -Infinity;
   #decision: Decision | undefined;
   /** The last round in which another seeder has decided. An older list may lack the copies that it has made. */
   #followedAtMs = -Infinity;
 
   constructor(deps: ShelvedCopiesDeps) {
     this.#deps = deps;
-    this.#requested = createExpiringMap<ImageRef, Set<string>>(deps.clock, MEMORY);
-    this.#offers = createExpiringMap<ImageRef, Offer>(deps.clock, MEMORY);
+    this.#requested = createExpiringMap<ManifestId, Set<string>>(deps.clock, MEMORY);
+    this.#offers = createExpiringMap<ImageRef, Offer & { readonly atMs: number }>(deps.clock, MEMORY);
     this.#adoptions = createExpiringMap<ImageRef, true>(deps.clock, MEMORY);
     this.#startedAtMs = deps.clock.now();
     this.#table = createSnapshotTable(deps);
@@ -97,7 +98,7 @@ export class ShelvedCopies {
     const glance = describe(image);
     if (!glance || !isShelvedName(glance.name) || wantedCopies() === 0) return;
     const record = (await findSigned(this.#deps, image)).find(isOfImage(key));
-    if (!record || this.#requested.get(image)?.has(host)) return;
+    if (!record || this.#requested.get(record.manifest)?.has(host)) return;
     this.#listings.update(hosts());
     const listing = this.#listings.findOrAdd(host);
     const shelvedOn = { host, group: hostList.lastGroupOf(host) ?? '' };
@@ -165,8 +166,8 @@ export class ShelvedCopies {
   }
 
   #rememberOffer(offer: Offer): void {
-    const { describe, noteShelvedOn } = this.#deps;
-    this.#offers.set(offer.image, offer);
+    const { describe, noteShelvedOn, clock } = this.#deps;
+    this.#offers.set(offer.image, { ...offer, atMs: clock.now() });
     if (!describe(offer.image)?.shelvedOn) noteShelvedOn(offer.image, offer.shelvedOn);
   }
 
@@ -193,6 +194,7 @@ export class ShelvedCopies {
     if (!mayDecide) this.#followedAtMs = clock.now();
     if (clock.now() < this.#restUntilMs || listings.some(isFromBeforeTakeover)) return;
 
+    this.#listings.recognize();
     const rooms = listings.map(roomOf);
     const hasSeenHosts = this.#hasSeenHosts();
     const wallMs = clock.wallMs();
@@ -200,7 +202,7 @@ export class ShelvedCopies {
     const beganAtMs = clock.now();
     const changes = mayDecide ? decideCopies(known, rooms, wantedCopies()) : [];
     this.#decision = mayDecide ? decisionOf(known, changes, rooms, hasSeenHosts) : undefined;
-    const findUnable = (image: ImageRef): ReadonlySet<string> => this.#requested.get(image) ?? new Set();
+    const findUnable = (manifest: ManifestId): ReadonlySet<string> => this.#requested.get(manifest) ?? new Set();
     await this.#fromStore.plan({ known, wallMs, hosts: rooms, hasSeenHosts, findUnable }, { mayRead: mayDecide });
     if (changes.length === 0)
       this.#restUntilMs = clock.now() + Math.min(REST.maxMs, REST.factor * (clock.now() - beganAtMs));
@@ -215,13 +217,18 @@ export class ShelvedCopies {
     await Promise.all(sending);
   }
 
-  /** After a power failure, the hosts come back over minutes. */
+  /**
+   * Whether the seeder knows all copies. After a power failure, the hosts come back over minutes. After a takeover, each
+   * host can have copies that the other seeder has begun.
+   */
   #hasSeenHosts(): boolean {
-    const { listedHosts, clock } = this.#deps;
-    const ranMs = clock.now() - this.#startedAtMs;
-    const hasAnswered = (peer: PeerId): boolean => Number.isFinite(this.#listings.find(peer)?.answeredAtMs);
-    this.#hasSeenAll ||= ranMs >= ABSENCE_MS || (ranMs >= RECONNECT_MS && listedHosts().every(hasAnswered));
-    return this.#hasSeenAll;
+    const { listedHosts, isDeciding, clock } = this.#deps;
+    const sinceMs = Math.max(this.#startedAtMs, isDeciding() ? this.#followedAtMs : -Infinity);
+    const ranMs = clock.now() - sinceMs;
+    const hasAnswered = (peer: PeerId): boolean => (this.#listings.find(peer)?.answeredAtMs ?? -Infinity) > sinceMs;
+    const hasWaited = clock.now() - this.#startedAtMs >= RECONNECT_MS;
+    if (ranMs >= ABSENCE_MS || (hasWaited && listedHosts().every(hasAnswered))) this.#seenAllAtMs = clock.now();
+    return this.#seenAllAtMs > sinceMs;
   }
 
   #findSnapshots(
@@ -239,12 +246,13 @@ export class ShelvedCopies {
       wallMs,
       storeGroup: this.#fromStore.findGroup(),
       findOffer: (image) => this.#offers.get(image)?.shelvedOn,
-      findRecent: (image) => {
+      findRecent: ({ ref: image, manifest }) => {
         const offer = this.#offers.get(image);
-        const unable = this.#requested.get(image) ?? new Set<string>();
+        const unable = this.#requested.get(manifest) ?? new Set<string>();
         if (!offer) return { offer: 'none', mayAdd: hasSeenHosts, unable };
         const canSend = !offer.isPinned && this.#listings.find(offer.host)?.isConnected === true;
-        return { offer: canSend ? 'unpinned' : 'pinned', mayAdd: true, unable };
+        const mayAdd = hasSeenHosts || offer.atMs > this.#followedAtMs;
+        return { offer: canSend ? 'unpinned' : 'pinned', mayAdd, unable };
       },
       onUnsigned: (key) => {
         if (this.#adoptions.get(key.ref)) return;
@@ -258,8 +266,8 @@ export class ShelvedCopies {
     await this.#listings.exchange(listing, request, options);
     if (!listing.isAnswering) return;
     for (const { record } of request.add ?? [])
-      this.#requested.set(record.ref, new Set(this.#requested.get(record.ref)).add(listing.host.peer));
+      this.#requested.set(record.manifest, new Set(this.#requested.get(record.manifest)).add(listing.host.peer));
     // A host whose copy this seeder has ended may get it again as soon as it has room.
-    for (const { image } of request.remove ?? []) this.#requested.get(image)?.delete(listing.host.peer);
+    for (const { manifest } of request.remove ?? []) this.#requested.get(manifest)?.delete(listing.host.peer);
   }
 }

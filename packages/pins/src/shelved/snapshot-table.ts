@@ -47,11 +47,15 @@ export function createSnapshotTable(
   const rows = new Map<ImageRef, Row>();
   const find: SnapshotTable['find'] = async (image, pins) => {
     const isPinned = ({ manifest }: ImageRecord): boolean => pins.some((pin) => pin.manifest === manifest);
+    // No host uses a record that names an earlier owner.
+    const hasOwner = ({ domain }: ImageRecord): boolean => domain === (deps.describe(image)?.domain ?? domain);
+    const earlier = rows.get(image);
+    if (earlier && !hasOwner(earlier.record)) rows.delete(image);
     const known = rows.get(image);
     // A copy grows when its raw image is signed.
     const reportedBytes = Math.max(0, ...pins.map(({ wantedBytes }) => wantedBytes));
     if (known?.reportedBytes === reportedBytes && (pins.length === 0 || isPinned(known.record))) return known;
-    const records = await findSigned(deps, image);
+    const records = (await findSigned(deps, image)).filter(hasOwner);
     const record = records.find(isPinned) ?? records[0];
     const sized = record && (await readSize(deps, image));
     if (!record || !sized) return undefined;

@@ -1,16 +1,17 @@
 /** Begins the copies of the snapshots that no host has, and finds out why a snapshot is not ready. */
 import { imageKeyOf } from '@quarry/content';
-import type { ImageRef } from '@quarry/content';
+import type { ImageRef, ManifestId } from '@quarry/content';
 import { DEFAULT_GROUP, findHome, type HostGroups } from '../groups.ts';
 import type { CopyHost, HostRoom, Snapshot } from './copy-facts.ts';
 import { decideReads, lacksSource, sentBySeeder } from './decide-reads.ts';
 import type { Unready } from './forecast.ts';
+import type { KnownSnapshotsDeps } from './known-snapshots.ts';
 import { holdersIn, roomOf, type KnownSnapshot } from './listed-pins.ts';
 import { SeederReads, type OnDelivered, type SeederReadsDeps } from './seeder-reads.ts';
 import type { Estimate, SnapshotTable } from './snapshot-table.ts';
 import { ageOf, type GlanceSnapshot } from './snapshots.ts';
 
-export interface StoreCopiesDeps extends SeederReadsDeps {
+export interface StoreCopiesDeps extends SeederReadsDeps, Pick<KnownSnapshotsDeps, 'secretOf'> {
   readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
   /** The connected compute hosts. */
   readonly hosts: () => readonly CopyHost[];
@@ -31,7 +32,7 @@ export interface ClusterFacts {
   readonly hosts: readonly HostRoom[];
   /** False while hosts with a copy may exist that this seeder has not seen since its start. */
   readonly hasSeenHosts: boolean;
-  readonly findUnable: (image: ImageRef) => ReadonlySet<string>;
+  readonly findUnable: (manifest: ManifestId) => ReadonlySet<string>;
 }
 
 const COPYING: Unready = { reason: 'copying' };
@@ -103,7 +104,7 @@ export class StoreCopies {
       const obstacle = findObstacle(glance, home);
       reasons.set(ref, obstacle ?? this.reads.findRefusal(ref) ?? (known ? explainCopies(known) : COPYING));
       if (obstacle || !this.reads.mayRequest(ref)) continue;
-      const snapshot = known ?? { ...(await this.#describe(glance, estimate)), ...age, unable: facts.findUnable(ref) };
+      const snapshot = known ?? { ...(await this.#describe(glance, estimate, facts)), ...age };
       candidates.push({ ...snapshot, group: home, glance });
     }
     const replaced = new Set(candidates.map(({ glance }) => byImage.get(glance.ref)));
@@ -130,7 +131,7 @@ export class StoreCopies {
     const hasSeveralGroups = hostList.allGroups().size > 1;
     const groupsWithHosts = new Set(hosts.flatMap(({ isAvailable, group }) => (isAvailable ? group : [])));
     return ({ ref, stage, seeded, shelvedOn }: GlanceSnapshot, group: string | undefined): Unready | undefined => {
-      const isNew = seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
+      const isNew = stage === 'seeded' && seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
       const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingRawImage(ref));
       if (mayGetPin) return this.reads.findRefusal(ref) ?? COPYING;
       if (wantedCopies() < 2) return { reason: 'copies-off' };
@@ -143,12 +144,14 @@ export class StoreCopies {
   async #describe(
     snapshot: GlanceSnapshot,
     estimate: Estimate,
-  ): Promise<Omit<Snapshot, 'ageMs' | 'isRecent' | 'unable' | 'group'>> {
+    { findUnable }: ClusterFacts,
+  ): Promise<Omit<Snapshot, 'ageMs' | 'isRecent' | 'group'>> {
     const { ref, domain = '', seeded } = snapshot;
     const signed = seeded && (await this.#table.find(ref, []));
     const size = signed?.size ?? (await estimate(snapshot));
-    const secret = signed?.record.manifest ?? ref;
-    return { ...size, secret, project: domain, firstHost: undefined, copies: [], offer: 'none', mayAdd: true };
+    const secret = this.#deps.secretOf(ref);
+    const unable = signed ? findUnable(signed.record.manifest) : new Set<string>();
+    return { ...size, secret, unable, project: domain, firstHost: undefined, copies: [], offer: 'none', mayAdd: true };
   }
 }
 
