@@ -142,5 +142,5 @@ test('a snapshot with a new owner gets new copies with one read of the store, an
   expect(glance.readsOf(snapshot)).toBe(1);
   glance.delete(snapshot);
   await seeder.member().client.call(listNow);
-  for (const node of nodes) await until(async () => (await statusOf(node)).cache.presentBytes === 0);
+  for (const node of nodes) await until(async () => (await node.client.call(showPins)).pins.length === 0);
 });

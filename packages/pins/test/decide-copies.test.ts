@@ -193,6 +193,18 @@ test('whatever its base images, a project takes at most half of the room from th
   fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
+test.for([1, 3])('a night that arrives in snapshots of size %i, one by one, stops at half of the room', (bytes) => {
+  const hosts = hostsOf(Array(11).fill(10));
+  let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n}`);
+  for (let n = 0; n < 150; n += 1) {
+    const facts = { project: 'greedy', bytes, ageMs: HOUR_MS - n };
+    snapshots = settle([...snapshots, snapshotOf(`${n}`, [(n * n) % 11], facts)], hosts);
+  }
+  const countKept = (some: readonly Snapshot[]): number => countsOf(some).filter((count) => count > 0).length;
+  expect(countKept(snapshots.slice(0, 110))).toBeGreaterThanOrEqual(55 - bytes);
+  expect(countKept(snapshots.slice(110)) * bytes).toBeGreaterThanOrEqual(50);
+});
+
 test('a host that claims endless room does not open the room of the others to one project', () => {
   const honest = hostsOf(Array(10).fill(20));
   const liar = { ...(honest[0] as HostRoom), peer: 'liar' as PeerId, roomBytes: 2 ** 50, roomWithBasesBytes: 2 ** 50 };

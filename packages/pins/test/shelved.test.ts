@@ -34,8 +34,11 @@ async function start(zones: readonly string[]) {
   const createdAtMs = new Map<ImageRef, number>();
   const reported: Offer[] = [];
   const settings = { copies: 2, isDeciding: true };
+  let readings = 0;
   const deps: ShelvedCopiesDeps = {
     ...seeder,
+    // A real clock never gives the same time twice.
+    clock: { ...world.clock, now: () => world.clock.now() + (readings += 1) / 1e9 },
     trust,
     hosts: world.copyHosts,
     describe: (image) => ({ ...listedOf(web), ref: image, createdAtMs: createdAtMs.get(image) }),

@@ -44,7 +44,6 @@ const OUTLIVED_EVERY_MS = 3_600_000;
 /** One join token can make any number of hosts that wait for approval. So these count as one requester. */
 const WAITING_HOSTS = 'waiting';
 const DELETED = 'the image was deleted';
-const NEW_MANIFEST = 'the image has a new manifest';
 const EVICTED = 'this host needed the disk space';
 
 /**
@@ -123,9 +122,7 @@ export class PinService {
     running.start(known?.settled);
     await running.settled;
     if (running.state === 'refused' || running.state === 'failed') throw refusal(running.status().reason);
-    const isOlder = (other: RunningPin): boolean =>
-      other !== running && other.pin.owner === pin.owner && other.pin.image === pin.image;
-    await this.#endAll(isOlder, NEW_MANIFEST);
+    await this.#endOthersOfImage(running);
   }
 
   /** Ends the operator's pin of this image. Resolves to whether there was one. */
@@ -180,17 +177,17 @@ export class PinService {
     const reason = findObstacle(wanted, from, { ...this.#deps, isDraining: isDraining(), pinCount });
     if (reason !== undefined) return refusedStatus(pin, reason);
     const running = this.#create(pin, wanted.record);
-    running.start(pin.owner === 'shelve' ? this.#replaceCopy(running, known) : known?.settled);
+    running.start(known?.settled);
+    // A seeder lists one copy of a snapshot for each host, so it would never end that of an earlier owner.
+    if (pin.owner === 'shelve') void this.#endOthersOfImage(running);
     return running;
   }
 
-  /** A snapshot with a new owner has new packs. Those of its earlier manifest would outlast its deletion. Never rejects. */
-  async #replaceCopy(added: RunningPin, known: RunningPin | undefined): Promise<void> {
-    const { image } = added.pin;
+  async #endOthersOfImage(running: RunningPin): Promise<void> {
+    const { owner, image } = running.pin;
     const isOlder = (other: RunningPin): boolean =>
-      other !== added && other.pin.owner === 'shelve' && other.pin.image === image;
-    if ((await this.#endAll(isOlder, NEW_MANIFEST)) > 0) await this.#deleteCopy(image, added);
-    await known?.settled;
+      other !== running && other.pin.owner === owner && other.pin.image === image;
+    await this.#endAll(isOlder, 'the image has a new manifest');
   }
 
   #remove(name: PinName, from: Requester): RunningPin | undefined {
@@ -204,9 +201,9 @@ export class PinService {
   }
 
   /** A host that should not keep a tenant's disk must not have it in its cache either. Never rejects. */
-  async #deleteCopy(image: ImageRef, successor?: RunningPin): Promise<void> {
+  async #deleteCopy(image: ImageRef): Promise<void> {
     const { deleteCopy, logger } = this.#deps;
-    if (this.#live().some((other) => other.pin.image === image && other !== successor)) return;
+    if (this.#live().some(({ pin }) => pin.image === image)) return;
     await deleteCopy(image).catch((error: unknown) => logger.error('could not delete an image', { image, error }));
   }
 

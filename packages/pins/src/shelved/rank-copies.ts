@@ -4,10 +4,11 @@ import { sumOf } from '../host/decide-space.ts';
 import { keepsBase } from '../pin.ts';
 import type { HostRoom, Snapshot } from './copy-facts.ts';
 
-/** Room goes to the tiers in this order. `beyondHalf`: the rest of the first two, of a project that has half the room. */
+/** Room goes to the tiers in this order. `beyondHalf`: the copies of the first two that exceed a project's allowance. */
 export const tiers = { tonight: 0, recentFirst: 1, beyondHalf: 2, recentSpare: 3, old: 4 } as const;
 
 const DAY_MS = 86_400_000;
+const HALF = 1 / 2;
 /** The largest room in a group counts at most this many times the next one, because a host can claim any. */
 const MAX_LEAD = 2;
 
@@ -35,28 +36,41 @@ export function rankCopies<T extends Wish>(wishes: readonly T[], hosts: readonly
   const newestFirst = wishes.toSorted(
     ({ snapshot: a }, { snapshot: b }) => a.ageMs - b.ageMs || (a.secret < b.secret ? -1 : 1),
   );
-  const copies = newestFirst.flatMap((wish) =>
-    Array.from({ length: wish.count }, (_, index) => ({
-      wish,
-      index,
-      tier: tierOf(wish.snapshot, index),
-      shareBytes: 0,
-    })),
+  const copies = newestFirst
+    .flatMap((wish) =>
+      Array.from({ length: wish.count }, (_, index) => ({ wish, index, tier: tierOf(wish.snapshot, index) })),
+    )
+    .sort((a, b) => a.tier - b.tier || a.index - b.index);
+  const hostsOf = Map.groupBy(hosts, ({ group }) => group);
+  const charged = Array.from(Map.groupBy(copies, ({ wish }) => wish.snapshot.group)).flatMap(([group, ofGroup]) =>
+    chargeProjects(ofGroup, group === undefined ? UNKNOWN_ROOM : roomOfGroup(hostsOf.get(group) ?? [])),
   );
-  const groups = Map.groupBy(hosts, ({ group }) => group);
-  const rooms = new Map(Array.from(groups, ([group, members]) => [group, roomOfGroup(members)]));
-  const shares = new Map<string, Share>();
-  for (const copy of copies.sort((a, b) => a.tier - b.tier || a.index - b.index)) {
-    const { snapshot } = copy.wish;
-    const { group, project } = snapshot;
-    const holder = `${group} ${project}`;
-    const share = shares.get(holder) ?? new Share((group !== undefined && rooms.get(group)) || UNKNOWN_ROOM);
-    shares.set(holder, share);
-    share.add(snapshot);
-    copy.shareBytes = share.bytes;
-    if (share.isBeyondHalf) copy.tier = Math.max(copy.tier, tiers.beyondHalf);
-  }
-  return copies.sort((a, b) => a.tier - b.tier || a.shareBytes - b.shareBytes);
+  return charged.sort((a, b) => a.tier - b.tier || a.shareBytes - b.shareBytes);
+}
+
+/** A copy with the cost of all copies of its project up to this one. */
+interface ChargedCopy<T> extends RankedCopy<T> {
+  readonly shareBytes: number;
+  /** As a part of the group's room. It can exceed 1. */
+  readonly sharePart: number;
+}
+
+/** Takes the copies of one group in their order, and lowers the tier of those beyond the allowance of their project. */
+function chargeProjects<T extends Wish>(copies: readonly RankedCopy<T>[], room: GroupRoom): ChargedCopy<T>[] {
+  const projects = Array.from(Map.groupBy(copies, ({ wish }) => wish.snapshot.project).values(), (ofProject) => {
+    const share = new Share(room);
+    const charged = ofProject.map((copy) => ({ ...copy, ...share.add(copy.wish.snapshot) }));
+    const partUpTo = (tier: number): number => charged.findLast((copy) => copy.tier <= tier)?.sharePart ?? 0;
+    return { charged, nightPart: partUpTo(tiers.tonight), recentPart: partUpTo(tiers.recentFirst) };
+  });
+  const allPart = sumOf(projects.map(({ recentPart }) => recentPart));
+  return projects.flatMap(({ charged, nightPart, recentPart }) => {
+    // Each further shelve of a larger night would evict on yet another host. So it may only take the others' excess.
+    const allowance = nightPart > HALF ? Math.min(HALF, allPart - recentPart - HALF) : HALF;
+    return charged.map((copy) =>
+      copy.sharePart > allowance ? { ...copy, tier: Math.max(copy.tier, tiers.beyondHalf) } : copy,
+    );
+  });
 }
 
 /** The tier that the age gives a copy. */
@@ -86,8 +100,7 @@ const UNKNOWN_ROOM: GroupRoom = { hosts: Infinity, own: ENDLESS, withBases: ENDL
 function roomOfGroup(hosts: readonly HostRoom[]): GroupRoom {
   const roomOf = (claims: readonly number[]): Room => {
     const [largest = 0, ...others] = claims.filter((bytes) => bytes > 0).sort((a, b) => b - a);
-    const maxBytes = Math.min(largest, MAX_LEAD * (others[0] ?? Infinity));
-    return { totalBytes: maxBytes + sumOf(others), maxBytes };
+    return { totalBytes: Math.min(largest, MAX_LEAD * (others[0] ?? Infinity)) + sumOf(others), maxBytes: largest };
   };
   return {
     hosts: hosts.length,
@@ -108,19 +121,19 @@ class Share {
     this.#room = room;
   }
 
-  get bytes(): number {
-    return this.#ownBytes + this.#baseBytes;
-  }
-
-  get isBeyondHalf(): boolean {
+  /** Returns the cost of all copies so far. */
+  add(snapshot: Wish['snapshot']): Pick<ChargedCopy<unknown>, 'shareBytes' | 'sharePart'> {
     const { own, withBases } = this.#room;
-    return this.#ownBytes > own.totalBytes / 2 || this.bytes > withBases.totalBytes / 2;
+    // What fits on no host costs nothing.
+    if (snapshot.bytes <= own.maxBytes) this.#charge(snapshot);
+    const shareBytes = this.#ownBytes + this.#baseBytes;
+    const partOf = (bytes: number, { totalBytes }: Room): number => (bytes > 0 ? bytes / totalBytes : 0);
+    return { shareBytes, sharePart: Math.max(partOf(this.#ownBytes, own), partOf(shareBytes, withBases)) };
   }
 
-  /** Each copy can bring its base packs to a further host. What fits on no host costs nothing. */
-  add({ bytes, basePacks, baseBytes }: Wish['snapshot']): void {
-    const { hosts, own, withBases } = this.#room;
-    if (bytes > own.maxBytes) return;
+  /** Each copy can bring its base packs to a further host. */
+  #charge({ bytes, basePacks, baseBytes }: Wish['snapshot']): void {
+    const { hosts, withBases } = this.#room;
     this.#ownBytes += bytes;
     if (!keepsBase(baseBytes, withBases.maxBytes)) return;
     for (const [pack, packBytes] of basePacks) {

@@ -67,8 +67,8 @@ export class ShelvedCopies {
   readonly #rounds = createSemaphore(1);
   readonly #startedAtMs: number;
   #restUntilMs = -Infinity;
-  /** The last time at which the lists of all hosts were known. */
-  #seenAllAtMs = -Infinity;
+  /** The start or the takeover after which all hosts have been seen. */
+  #seenAllSinceMs: number | undefined;
   #decision: Decision | undefined;
   /** The last round in which another seeder has decided. An older list may lack the copies that it has made. */
   #followedAtMs = -Infinity;
@@ -227,8 +227,8 @@ export class ShelvedCopies {
     const ranMs = clock.now() - sinceMs;
     const hasAnswered = (peer: PeerId): boolean => (this.#listings.find(peer)?.answeredAtMs ?? -Infinity) > sinceMs;
     const hasWaited = clock.now() - this.#startedAtMs >= RECONNECT_MS;
-    if (ranMs >= ABSENCE_MS || (hasWaited && listedHosts().every(hasAnswered))) this.#seenAllAtMs = clock.now();
-    return this.#seenAllAtMs > sinceMs;
+    if (ranMs >= ABSENCE_MS || (hasWaited && listedHosts().every(hasAnswered))) this.#seenAllSinceMs = sinceMs;
+    return this.#seenAllSinceMs === sinceMs;
   }
 
   #findSnapshots(

@@ -83,5 +83,5 @@ function problemOf({ lazyHosts, stayingCopies, isSeederMissing }: DrainSummary):
     return `lazy files on ${lazyHosts.join(', ')} still need this seeder. Keep it running until they are complete`;
   if (isSeederMissing) return `no seeder answers, so ${snapshots} cannot move. Start a seeder, and repeat the command`;
   if (stayingCopies.length === 0) return undefined;
-  return `no other host can take ${snapshots}. The group needs an approved host that has room and is not drained. Repeat the command a minute after such a change, or go on without these copies`;
+  return `no other host can take ${snapshots}. Each needs an approved host of its group that is selected for it, has room and is not drained. Repeat the command a minute after such a change, or go on without these copies`;
 }
