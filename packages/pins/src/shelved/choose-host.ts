@@ -29,7 +29,8 @@ export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[
   const lowest: { readonly bin: Bin; readonly lot: number }[] = [];
   for (const bin of bins) {
     const lot = drawLot(seed, bin.seed);
-    if (lot >= (lowest[count - 1]?.lot ?? Infinity) || bin === first[0]) continue;
+    const last = lowest[count - 1];
+    if ((last && lot >= last.lot) || bin === first[0]) continue;
     lowest.splice(lowest.findLastIndex((other) => other.lot <= lot) + 1, 0, { bin, lot });
   }
   return [...lowest.slice(0, count).map(({ bin }) => bin), ...first];

@@ -225,7 +225,10 @@ export class ShelvedCopies {
     const { listedHosts, isDeciding, clock } = this.#deps;
     const sinceMs = Math.max(this.#startedAtMs, isDeciding() ? this.#followedAtMs : -Infinity);
     const ranMs = clock.now() - sinceMs;
-    const hasAnswered = (peer: PeerId): boolean => (this.#listings.find(peer)?.answeredAtMs ?? -Infinity) > sinceMs;
+    const hasAnswered = (peer: PeerId): boolean => {
+      const listing = this.#listings.find(peer);
+      return listing !== undefined && listing.answeredAtMs > sinceMs;
+    };
     const hasWaited = clock.now() - this.#startedAtMs >= RECONNECT_MS;
     if (ranMs >= ABSENCE_MS || (hasWaited && listedHosts().every(hasAnswered))) this.#seenAllSinceMs = sinceMs;
     return this.#seenAllSinceMs === sinceMs;
