@@ -1,11 +1,10 @@
 /** `npm run image`: builds the container image with podman, or else with Docker. */
-import { execFileSync, spawnSync } from 'node:child_process';
-import { copyFileSync, cpSync, mkdtempDisposableSync, renameSync } from 'node:fs';
+import { mkdtempDisposableSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { buildImage, findEngine } from './build-image.ts';
 import { makeDeb } from './main.ts';
-import { root } from './stage-files.ts';
 
 const USAGE = `Usage: npm run image -- [OPTION...]
 
@@ -23,26 +22,12 @@ function readOptions() {
   try {
     return parseArgs({ options }).values;
   } catch {
-    return refuse(USAGE); // also for --help
+    console.error(USAGE); // also for --help
+    return process.exit(2);
   }
 }
 
-function refuse(message: string): never {
-  console.error(message);
-  return process.exit(2);
-}
-
 const { tag, base, package: given } = readOptions();
-const engine =
-  ['podman', 'docker'].find((name) => spawnSync(name, ['--version']).status === 0) ??
-  refuse('The image needs podman or docker, and neither is installed.');
-using context = mkdtempDisposableSync(join(tmpdir(), 'quarry-image-'));
-const deb = join(context.path, 'quarry.deb');
-cpSync(join(root, 'deploy/container'), context.path, { recursive: true });
-if (given === undefined) renameSync(await makeDeb(context.path, { isSmall: false }), deb);
-else copyFileSync(given, deb);
-const ofBase = base === undefined ? [] : ['--build-arg', `BASE=${base}`];
-const file = join(context.path, 'Containerfile');
-execFileSync(engine, ['build', '--network', 'host', '--file', file, '--tag', tag, ...ofBase, context.path], {
-  stdio: ['ignore', 'inherit', 'inherit'],
-});
+const engine = findEngine();
+using directory = mkdtempDisposableSync(join(tmpdir(), 'quarry-deb-'));
+buildImage(engine, given ?? (await makeDeb(directory.path, { isSmall: false })), tag, base);

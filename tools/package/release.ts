@@ -1,22 +1,54 @@
-// `npm run release` writes the deb, the rpm, the wheel, an SBOM and SHA256SUMS into deploy/dist/, or into the given directory.
+/** `npm run release`: writes all files of a release. */
 import { execFileSync, spawnSync } from 'node:child_process';
+import { rmSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { buildImage, findEngine } from './build-image.ts';
 import { makeDeb, makeRpm } from './main.ts';
 import { SBOM_PATH, sha256 } from './sbom.ts';
 import { root, write } from './stage-files.ts';
 import { makeWheel } from './wheel.ts';
 
-/** Writes the SBOM, the wheel and SHA256SUMS beside the packages, which are in one directory. Returns all five paths. */
-export function completeRelease(deb: string, rpm: string): readonly string[] {
+const USAGE = `Usage: npm run release -- [OPTION...] [DIRECTORY]
+
+Writes the deb, the rpm, the weigher, an SBOM and SHA256SUMS into DIRECTORY (deploy/dist).
+
+  --image-base IMAGE   also write the container image, on this image of Debian or Ubuntu. Needs podman or Docker`;
+
+/** Writes the SBOM, the wheel and SHA256SUMS beside the packages, which are in one directory. Returns all paths. */
+export function completeRelease(deb: string, ...otherPackages: readonly string[]): readonly string[] {
   const sbom = deb.replace(/[.]deb$/, '.cdx.json');
   write(sbom, execFileSync('sh', ['-c', 'dpkg-deb --fsys-tarfile "$0" | tar -xO "$1"', deb, `./${SBOM_PATH}`]));
-  const files = [deb, rpm, sbom, makeWheel(dirname(deb))];
+  const files = [deb, ...otherPackages, sbom, makeWheel(dirname(deb))];
   const sums = join(dirname(deb), 'SHA256SUMS');
   write(sums, files.map((file) => `${sha256(file)}  ${basename(file)}\n`).join(''));
   return [...files, sums];
 }
 
+/** Writes the container image beside the deb, as an archive for `podman load`. Returns its path. */
+function saveImage(engine: string, deb: string, base: string): string {
+  const tag = 'localhost/quarry';
+  const archive = deb.replace(/[.]deb$/, '.image.tar');
+  buildImage(engine, deb, tag, base);
+  rmSync(archive, { force: true });
+  execFileSync(engine, ['save', '--output', archive, tag], { stdio: ['ignore', 'ignore', 'inherit'] });
+  execFileSync('gzip', ['--force', '--no-name', archive]);
+  return `${archive}.gz`;
+}
+
+function readArguments() {
+  try {
+    return parseArgs({ options: { 'image-base': { type: 'string' } }, allowPositionals: true });
+  } catch {
+    console.error(USAGE); // also for --help
+    return process.exit(2);
+  }
+}
+
 if (import.meta.main) {
+  const { values, positionals } = readArguments();
+  const base = values['image-base'];
+  const image = base === undefined ? undefined : { base, engine: findEngine() };
   const missing = ['dpkg-deb', 'rpmbuild', 'strip'].filter((name) => spawnSync(name, ['--version']).error);
   if (spawnSync('/usr/bin/python3', ['-c', 'import setuptools, wheel']).status !== 0) missing.push('python3-wheel');
   if (missing.length > 0) {
@@ -25,7 +57,9 @@ if (import.meta.main) {
     );
     process.exit(1);
   }
-  const directory = resolve(process.argv[2] ?? join(root, 'deploy/dist'));
-  for (const file of completeRelease(await makeDeb(directory), await makeRpm(directory)))
-    console.log(relative(process.cwd(), file));
+  const directory = resolve(positionals[0] ?? join(root, 'deploy/dist'));
+  const deb = await makeDeb(directory);
+  const rpm = await makeRpm(directory);
+  const archives = image ? [saveImage(image.engine, deb, image.base)] : [];
+  for (const file of completeRelease(deb, rpm, ...archives)) console.log(relative(process.cwd(), file));
 }

@@ -1,0 +1,25 @@
+import { execFileSync, spawnSync } from 'node:child_process';
+import { copyFileSync, cpSync, mkdtempDisposableSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { root } from './stage-files.ts';
+
+/** podman, or else Docker. Ends the program if neither is installed. */
+export function findEngine(): string {
+  const engine = ['podman', 'docker'].find((name) => spawnSync(name, ['--version']).status === 0);
+  if (engine !== undefined) return engine;
+  console.error('The image needs podman or docker, and neither is installed.');
+  return process.exit(2);
+}
+
+/** Builds the container image with this deb. Without `base`, the Containerfile chooses it. */
+export function buildImage(engine: string, deb: string, tag: string, base: string | undefined): void {
+  using context = mkdtempDisposableSync(join(tmpdir(), 'quarry-image-'));
+  cpSync(join(root, 'deploy/container'), context.path, { recursive: true });
+  copyFileSync(deb, join(context.path, 'quarry.deb'));
+  const ofBase = base === undefined ? [] : ['--build-arg', `BASE=${base}`];
+  const file = join(context.path, 'Containerfile');
+  execFileSync(engine, ['build', '--network', 'host', '--file', file, '--tag', tag, ...ofBase, context.path], {
+    stdio: ['ignore', 'inherit', 'inherit'],
+  });
+}
