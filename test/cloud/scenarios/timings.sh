@@ -193,7 +193,7 @@ measure_copy() {
     [ "$read_mib" -le 21 ] || fail "the node has read $read_mib MiB, which is more than 1 % of the snapshot"
     settle "$id" ACTIVE
     check_guest "$id"
-    on c1 quarry explain "$snapshot" | tee /dev/stderr | grep -q 'were cloned' || fail "c1 has not cloned the changes"
+    on c1 quarry explain "$snapshot" | grep 'were cloned' || fail "c1 has not cloned the changes"
     delete_server "$id"
     on_each "${COMPUTES[*]}" trim_xfs
   } >&2
