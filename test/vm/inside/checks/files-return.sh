@@ -4,6 +4,7 @@ umount --lazy --quiet $INSTANCES/_base/quarry/lazy
 systemctl stop quarry-files
 expect 'the doctor warns' not answers quarry doctor --quick
 expect '... and names the service' says quarry-files
+expect '... beside AppArmor' says AppArmor
 
 mv $INSTANCES $INSTANCES.away
 systemctl start --no-block quarry-files
@@ -11,5 +12,4 @@ expect 'quarry-files tries again' within 60 has_restarted quarry-files
 expect '... after a pause' test "$(restarts quarry-files)" -le 2
 mv -T $INSTANCES.away $INSTANCES
 expect 'it runs when the directory is back' within 60 systemctl is-active -q quarry-files
-systemctl start libvirtd # it ends when it is idle, and no real nova-compute is connected
 expect 'the doctor has no warning' answers quarry doctor --quick
