@@ -121,7 +121,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
 
   beforeAll(async () => {
     const cluster = started(await createCluster());
-    fuse = modes.some((mode) => mode !== 'whole') && missingForFuse.length === 0 ? await createFuseHost() : undefined;
+    fuse = missingForFuse.length === 0 ? await createFuseHost() : undefined;
     started({ stop: async () => await fuse?.close() });
     const mounts = fuse ?? { prefix: [], path: (inside: string) => inside };
     const nova = started(startNovaCompute(cluster.root, mounts));

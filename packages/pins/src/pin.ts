@@ -14,7 +14,7 @@ export interface OwnerRules {
   readonly isWeak: boolean;
   /** Whether the pin keeps its packs when the image is deleted. */
   readonly outlivesImage: boolean;
-  /** Maximum number of pins on one host. If the pins are not shared: for each approved host, and for all others together. */
+  /** Maximum number of pins on one host. If they are not shared: of each approved host, and of all other hosts. */
   readonly maxPins: number;
 }
 

@@ -147,7 +147,7 @@ function fillHosts(hosts: readonly HostRoom[], projectOf: (n: number) => string)
   );
 }
 
-test('whatever a host claims, it gets the keys of a quarter of the snapshots at most, and in a large group of 8 in 100', () => {
+test('whatever a host claims, it gets a quarter of the keys at most, and in a large group 8 in 100', () => {
   const clouds = fc.record({
     hostCount: fc.oneof(fc.constantFrom(11, 100), fc.integer({ min: 9, max: 100 })),
     honestRoom: fc.constantFrom(0, 1, 4),

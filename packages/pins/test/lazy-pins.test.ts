@@ -146,7 +146,7 @@ test('a seeder keeps only whole raw images whose record the host has read, and a
   expect([kept, await isKept(a)]).toEqual([1024, true]);
 });
 
-test('lazy files take a quarter of the room for each approved host and for all waiting ones, and half in all', async () => {
+test('lazy files take half of the room, and a quarter for one approved host or for all waiting ones', async () => {
   const rawImages = await Promise.all([0, 1, 2, 3, 4, 5, 6, 7].map((pack) => imageOf(`raw-image:${pack}`, [pack])));
   const names = ['a', 'b', 'c', 'waiting1', 'waiting2', 'waiting3'];
   const requests = fc.array(fc.tuple(fc.constantFrom(...names), fc.nat(7)), {

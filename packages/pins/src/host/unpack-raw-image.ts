@@ -1,4 +1,4 @@
-/** The file of a compressed snapshot has all data of its raw image. So no seeder has to send that data a second time. */
+/** The file of a compressed snapshot has all data of its raw image. So no seeder has to send that data. */
 import { chunkLength, hasChunk, verifyPiece } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
 import { openImageFile } from '@quarry/download';

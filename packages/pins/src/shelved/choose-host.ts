@@ -18,8 +18,8 @@ interface NewCopy {
 const SELECTED = { part: 1 / 4, maxHosts: 8 };
 
 /**
- * The hosts that may get a copy of the snapshot, those with the lowest lots first. `bins` are the hosts of its group that
- * take copies. The result depends on no size, and has at least `minHosts` beside the host that has shelved.
+ * The hosts that may get a copy of the snapshot, those with the lowest lots first. `bins` are the hosts of its group
+ * that take copies. The result depends on no size, and has at least `minHosts` beside the host that has shelved.
  */
 export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[], minHosts: number): readonly Bin[] {
   const seed = seedOf(secret);
@@ -37,8 +37,8 @@ export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[
 }
 
 /**
- * Takes one of the `selected` hosts: one with free room, or else the one on which the copy evicts the least. Among equal
- * ones it prefers a further zone. Undefined if the copy is not worth the room on any of them.
+ * Takes one of the `selected` hosts: one with free room, or else the one on which the copy evicts the least. Among
+ * equal ones it prefers a further zone. Undefined if the copy is not worth the room on any of them.
  */
 export function chooseHost({ snapshot, tier, taken }: NewCopy, selected: readonly Bin[]): Bin | undefined {
   const { copies, unable } = snapshot;

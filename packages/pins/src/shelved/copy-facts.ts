@@ -25,7 +25,7 @@ export interface Copy {
 }
 
 export interface Snapshot {
-  /** Only seeders know it, so no host can predict the choice of hosts. It does not change when the snapshot is signed. */
+  /** Only seeders know it, so no host can predict the choice of hosts. Signing the snapshot does not change it. */
   readonly secret: string;
   readonly project: string;
   /** The size of its private chunks. */
@@ -42,8 +42,8 @@ export interface Snapshot {
   /** The host that has shelved it, if that is known. */
   readonly firstHost: string | undefined;
   /**
-   * True if all its copies must end. They have begun at the store, and the cluster has got a second group since. Or they
-   * have an outdated manifest, and another host has the present one.
+   * True if all its copies must end. They have begun at the store, and the cluster has got a second group since.
+   * Or they have an outdated manifest, and another host has the present one.
    */
   readonly isMisplaced?: boolean;
   readonly copies: readonly Copy[];

@@ -4,7 +4,7 @@ import { sumOf } from '../host/decide-space.ts';
 import { keepsBase } from '../pin.ts';
 import type { HostRoom, Snapshot } from './copy-facts.ts';
 
-/** Room goes to the tiers in this order. `beyondHalf`: the copies of the first two that exceed a project's allowance. */
+/** Room goes to the tiers in this order. `beyondHalf`: the copies of the first two beyond a project's allowance. */
 export const tiers = { tonight: 0, recentFirst: 1, beyondHalf: 2, recentSpare: 3, old: 4 } as const;
 
 const DAY_MS = 86_400_000;
@@ -29,8 +29,8 @@ export interface RankedCopy<T> {
 
 /**
  * Sorts all wanted copies, the most valuable first. Within a tier, the project that has the fewest bytes gets its next
- * copy (max-min fairness): first copies before further ones, and the newest snapshot first. So from the end of the list,
- * the largest holder loses its oldest.
+ * copy (max-min fairness): first copies before further ones, and the newest snapshot first. So from the end of the
+ * list, the largest holder loses its oldest.
  */
 export function rankCopies<T extends Wish>(wishes: readonly T[], hosts: readonly HostRoom[]): readonly RankedCopy<T>[] {
   const newestFirst = wishes.toSorted(

@@ -218,8 +218,8 @@ export class ShelvedCopies {
   }
 
   /**
-   * Whether the seeder knows all copies. After a power failure, the hosts come back over minutes. After a takeover, each
-   * host can have copies that the other seeder has begun.
+   * Whether the seeder knows all copies. After a power failure, the hosts come back over minutes. After a takeover,
+   * each host can have copies that the other seeder has begun.
    */
   #hasSeenHosts(): boolean {
     const { listedHosts, isDeciding, clock } = this.#deps;
