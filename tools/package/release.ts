@@ -25,7 +25,7 @@ export function completeRelease(deb: string, ...otherPackages: readonly string[]
   return [...files, sums];
 }
 
-/** Writes the container image beside the deb, as an archive for `podman load`. Returns its path. */
+/** Writes the container image beside the deb, as a compressed archive. Returns its path. */
 function saveImage(engine: string, deb: string, base: string): string {
   const tag = 'localhost/quarry';
   const archive = deb.replace(/[.]deb$/, '.image.tar');
