@@ -5,7 +5,7 @@ import { addChunk, chunkDigest, chunkLength, createChunkSet, digestEquals, diges
 import type { ImageHash, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { createDescriptorCache, ImageError, imageSteps, cacheFailure } from '@quarry/image';
 import type { HashPart, ImageHasher, ImageStep, StepPart } from '@quarry/image';
-import type { Abortable, Logger } from '@quarry/runtime';
+import type { Abortable, FileRange, Logger } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { chunksOfPart, type ChunkLocator, type LocatedChunks } from './locate-chunks.ts';
 
@@ -130,10 +130,17 @@ async function copyStart(entries: readonly Entry[], target: Uint8Array): Promise
     }
     const { source } = part;
     const length = Math.min(source.length, rest.length);
-    // The hashing thread reads the same range, and reports it as damaged if that fails.
-    if ('fd' in source) await promisify(read)(source.fd, rest, 0, length, source.position).catch(() => undefined);
+    if ('fd' in source) await readUnlessDamaged(source, rest.subarray(0, length));
     else rest.set(source.subarray(0, length));
     rest = rest.subarray(length);
+  }
+}
+
+async function readUnlessDamaged({ fd, position }: FileRange, target: Uint8Array): Promise<void> {
+  try {
+    await promisify(read)(fd, target, 0, target.length, position);
+  } catch {
+    // The hashing thread reads the same range next. It reports a bad sector, so that the cache drops that chunk.
   }
 }
 
