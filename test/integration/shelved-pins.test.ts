@@ -22,7 +22,6 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   let cluster: Cluster;
   let glance: Glance;
   let seeder: Member;
-  let killed: GatewayNode;
   let other: GatewayNode;
   const presentBytes = async (node: Member): Promise<number> => (await node.client.call(showStatus)).cache.presentBytes;
   const sentByGlance = async (id: string): Promise<number> =>
@@ -45,8 +44,8 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     // Without Keystone an image has no owner, and a gateway gives it this domain.
     const origin = ['--origin', 'glance', '--origin-url', glance.url, '--raw-images', 'false'];
     seeder = await cluster.startSeeder([], origin);
-    [killed, other] = await Promise.all([start('killed'), start('other')]);
-    for (const node of [killed, other]) await until(async () => (await node.client.call(showStatus)).members === 3);
+    other = await start('other');
+    await until(async () => (await other.client.call(showStatus)).members === 2);
   });
 
   afterAll(async () => {
@@ -55,9 +54,10 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   });
 
   test('comes from a host in another zone, which has copied it from the first host, until it is deleted', async () => {
+    // The lottery selects two hosts beside the first. With a third one, `far` would lose at times.
     const first = await start('first');
     const far = await start('far', '--zone', 'far');
-    await until(async () => (await seeder.client.call(showStatus)).members === 5);
+    await until(async () => (await seeder.client.call(showStatus)).members === 4);
     const pinnedOn = async (): Promise<string[]> =>
       (await seeder.client.call(showPins)).pins.flatMap(({ host, state }) => (state === 'complete' ? host : [])).sort();
     const readiness = async () => (await seeder.client.call(showStatus)).readiness;
@@ -66,7 +66,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     expect(await pinnedOn()).toEqual([first.id, far.id].sort());
 
     await first.kill();
-    await until(async () => (await seeder.client.call(showStatus)).members === 4);
+    await until(async () => (await seeder.client.call(showStatus)).members === 3);
     const caveat = expect.stringContaining('watch.everyMs');
     expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 1, storeBytes: 0, caveat });
     await expectOn(other, image);
@@ -107,6 +107,8 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   });
 
   test('comes from the seeder that has signed the offer, if no other host has a copy', async () => {
+    const killed = await start('killed');
+    await until(async () => (await killed.client.call(showStatus)).members === 3);
     const image = await shelve(killed, 'copied');
     await knows(seeder, [image.id]);
     expect(await presentBytes(seeder)).toBe(IMAGE_BYTES);
