@@ -6,7 +6,7 @@ import { glanceSeederWords } from './glance-seeder.ts';
 const gatewayAddress = '127.0.0.1:9292';
 export const gatewayUrl: string = `http://${gatewayAddress}`;
 
-/** Maximum number of reads from Glance at the same time if the scenario has none, as in deploy/examples/node.toml. */
+/** Maximum number of reads from Glance at the same time if the scenario has none, as in deploy/examples/seeder.toml. */
 export const defaultReads = 8;
 
 /** The same for all daemons of a storm. */

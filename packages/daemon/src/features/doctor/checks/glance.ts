@@ -276,14 +276,6 @@ export async function checkBudget({ config, daemon }: ExaminedHost): Promise<rea
         'Check the unit of limits.originBytesPerSecond: "100MB/s" or "1Gbit/s". A number without a unit is in bytes per second.',
       ),
     );
-  const members = (daemon?.members.length ?? 0) + 1;
-  if (reads < members)
-    findings.push(
-      warning(
-        `limits.originReads allows ${reads} reads at once, but the cluster has ${members} hosts`,
-        'A host that loses its connections may then read nothing. Raise limits.originReads to the number of hosts, or accept this.',
-      ),
-    );
   if (view && daemon && daemon.uptimeMs > YOUNG_MS)
     findings.push(...grantFindings(view, own.originBytesPerSecond ?? Infinity));
   return findings.length > 0 ? findings : [ok(`all hosts together may read ${formatRate(rate)} from Glance`)];
