@@ -143,7 +143,7 @@ function scenariosPage(): string {
   );
   return `# Scenario keys
 
-[Simulator and storm](../simulator-and-storm.md#write-a-scenario) has an example. An unknown key is an error.
+[The load harness](../simulator-and-storm.md) has two examples. An unknown key is an error.
 
 | value | written as | meaning |
 |---|---|---|
