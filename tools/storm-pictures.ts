@@ -1,6 +1,6 @@
 // Takes the pictures of the documentation from a real storm (`npm run pictures -- [arguments of the storm]`):
 //
-//   docs/console.png   the live console of the seeder, when the first unshelves are done
+//   docs/console.png   the live console of the seeder, when half of the unshelves are done
 //   docs/storm.png     the report of the storm, which is also in storm-report.html
 //
 // Needs root and Chromium. The browser runs only for a picture, and is no child of the storm, so that the storm does
@@ -47,7 +47,8 @@ async function takePicture(url: string, name: string): Promise<boolean> {
 }
 
 await rm(report, { force: true });
-const words = [join(root, 'packages/storm/src/main.ts'), ...process.argv.slice(2), '--report', report];
+const rush = ['--scenario', join(root, 'benchmarks/figures/rush.toml'), '--until', 'disk', '--against', 'direct'];
+const words = [join(root, 'packages/storm/src/main.ts'), ...rush, ...process.argv.slice(2), '--report', report];
 const storm = spawn(process.execPath, [...process.execArgv, ...words], { stdio: ['ignore', 'inherit', 'pipe'] });
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => storm.kill(signal));
 try {
@@ -60,8 +61,8 @@ let watching: Promise<boolean> | undefined;
 createInterface(storm.stderr).on('line', (line) => {
   console.error(line);
   url ??= /watch the storm at (\S+)/.exec(line)?.[1];
-  const done = Number(/quarry: (\d+) of \d+ unshelves are done/.exec(line)?.[1]);
-  if (url !== undefined && done > 0) watching ??= takePicture(url, 'console.png');
+  const [, done, all] = /quarry: (\d+) of (\d+) unshelves are done/.exec(line) ?? [];
+  if (url !== undefined && Number(done) >= Number(all) / 2) watching ??= takePicture(url, 'console.png');
 });
 const [code] = (await once(storm, 'close')) as [number | null];
 const hasConsole = (await watching) === true;

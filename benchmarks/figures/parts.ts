@@ -13,8 +13,9 @@ const simulation = (args: string): Part => ({ script: 'simulate', args: `--scena
 export const parts = {
   mission: { script: 'pictures', args: '' },
   month: { script: 'storm', args: 'month --seed 3' },
-  unshelve: { script: 'test:cloud', args: '--timings=128 --volume-timings' },
-  'large-unshelve': { script: 'test:cloud', args: '--timings=2048' },
+  unshelve: { script: 'test:cloud', args: '--timings' },
+  clone: { script: 'test:cloud', args: '--copy-timings --volume-timings' },
+  'busy-glance': { script: 'test:cloud', args: 'busy-day' },
   boot: { script: 'test:cloud', args: '--boot-timings=cold' },
   'four-hosts': storm('same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2'),
   'twenty-hosts': storm('same-image --hosts 20 --link 100Mbit/s --scale 1/8 --against aria2'),

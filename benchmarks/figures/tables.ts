@@ -10,7 +10,7 @@ export const TABLE_PATTERN = /<!-- figures: (\S+) -->\n.*?<!-- end -->/gs;
 
 type Cells = readonly string[];
 type ValueOf = (key: string) => number;
-type Row = readonly [label: string, part: PartName, cellsOf: (value: ValueOf) => Cells];
+type Row = readonly [label: string, parts: PartName | readonly PartName[], cellsOf: (value: ValueOf) => Cells];
 type Table = (results: Results) => string;
 
 const seconds = (value: number): string => `${value.toFixed(value < 20 ? 1 : 0)} s`;
@@ -27,64 +27,70 @@ const times =
 const monthBytes = (days: 'first' | 'later') => (value: ValueOf) =>
   [`${days}AloneBytes`, `${days}StoreBytes`].map((key) => formatBytes(value(key)));
 
+const unshelveAt = (changedMiB: number) =>
+  times(`off.${changedMiB}.unshelve`, `copy.${changedMiB}.unshelve`, 'volume.unshelve');
+
 const gains = tableOf(
-  ['', 'Nova and Glance alone', 'with Quarry'],
-  ['**unshelve 300 instances** on 25 hosts (the picture)', 'mission', versus('direct', 'makespanSeconds', seconds)],
+  ['', 'Nova alone', 'with Quarry', 'on a volume'],
+  ['**One unshelve:** image of 2 GiB, 128 MiB changed', ['unshelve', 'clone'], unshelveAt(128)],
+  ['… 2 GiB changed', ['unshelve', 'clone'], unshelveAt(2048)],
   [
-    '… bytes from the store, with the shelves of the evening',
+    '**Bytes from the store** for 300 shelves and unshelves: 25 hosts, snapshots of 10 MiB',
     'mission',
-    versus('direct', 'dayStoreBytes', formatBytes),
+    (value) => [...versus('direct', 'dayStoreBytes', formatBytes)(value), ''],
   ],
   [
-    '**a month** with full caches and failing hosts: bytes from the store on days 2 to 30',
-    'month',
-    monthBytes('later'),
+    '**Glance’s slowest answer** to a user during 6 unshelves: 3 workers, snapshots of 32 MiB',
+    'busy-glance',
+    (value) => [...times('off.listing', 'prepared.listing')(value), ''],
   ],
-  ['… on the first day, when Quarry copies the existing snapshots', 'month', monthBytes('first')],
-  [
-    '**unshelve one instance** in OpenStack: image of 2 GiB, 128 MiB changed',
-    'unshelve',
-    times('off.128.unshelve', 'prepared.128.unshelve'),
-  ],
-  ['… a later one on the same host', 'unshelve', times('off.128.unshelve', 'again.128.unshelve')],
-  ['… one that boots from a volume', 'unshelve', (value) => [seconds(value('volume.unshelve')), 'not needed']],
-  ['**boot a new image** to its login, at 100 Mbit/s', 'boot', times('off.login', 'lazy.login')],
 );
 
 const losses = tableOf(
   ['if', 'without Quarry', 'with Quarry'],
-  ['your store is as fast as all hosts together', 'fast-store', versus('direct', 'makespanSeconds', seconds)],
+  ['you shelve an instance with 2 GiB of changes', 'unshelve', times('off.2048.shelve', 'prepared.2048.shelve')],
+  [
+    'your store is as fast as all hosts together: 4 hosts download 512 MiB',
+    'fast-store',
+    versus('direct', 'makespanSeconds', seconds),
+  ],
   [
     'snapshots share nothing, and no host has kept them: bytes from the store',
     'unrelated',
     versus('direct', 'originBytes', formatBytes),
   ],
   [
-    'all hosts need one image, CPU time is scarce, and you can use BitTorrent',
+    '4 hosts need one image of 1 GiB, CPU time is scarce, and you can use BitTorrent',
     'four-hosts',
     versus('aria2', 'makespanSeconds', seconds),
   ],
 );
 
-function unshelveRow(label: string, way: string, changedMiB: number): Row {
-  const cellsOf = (value: ValueOf): Cells => {
-    const beyondStart = (of: string): number =>
-      value(`${of}.${changedMiB}.unshelve`) - value(`${of}.${changedMiB}.start`);
-    const steps = ['shelve', 'unshelve', 'start'].map((step) => seconds(value(`${way}.${changedMiB}.${step}`)));
-    return [...steps, ratio(beyondStart(way) / beyondStart('off'))];
-  };
-  return [label, changedMiB === 128 ? 'unshelve' : 'large-unshelve', cellsOf];
+function unshelveRows(changedMiB: number): readonly Row[] {
+  const shelveAndUnshelve = (way: string) => times(`${way}.${changedMiB}.shelve`, `${way}.${changedMiB}.unshelve`);
+  return [
+    [`**${mebibytes(changedMiB)} changed:** Nova alone`, 'unshelve', shelveAndUnshelve('off')],
+    ['Quarry, with a copy on XFS', 'clone', (value) => ['', seconds(value(`copy.${changedMiB}.unshelve`))]],
+    ['… with a copy on ext4', 'unshelve', shelveAndUnshelve('prepared')],
+    ['… on ext4, and the host lacks the base image', 'unshelve', shelveAndUnshelve('lacking')],
+  ];
 }
 
 const unshelves = tableOf(
-  ['base image of 2 GiB, flavor of 20 GiB', 'shelve', 'unshelve', '`server start`', 'ratio'],
-  ...[128, 2048].flatMap((changedMiB) => [
-    unshelveRow(`**${mebibytes(changedMiB)} changed:** Nova alone`, 'off', changedMiB),
-    unshelveRow('Quarry', 'prepared', changedMiB),
-    ...(changedMiB === 128 ? [unshelveRow('… a later unshelve on that host', 'again', changedMiB)] : []),
-    unshelveRow('… without FUSE', 'whole', changedMiB),
-    unshelveRow('… on a host that lacks the base image', 'lacking', changedMiB),
-  ]),
+  ['base image of 2 GiB, flavor of 20 GiB', 'shelve', 'unshelve'],
+  ...[128, 2048].flatMap(unshelveRows),
+  ['**an instance on a volume**', 'clone', (value) => ['', seconds(value('volume.unshelve'))]],
+);
+
+const month = tableOf(
+  ['bytes from the store', 'Nova alone', 'with Quarry'],
+  ['on the first day, when Quarry copies the existing snapshots', 'month', monthBytes('first')],
+  ['on days 2 to 30', 'month', monthBytes('later')],
+);
+
+const boot = tableOf(
+  ['at 100 Mbit/s', 'Nova alone', 'with a lazy file'],
+  ['from the request to the login of Debian, with 1.4 GiB of data', 'boot', times('off.login', 'lazy.login')],
 );
 
 function stormRow(label: string, part: PartName, other: 'direct' | 'aria2'): Row {
@@ -103,7 +109,7 @@ function stormRow(label: string, part: PartName, other: 'direct' | 'aria2'): Row
 
 const storms = tableOf(
   ['storm', 'against', 'time', 'from the store', 'CPU seconds per GB', 'idle'],
-  stormRow('300 shelved instances, 25 hosts, 20 Mbit/s', 'mission', 'direct'),
+  stormRow('300 unshelves that begin within 4 minutes, 25 hosts, 20 Mbit/s', 'mission', 'direct'),
   stormRow('snapshots that only the store has, 4 hosts, 1 Gbit/s', 'distinct', 'direct'),
   stormRow('… that share nothing, 8 hosts, 20 Mbit/s', 'unrelated', 'direct'),
   stormRow('one image, a fast store, 4 hosts, 1 Gbit/s', 'fast-store', 'direct'),
@@ -150,7 +156,9 @@ const commands: Table = (results) => {
   return markdownOf(['part', 'command', 'commit'], rows);
 };
 
-const tables = new Map(Object.entries({ gains, losses, unshelves, storms, simulations, tracker, memory, commands }));
+const tables = new Map(
+  Object.entries({ gains, losses, unshelves, boot, month, storms, simulations, tracker, memory, commands }),
+);
 
 /**
  * Returns the page with new tables.
@@ -165,11 +173,12 @@ export function fillTables(page: string, results: Results): string {
 }
 
 function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
-  const fillRow = ([label, part, cellsOf]: Row, results: Results): Cells => {
-    const values = results[part]?.values;
-    if (!values) return [label, 'not measured'];
+  const fillRow = ([label, parts, cellsOf]: Row, results: Results): Cells => {
+    const names = [parts].flat();
+    if (names.some((name) => !results[name])) return [label, 'not measured'];
+    const values = Object.fromEntries(names.flatMap((name) => Object.entries(results[name]?.values ?? {})));
     const valueOf: ValueOf = (key) => {
-      if (values[key] === undefined) throw new Error(`the part "${part}" has not measured ${key}`);
+      if (values[key] === undefined) throw new Error(`the part "${names.join('" or "')}" has not measured ${key}`);
       return values[key];
     };
     return [label, ...cellsOf(valueOf)];
@@ -182,7 +191,7 @@ function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
 
 /** One line for each machine that has measured some of the rows, with its commits. */
 function setupsOf(rows: readonly Row[], results: Results): readonly string[] {
-  const measured = rows.flatMap(([, part]) => results[part] ?? []);
+  const measured = rows.flatMap(([, parts]) => parts).flatMap((name) => results[name] ?? []);
   return [...Map.groupBy(measured, ({ machine }) => machine)].map(([machine, ofMachine]) => {
     const commits = new Set(ofMachine.map(({ commit }) => `commit ${commit}`));
     return `Measured with ${[...commits].join(' and ')} on ${machine}.`;

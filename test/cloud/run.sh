@@ -20,8 +20,8 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
               ${SHORT[*]}
   --timings[=MIB,...]
               compare shelves and unshelves with those of Nova alone. MIB: what the guest has changed (128,2048)
-              The rows "prepared" show the first unshelve of a host, "again" a later one, and "at-once" one right
-              after its shelve. QUARRY_TIMING_WAYS='prepared again' measures only these rows and Nova alone
+              The rows "prepared" show the first unshelve of a host, and "lacking" one without the base image.
+              QUARRY_TIMING_WAYS='prepared again whole at-once' has a later one, one without FUSE, and one right after its shelve
   --copy-timings[=MIB,...]
               measure a host's first unshelve where the weigher finds its copy. It implies --xfs
   --volume-timings

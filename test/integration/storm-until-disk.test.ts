@@ -30,7 +30,7 @@ describeWithNetwork('a storm of a compressed image', () => {
   });
 });
 
-describeWithNetwork('the storm of the README, with a tenth of its instances', () => {
+describeWithNetwork('the default storm, with a tenth of its instances', () => {
   const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
   test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 600_000 }, async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-disk-'));

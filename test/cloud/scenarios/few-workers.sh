@@ -71,7 +71,7 @@ is_ready() {
 
 # busy_day LABEL IMAGE SECONDS [FUNCTION]: twice as many instances as workers are shelved at once, and later unshelved
 # on the other host. A transfer takes SECONDS while all workers are busy. FUNCTION runs for each snapshot at night.
-# Sets FAILED_SHELVES, FAILED_UNSHELVES and DAY_KIB.
+# Sets FAILED_SHELVES, FAILED_UNSHELVES, DAY_KIB, and SLOWEST_MS of the morning.
 busy_day() {
   local workers host id since start evening_kib all=() shelved=() running=()
   workers=$(glance_workers)
@@ -113,6 +113,7 @@ compare_busy_days() {
   local image failed_shelves failed_unshelves day_kib BASE_IMAGE_MIB=$BUSY_BASE_MIB
   image=$(seeded_data_image)
   busy_day Quarry "$image" "$1" await_ready
+  figure prepared.listing "$SLOWEST_MS"
   failed_shelves=$FAILED_SHELVES failed_unshelves=$FAILED_UNSHELVES day_kib=$DAY_KIB
 
   delete_everything
@@ -120,6 +121,7 @@ compare_busy_days() {
   on controller systemctl stop quarry-seeder
   image=$(data_image)
   busy_day 'Nova alone' "$image" "$1"
+  figure off.listing "$SLOWEST_MS"
   [ "$failed_shelves" -le "$FAILED_SHELVES" ] || fail "more shelves fail with Quarry than with Nova alone"
   [ "$failed_unshelves" = 0 ] || fail "$failed_unshelves unshelves have failed with Quarry"
   # A check of a token requests no data, but haproxy counts the headers of the answer.

@@ -4,7 +4,7 @@
 
 # MiB that the guest has changed, and the ways that are compared with Nova alone.
 : "${TIMING_SIZES:=128,2048}"
-TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared again at-once whole lacking}
+TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared lacking}
 
 # Reads the database, because frequent requests to Nova's API would slow the unshelve down.
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
