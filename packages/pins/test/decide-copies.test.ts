@@ -205,6 +205,16 @@ test.for([1, 3])('a night that arrives in snapshots of size %i, one by one, stop
   expect(countKept(snapshots.slice(110)) * bytes).toBeGreaterThanOrEqual(50);
 });
 
+test.for([30, 35, 40])('a night of %i snapshots keeps its first copies when other projects shelve later', (count) => {
+  const hosts = hostsOf(Array(11).fill(10));
+  let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n % 3}`);
+  for (let n = 0; n < count + 20; n += 1) {
+    const facts = { project: n < count ? 'early' : `p${n % 3}`, ageMs: HOUR_MS - n };
+    snapshots = settle([...snapshots, snapshotOf(`${n}`, [n % 11], facts)], hosts);
+  }
+  expect(countsOf(snapshots.slice(110))).not.toContain(0);
+});
+
 test('a host that claims endless room does not open the room of the others to one project', () => {
   const honest = hostsOf(Array(10).fill(20));
   const liar = { ...(honest[0] as HostRoom), peer: 'liar' as PeerId, roomBytes: 2 ** 50, roomWithBasesBytes: 2 ** 50 };

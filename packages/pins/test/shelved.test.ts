@@ -322,14 +322,16 @@ describe('the seeder', () => {
   });
 
   test('moves the copies off a host that is drained, or whose room a prefetch has taken', async () => {
-    const { seeder, nodes, shelve, hostsOf, clock } = await start(['a', 'b', 'a', 'a']);
+    const { seeder, nodes, shelve, hostsOf, clock } = await start(['a', 'b', 'a']);
     nodes[1].state.maxPinnedBytes = 1.5 * PACK_BYTES;
     await shelve(nodes[0], web);
+    await clock.advance(MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
     nodes[0].state.isDraining = true;
     const add = [wanted('prefetch', await imageOf('debian', [1]))];
     expect(await seeder.request(nodes[1], { add })).toMatchObject([{ state: 'complete' }]);
     await clock.advance(2 * MINUTE_MS);
-    expect(hostsOf(web)).toEqual(['n3', 'n4']);
+    expect(hostsOf(web)).toEqual(['n3']);
     expect([nodes[0].content()[4], nodes[1].content()[4]]).toEqual([undefined, undefined]);
   });
 

@@ -65,8 +65,8 @@ function chargeProjects<T extends Wish>(copies: readonly RankedCopy<T>[], room: 
   });
   const allPart = sumOf(projects.map(({ recentPart }) => recentPart));
   return projects.flatMap(({ charged, nightPart, recentPart }) => {
-    // Each further shelve of a larger night would evict on yet another host. So it may only take the others' excess.
-    const allowance = nightPart > HALF ? Math.min(HALF, allPart - recentPart - HALF) : HALF;
+    // Each further shelve of a larger night would evict on yet another host. That ends when the others are down to half.
+    const allowance = nightPart > HALF && allPart - recentPart <= HALF ? 0 : HALF;
     return charged.map((copy) =>
       copy.sharePart > allowance ? { ...copy, tier: Math.max(copy.tier, tiers.beyondHalf) } : copy,
     );
