@@ -21,7 +21,9 @@ export interface SeederReadsDeps {
 /** The next read waits for the result, because the true size of this snapshot may leave no place for it. Must not reject. */
 export type OnDelivered = (image: ImageRef, options: Abortable) => Promise<void>;
 
-/** A host copies at 16 MiB/s. So the store sends about 1 Gbit/s on average, a tenth of a usual link. */
+/** The average rate of these reads: 1 Gbit/s, a tenth of a usual store's link. A single read is as fast as Glance. */
+const AVERAGE_BYTES_PER_MS = 125_000;
+/** Maximum number of snapshots that wait in a seeder's cache for their hosts. */
 const MAX_DELIVERIES = 8;
 /** The pause between two polls doubles. */
 const FIRST_POLL_MS = 100;
@@ -40,6 +42,7 @@ export class SeederReads {
   #wanted: readonly ImageKey[] = [];
   /** Whether the seeder has refused while others filled its cache. It is asked again when they have left. */
   #isCrowded = false;
+  #nextReadAtMs = 0;
 
   constructor(deps: SeederReadsDeps, onDelivered: OnDelivered) {
     this.#deps = deps;
@@ -77,9 +80,12 @@ export class SeederReads {
     let pauseMs = MAX_POLL_MS;
     while (await sleepUnlessAborted(this.#deps.clock, pauseMs, { signal })) {
       const key = this.#next();
+      const isFirstRequest = key?.ref !== this.current;
       this.current = key?.ref;
       const hasEnded = key !== undefined && (await this.#request(key, { signal }));
       if (hasEnded) this.current = undefined;
+      else if (key && isFirstRequest)
+        this.#nextReadAtMs = this.#deps.clock.now() + key.imageBytes / AVERAGE_BYTES_PER_MS;
       pauseMs = hasEnded ? FIRST_POLL_MS : Math.min(MAX_POLL_MS, 2 * pauseMs);
     }
   }
@@ -88,7 +94,8 @@ export class SeederReads {
     if (this.delivered.size === 0) this.#isCrowded = false;
     if (this.#isCrowded || this.delivered.size >= MAX_DELIVERIES) return undefined;
     const open = this.#wanted.filter(({ ref }) => !this.delivered.has(ref) && this.mayRequest(ref));
-    return open.find(({ ref }) => ref === this.current) ?? open[0];
+    const isTooEarly = this.#deps.clock.now() < this.#nextReadAtMs;
+    return open.find(({ ref }) => ref === this.current) ?? (isTooEarly ? undefined : open[0]);
   }
 
   /** Resolves to false while the seeder works. */
