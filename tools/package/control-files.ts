@@ -136,7 +136,9 @@ ${afterStop}
     postrm: `#!/bin/sh
 set -e
 if [ "$1" = purge ]; then
-    rm -rf /var/lib/quarry /var/lib/quarry-seeder /var/lib/quarry-standby /etc/quarry
+    for directory in /var/lib/quarry /var/lib/quarry-seeder /var/lib/quarry-standby /etc/quarry; do
+        if mountpoint -q $directory; then find $directory -mindepth 1 -delete; else rm -rf $directory; fi
+    done
     if getent passwd quarry >/dev/null; then userdel quarry || true; fi
 fi
 if [ -d /run/systemd/system ]; then
