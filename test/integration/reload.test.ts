@@ -34,11 +34,11 @@ describe('a daemon with a configuration file', () => {
   });
 
   test('applies limits and pins on SIGHUP, and logs which settings need a restart', async () => {
-    await configure('b', '[limits]\nuploadBytesPerSecond = "80Mbit/s"\n[pins]\nmaxBytes = "1GiB"\n');
+    await configure('b', '[limits]\nuploadBytesPerSecond = "80Mbit/s"\n[pins]\nmaxBytes = "1GiB"\nrecentMs = "1d"\n');
     process.kill(daemon.pid, 'SIGHUP');
     const log = (): Promise<string> => readFile(at('log'), 'utf8');
     await expect.poll(log, { timeout: 60_000 }).toContain('need a restart');
-    expect(await log()).toMatch(/"settings":\["node.zone"\]/);
+    expect(await log()).toMatch(/"settings":\["node.zone","pins.recentMs"\]/);
     expect(await daemon.client.call(changeLimits, {})).toMatchObject({ uploadBytesPerSecond: 10e6 });
     expect(await log()).toMatch(/"applied":\[[^\]]*"pins.maxBytes"/);
   });

@@ -18,8 +18,8 @@ export function configDocs(catalogue: SettingCatalogue): string {
 A node reads \`/etc/quarry/quarry.toml\`, a seeder \`/etc/quarry/seeder.toml\`. Files in \`quarry.d/*.toml\` and
 \`seeder.d/*.toml\` beside them win, in the order of their names. Flags win over all files. An unknown setting is an error.
 
-\`systemctl reload quarry-node\` applies changes of \`log.level\`, \`[pins]\` and the rates and reads in \`[limits]\`. Other
-changes need a restart.
+\`systemctl reload quarry-node\` applies changes of \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedCopies\` and the rates and
+reads in \`[limits]\`. Other changes need a restart.
 
 ${tables.join('\n')}`;
 }
