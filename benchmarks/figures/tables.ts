@@ -31,18 +31,18 @@ const unshelveAt = (changedMiB: number) =>
   times(`off.${changedMiB}.unshelve`, `copy.${changedMiB}.unshelve`, 'volume.unshelve');
 
 const gains = tableOf(
-  ['', 'Nova alone', 'with Quarry', 'on a volume'],
+  ['', 'Nova alone', 'with Quarry', 'a Cinder volume'],
   ['**One unshelve:** image of 2 GiB, 128 MiB changed', ['unshelve', 'clone'], unshelveAt(128)],
-  ['… 2 GiB changed', ['unshelve', 'clone'], unshelveAt(2048)],
+  ['… the same image, 2 GiB changed', ['unshelve', 'clone'], unshelveAt(2048)],
   [
-    '**Bytes from the store** for 300 shelves and unshelves: 25 hosts, snapshots of 10 MiB',
+    '**Bytes from the store** while 25 hosts unshelve 300 snapshots of 10 MiB',
     'mission',
-    (value) => [...versus('direct', 'dayStoreBytes', formatBytes)(value), ''],
+    (value) => [...versus('direct', 'originBytes', formatBytes)(value), '–'],
   ],
   [
-    '**Glance’s slowest answer** to a user during 6 unshelves: 3 workers, snapshots of 32 MiB',
+    '**The slowest `image list`** during 6 unshelves of 32 MiB, if Glance has 3 workers',
     'busy-glance',
-    (value) => [...times('off.listing', 'prepared.listing')(value), ''],
+    (value) => [...times('off.listing', 'prepared.listing')(value), '–'],
   ],
 );
 
