@@ -8,11 +8,16 @@ import { SeederReads } from '../src/shelved/seeder-reads.ts';
 const HOUR_MS = 3_600_000;
 const SNAPSHOT_BYTES = 20e9;
 
-/** Returns the number of snapshots that an hour delivers, if hosts copy them at once. */
-async function countDeliveries(readMs: number): Promise<number> {
+/**
+ * Returns the number of snapshots that an hour delivers, if hosts copy them at once. Before them wait `refusedCount`
+ * snapshots, which the seeder refuses each time after it has begun.
+ */
+async function countDeliveries(readMs: number, refusedCount = 0): Promise<number> {
   const clock = createVirtualClock();
   const beganAtMs = new Map<ImageRef, number>();
   const askSeeder = async (_: PeerId, { key: { ref } }: SignRequest): Promise<SignAnswer> => {
+    if (refused.some((key) => key.ref === ref) && beganAtMs.delete(ref))
+      return { state: 'refused', reason: 'it does not fit', obstacle: 'no-room', workedBytes: 0 };
     const atMs = beganAtMs.get(ref) ?? clock.now();
     beganAtMs.set(ref, atMs);
     return { state: clock.now() >= atMs + readMs ? 'signed' : 'working', reason: '', workedBytes: 0 };
@@ -23,11 +28,12 @@ async function countDeliveries(readMs: number): Promise<number> {
     imageBytes: SNAPSHOT_BYTES,
     hash: { algorithm: 'sha512', value: '' } as const,
   }));
+  const refused = keys.slice(0, refusedCount);
   let count = 0;
   const reads: SeederReads = new SeederReads({ swarm, reportRefusal() {}, clock, logger: silentLogger }, async () => {
     count += 1;
     reads.delivered.clear();
-    reads.want(keys.slice(count));
+    reads.want([...refused, ...keys.slice(refusedCount + count)]);
   });
   const lifecycle = createLifecycle();
   onTestFinished(() => lifecycle.close());
@@ -40,6 +46,10 @@ async function countDeliveries(readMs: number): Promise<number> {
 test.for([1000, 30_000, 150_000])('the store sends 1 Gbit/s on average, if a read takes %i ms', async (readMs) => {
   const bitsPerSecond = (8 * SNAPSHOT_BYTES * (await countDeliveries(readMs))) / (HOUR_MS / 1000);
   expect(bitsPerSecond / 1e9).toBeCloseTo(1, 1);
+});
+
+test.for([1, 4, 20])('%i snapshots that do not fit into the seeder do not hold up the others', async (refusedCount) => {
+  expect(await countDeliveries(30_000, refusedCount)).toBeGreaterThan(0.9 * (await countDeliveries(30_000)));
 });
 
 test('snapshots that a seeder already has do not wait', async () => {

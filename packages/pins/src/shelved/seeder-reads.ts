@@ -108,7 +108,11 @@ export class SeederReads {
       this.#refusals.delete(image);
       this.delivered.set(image, clock.now());
       await this.#onDelivered(image, options);
-    } else if (answer.obstacle === 'no-room' && this.delivered.size > 0) this.#isCrowded = true;
+      return true;
+    }
+    // A refusal is no read. Its pause could outlast the refusal, and this snapshot would then take each turn.
+    this.#nextReadAtMs = 0;
+    if (answer.obstacle === 'no-room' && this.delivered.size > 0) this.#isCrowded = true;
     else {
       const isReadBefore = answer.obstacle === 'read-before';
       const refusal: Refusal = isReadBefore
