@@ -26,6 +26,8 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends binutils podman python3-setuptools python3-wheel rpm
       - run: npm run release -- --image-base docker.io/library/debian:13-slim
+        env:
+          DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}
       - name: Attach the files to a release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,5 +1,5 @@
 /** Who answers for the package: set DEB_MAINTAINER where you build your own. */
-export const maintainer: string = process.env.DEB_MAINTAINER ?? 'Quarry packagers <quarry@example.com>';
+export const maintainer: string = process.env.DEB_MAINTAINER || 'Quarry packagers <quarry@example.com>';
 
 export const summary = 'disk images into OpenStack compute hosts, from peers first';
 
