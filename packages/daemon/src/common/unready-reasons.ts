@@ -22,7 +22,7 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     },
     'no-room': {
       isWarning: true,
-      message: 'No host has room for a copy.',
+      message: 'No host that may get a copy has room for it.',
       remedy: `Add ${cache}: raise cache.maxBytes on the compute hosts, and check their free disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.`,
     },
     'no-host': {

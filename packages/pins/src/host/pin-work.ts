@@ -22,7 +22,7 @@ export interface PinJob extends Abortable {
   savedPins(): Iterable<SavedPin>;
   /** Reserves space in the cache. @throws PinError PIN_REFUSED */
   reserve(needs: PinNeeds): Promise<void>;
-  readonly readRoom: () => Promise<CopyRoom>;
+  readonly readRoom: () => Promise<CopyRoom & { readonly isVacating: boolean }>;
   /** Pins these packs. Afterwards the pin survives a restart. */
   save(packs: readonly PackId[]): Promise<void>;
   showProgress(read: () => PinProgress): void;

@@ -130,7 +130,9 @@ export class SnapshotWork implements PinWork {
     const describe = ({ found }: NeededImage): Promise<NeededImage> =>
       this.#describing.run(() => findNeeds(this.#deps, found, publicPacksOf(found.manifest), { signal }), { signal });
     const needs = unionOf(await Promise.all(forms.map(describe)));
-    if (!keepsBase(sumOf(packSizesOf(needs).values()), (await job.readRoom()).roomWithBasesBytes))
+    const room = await job.readRoom();
+    if (room.isVacating) throw new Error('this host is drained, or its cache disk fails');
+    if (!keepsBase(sumOf(packSizesOf(needs).values()), room.roomWithBasesBytes))
       throw new Error('they would take more than half of the room for copies. Raise cache.maxBytes');
     await job.save([...new Set([...job.savedPacks(), ...packs])]);
     await fillBase(this.#deps, { snapshot: pin.image, baseImage: pin.baseImage, needs }, this.#basePolicy, { signal });

@@ -4,7 +4,7 @@ import type { ImageRef } from '@quarry/content';
 /**
  * Why compute hosts lack chunks of a snapshot.
  * - `copying`: it has a place, and its copy runs or waits for its turn.
- * - `no-room`: no host has room for it beside the copies that are worth more.
+ * - `no-room`: no selected host has room for it beside the copies that are worth more.
  * - `no-host`: no approved host can take a copy.
  * - `no-group`: the cluster has several groups, and the host that has shelved it is unknown.
  * - `copies-off`: `pins.shelvedCopies` allows no copy on another host.

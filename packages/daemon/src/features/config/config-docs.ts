@@ -19,7 +19,7 @@ A node reads \`/etc/quarry/quarry.toml\`, a seeder \`/etc/quarry/seeder.toml\`. 
 \`seeder.d/*.toml\` beside them win, in the order of their names. Flags win over all files. An unknown setting is an error.
 
 \`systemctl reload quarry-node\` applies changes of \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedCopies\` and the rates and
-reads in \`[limits]\`. Other changes need a restart.
+reads in \`[limits]\`. On a seeder, reload \`quarry-seeder\`. Other changes need a restart.
 
 ${tables.join('\n')}`;
 }

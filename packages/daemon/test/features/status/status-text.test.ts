@@ -262,7 +262,7 @@ test('a seeder with full hosts warns once, and names each reason with its remedy
     Sent       0 B to other hosts since the start 90.0 s ago
     Shelved    240 of 400 snapshots can be unshelved without the store. The others need 3.13 TiB from it
                Recent and ready: 240 of 300
-               48 no-room (960.0 GiB): No host has room for a copy.
+               48 no-room (960.0 GiB): No host that may get a copy has room for it.
                  Add 1.17 TiB of cache: raise cache.maxBytes on the compute hosts, and check their free
                  disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.
                100 old (1.95 TiB): A snapshot that is older than pins.recentMs gets no new copy.
