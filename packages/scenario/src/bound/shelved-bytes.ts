@@ -48,7 +48,9 @@ export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
 /** Compares the bytes that have left the store, including messages, with the promise. */
 export function describeShelved(shelved: ShelvedBytes, storeBytes: number): string {
   const { baseImageBytes, changedBytes, lostBytes, allowedBytes } = shelved;
-  const percentOf = (bytes: number): string => `${((100 * (storeBytes - baseImageBytes)) / bytes).toFixed(2)} %`;
+  // Hosts can have a part of the base image already, so the store can send less than one copy.
+  const beyondBaseBytes = Math.max(0, storeBytes - baseImageBytes);
+  const percentOf = (bytes: number): string => `${((100 * beyondBaseBytes) / bytes).toFixed(2)} %`;
   const lost = lostBytes > 0 ? `, which is ${percentOf(lostBytes)} of the ${formatBytes(lostBytes)} of dead hosts` : '';
   const verdict = storeBytes <= allowedBytes ? 'within' : 'MORE than';
   return (
