@@ -42,7 +42,7 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     },
     'hosts-away': {
       isWarning: false,
-      message: 'The hosts with a copy are not connected.',
+      message: 'The hosts with a copy are not connected, or the seeder has just started.',
       remedy: 'Wait for them, or start Quarry there. "quarry hosts" lists them.',
     },
     'read-before': {

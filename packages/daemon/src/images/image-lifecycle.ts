@@ -119,7 +119,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
       }
       throw new DaemonError(
         'DAEMON_IMAGE_NOT_FOUND',
-        `no host has an image ${JSON.stringify(image)}. Seed it first. For a private image, run the command on a host that has it`,
+        `no host has an image ${JSON.stringify(image)}. If it is new, wait until a seeder has read it: "quarry watch" shows that. For a private image, run the command on a host that has it`,
         { details: { image } },
       );
     },

@@ -20,7 +20,8 @@ export async function checkDisks(
   };
   const status = await placer.status(options).catch(() => undefined); // the check of base files has the reason
   if (status?.problems.some(({ isPermanent }) => isPermanent)) return [];
-  if (status?.problems.length !== 0) warn('the placer cannot write base files', 'Repair the check "base files".');
+  if (status?.problems.length !== 0)
+    warn('the placer cannot write base files', 'This ends with the other warning about the placer or its files.');
   await nova.check(options).catch((error: unknown) => {
     const { reason, remedy } = slowByNovaError(error);
     warn(reason, remedy);

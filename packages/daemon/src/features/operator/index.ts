@@ -59,8 +59,9 @@ function addLimits(cli: Cli): void {
         `sending    ${rateText(summary.uploadBytesPerSecond)}`,
         `receiving  ${rateText(summary.downloadBytesPerSecond)}`,
         `Glance     ${rateText(summary.originBytesPerSecond)}, ${summary.originReads ?? 'any number of'} reads`,
-        'These are the settings of one host. "quarry status" shows the limit on Glance for all hosts together.',
-        ...(summary.cluster ? [clusterLine(summary.cluster, names)] : []),
+        summary.cluster
+          ? clusterLine(summary.cluster, names)
+          : 'These are the settings of one host. "quarry status --verbose" shows the limit on Glance for all hosts together.',
       ].join('\n'),
     );
   });
