@@ -7,7 +7,8 @@ import type { Machine } from './month-cluster.ts';
 const POLL_MS = 400;
 /** Number of polls without a change. `long` outlasts a round of the seeder that places copies, which takes 2 s. */
 const QUIET_POLLS = { short: 1, long: 6 };
-const MAX_POLLS = 150;
+/** The longest work is that of the first day, when a seeder reads all old snapshots one after another. */
+const MAX_POLLS = 1000;
 
 export interface Rest {
   /** False if the daemons were still at work after the last poll. */
