@@ -110,7 +110,7 @@ export class SeederReads {
       await this.#onDelivered(image, options);
       return true;
     }
-    // A refusal is no read. Its pause could outlast the refusal, and this snapshot would then take each turn.
+    // A refused snapshot causes no pause. The pause could outlast the refusal, and it would then take each turn.
     this.#nextReadAtMs = 0;
     if (answer.obstacle === 'no-room' && this.delivered.size > 0) this.#isCrowded = true;
     else {
