@@ -10,7 +10,7 @@ echo "Linux $(uname -r), $(cat /sys/kernel/security/lsm), $(systemctl --version 
 printf 'OS_AUTH_URL=%s/v3\nOS_APPLICATION_CREDENTIAL_ID=id\nOS_APPLICATION_CREDENTIAL_SECRET=secret\n' $CLOUD |
   install -o quarry -m 0600 /dev/stdin /etc/quarry/openrc
 sed -i -e '/^# \[origin\]/,/^# everyMs/s/^# \?//' -e 's/^# \(dataDirectory\|listen\)/\1/' \
-  -e "s|http://controller:9292|$CLOUD|; s/\"1m\"/\"10s\"/" /etc/quarry/seeder.toml
+  -e "s|https://controller:9292|$CLOUD|; s/\"1m\"/\"10s\"/" /etc/quarry/seeder.toml
 systemctl enable -q --now quarry-seeder
 quarry join --show --config /etc/quarry/seeder.toml | grep -o 'qjoin1_\S*' > /root/token
 join_cluster
