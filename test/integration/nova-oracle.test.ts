@@ -40,6 +40,7 @@ const seedsOf = (mode: Mode): readonly number[] =>
   first === undefined && count === undefined
     ? USUAL_SEEDS[mode]
     : Array.from({ length: Number(count ?? USUAL_SEEDS[mode].length) }, (_, index) => Number(first ?? 1) + index);
+const hasFullSeeder = (mode: Mode): boolean => mode === 'joined' || process.env.QUARRY_ORACLE_FULL === '1';
 /** Nova alone plays every n-th sequence, which checks the model. It also plays each sequence that fails with Quarry. */
 const NOVA_ALONE_EVERY = 5;
 /** A sequence uses one core. Runs with at least this number of sequences play two at a time. */
@@ -133,7 +134,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
 
   const playMode = (mode: Mode): void => {
     const startedInMode = stoppedAfterAll();
-    const isFull = mode === 'joined' || process.env.QUARRY_ORACLE_FULL === '1';
+    const isFull = hasFullSeeder(mode);
     let withQuarry: Site;
     let cluster: Cluster;
 
@@ -236,7 +237,9 @@ describeWithOpenStack('random actions and faults', () => {
         expect(tally.faults).toBeGreaterThan(0);
         if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
         expect(tally.refused).toBeGreaterThan(0);
-        expect(tally.prepared).toBeGreaterThan(tally.unshelves / 2);
+        // Longer runs also shelve during outages. No host has such a snapshot, and a full seeder cannot read it.
+        const preparedPart = hasFullSeeder(mode) && seeds !== USUAL_SEEDS[mode] ? 1 / 3 : 1 / 2;
+        expect(tally.prepared).toBeGreaterThan(tally.unshelves * preparedPart);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);
         if (mode !== 'lazy') expect([tally.lazy, tally.damaged > 0]).toEqual([0, true]);
         expect(tally.links > 0).toBe(mode !== 'whole');
