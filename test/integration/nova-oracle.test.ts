@@ -237,7 +237,7 @@ describeWithOpenStack('random actions and faults', () => {
         expect(tally.faults).toBeGreaterThan(0);
         if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
         expect(tally.refused).toBeGreaterThan(0);
-        // Longer runs also shelve during outages. No host has such a snapshot, and a full seeder cannot read it.
+        // Longer runs also shelve during outages. That snapshot can bypass the hosts, and a full seeder cannot read it.
         const preparedPart = hasFullSeeder(mode) && seeds !== USUAL_SEEDS[mode] ? 1 / 3 : 1 / 2;
         expect(tally.prepared).toBeGreaterThan(tally.unshelves * preparedPart);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);
