@@ -40,7 +40,7 @@ const slow = [
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms,settings/settings}.test.ts',
   'packages/cache/test/{agreement,crash,damage,disk-full,optional-pack-cache,cache-directory}.test.ts',
   'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',
-  'packages/nova/test/{base-placer,killed-placer,place-disk,placer}.test.ts',
+  'packages/nova/test/{base-writer,killed-writer,place-disk,writer}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
   'packages/origin/test/{glance-list,origin-laws}.test.ts',
   'packages/image/test/{image-hasher,sparse-source}.test.ts',

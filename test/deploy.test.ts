@@ -29,7 +29,7 @@ test.each(examples.filter((name) => name.startsWith('examples/seeder')))(
 test('the documentation and the units of a compute host name the same memory', () => {
   const read = (path: string): string => readFileSync(join(deploy, '..', path), 'utf8');
   const [memory = 'no figure'] = /\d+ MiB of memory/.exec(read('README.md')) ?? [];
-  const units = ['node', 'placer', 'files'].map((name) => `deploy/systemd/quarry-${name}.service`);
+  const units = ['node', 'writer', 'fuse'].map((name) => `deploy/systemd/quarry-${name}.service`);
   for (const path of ['docs/sizing.md', 'benchmarks/README.md', ...units]) expect(read(path), path).toContain(memory);
 });
 
@@ -62,7 +62,7 @@ test('no socket of root or Nova lies in a directory of the daemon, which could p
   expect(ofDaemon).toContain('/run/quarry');
   expect(sockets).toHaveLength(1);
   const defaults = loadConfig({ file: join(deploy, 'quarry.toml'), flags: {} });
-  expect(defaults).toMatchObject({ nova: { placer: sockets[0] } });
+  expect(defaults).toMatchObject({ nova: { writer: sockets[0] } });
   expect(sockets.filter((socket) => ofDaemon.some((directory) => socket.startsWith(`${directory}/`)))).toEqual([]);
 });
 

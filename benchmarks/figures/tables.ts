@@ -145,7 +145,7 @@ const tracker = tableOf(
 const memory = tableOf(
   ['', 'memory'],
   ['an idle node (PSS)', 'idle-host', (value) => [mebibytes(value('pssMiB'))]],
-  ['node and placer, 20 prepared disks at once', 'busy-host', (value) => [mebibytes(value('quarry.peakRssMiB'))]],
+  ['node and writer, 20 prepared disks at once', 'busy-host', (value) => [mebibytes(value('quarry.peakRssMiB'))]],
 );
 
 const commands: Table = (results) => {

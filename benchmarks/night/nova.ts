@@ -65,7 +65,7 @@ export async function unshelve({ prefix }: Site, host: Host, image: Image, { sig
 /** Removes what an unshelve has left in Nova's directory, except the file of the base image. */
 export async function destroy(host: Host, image: Image, options: Abortable): Promise<void> {
   const directory = dirname(diskPathOf(host, image));
-  // The placer would take files that vanish before it has removed its marks for a failure of Nova.
+  // The writer would take files that vanish before it has removed its marks for a failure of Nova.
   await waitFor(async () => {
     const names = [...(await readdir(directory)), ...(await readdir(dirname(host.baseFile)))];
     return names.find((name) => name.includes('.quarry'));

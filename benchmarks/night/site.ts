@@ -85,7 +85,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, '--watch', '1m'] });
   await waitFor(async () => ((await seeder.hasRawImage(baseImage)) ? undefined : 'no raw image'), { signal });
 
-  // The mounts of `quarry files` end with this namespace.
+  // The mounts of `quarry fuse` end with this namespace.
   const namespace = startProcess('unshare', ['unshare', '--mount', 'sh', '-c', 'echo ready; exec cat'], { signal });
   lifecycle.onClose('the mounts', () => namespace.stop());
   await namespace.findLine((line) => line === 'ready', { signal });
@@ -103,19 +103,19 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
     await mkdir(join(instances, '_base'), { recursive: true });
     if (hasBaseFile) await writeFile(baseFile, dataOf(base));
     const nova = { 'unshelve-nova': `${url}/v2.1` };
-    const placer = startService('placer', { ...nova, listen: socket, 'nova-set': `instances_path=${instances}` });
-    const flags = flagWords({ ...nova, 'unshelve-instances': instances, 'unshelve-placer': socket });
+    const writer = startService('writer', { ...nova, listen: socket, 'nova-set': `instances_path=${instances}` });
+    const flags = flagWords({ ...nova, 'unshelve-instances': instances, 'unshelve-writer': socket });
     const startNode = () => startGatewayNode(cluster, name, url, [...seeder.joining, ...FLAGS, ...flags]);
     let node = await startNode();
-    const files = startService('files', { data: node.directory, 'unshelve-instances': instances });
+    const files = startService('fuse', { data: node.directory, 'unshelve-instances': instances });
     const findProblem = async (): Promise<string | undefined> => {
       const mounts = await readFile(`/proc/${namespace.pid}/mounts`, 'utf8');
       return mounts.includes(`/${name}-instances/`) && existsSync(socket) ? undefined : 'the services do not start';
     };
-    await Promise.race([waitFor(findProblem, { signal }), placer.fails, files.fails]);
+    await Promise.race([waitFor(findProblem, { signal }), writer.fails, files.fails]);
     return {
       node: () => node,
-      pids: () => [node.process.pid, placer.pid, files.pid],
+      pids: () => [node.process.pid, writer.pid, files.pid],
       instances,
       baseFile,
       async restart() {
@@ -123,7 +123,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
         node = await startNode();
       },
       async remove() {
-        await Promise.all([node.kill(), placer.stop(), files.stop()]);
+        await Promise.all([node.kill(), writer.stop(), files.stop()]);
         await rm(node.directory, { recursive: true });
       },
     };

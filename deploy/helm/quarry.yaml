@@ -1,6 +1,6 @@
 # Quarry beside the nova-compute of openstack-helm or Atmosphere. docs/containers.md explains how to use this file.
 # Each new host waits until you run "quarry hosts approve" on a seeder.
-# This file has no quarry-files: a new pod could not take over the mount, and guests would get I/O errors.
+# This file has no quarry-fuse: a new pod could not take over the mount, and guests would get I/O errors.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -16,14 +16,14 @@ spec:
       labels: { application: quarry }
     spec:
       nodeSelector: { openstack-compute-node: enabled }
-      # Nova reaches the gateway on loopback, and the placer examines the process of nova-compute.
+      # Nova reaches the gateway on loopback, and the writer examines the process of nova-compute.
       hostNetwork: true
       hostPID: true
       dnsPolicy: ClusterFirstWithHostNet
       automountServiceAccountToken: false
       # Downloads and uploads at the gateway may end first.
       terminationGracePeriodSeconds: 540
-      # The group of the node. The directory of the placer's socket gets it, with the set-group-ID bit.
+      # The group of the node. The directory of the writer's socket gets it, with the set-group-ID bit.
       securityContext: { fsGroup: 44747 }
       initContainers:
         - name: join
@@ -45,7 +45,7 @@ spec:
       containers:
         - name: node
           image: *image
-          args: [node, --standby, --hide-disks, --unshelve-placer, /run/placer/placer.sock]
+          args: [node, --standby, --hide-disks, --unshelve-writer, /run/writer/writer.sock]
           startupProbe:
             { exec: &ask { command: [quarry, status, --metrics] }, timeoutSeconds: 20, failureThreshold: 60 }
           # A frozen node keeps the port from the standby, so it is killed without a wait for its transfers.
@@ -62,11 +62,11 @@ spec:
             - &settings { name: settings, mountPath: /etc/quarry, readOnly: true }
             - *data
             - *instances
-            - { name: socket, mountPath: /run/placer, readOnly: true }
+            - { name: socket, mountPath: /run/writer, readOnly: true }
             - { name: standby, mountPath: /run/quarry-standby, readOnly: true }
-        - name: placer
+        - name: writer
           image: *image
-          args: [placer, --listen, /run/placer/placer.sock]
+          args: [writer, --listen, /run/writer/writer.sock]
           securityContext:
             # The user and the group of nova-compute.
             runAsUser: 42424
@@ -80,7 +80,7 @@ spec:
           volumeMounts:
             - *settings
             - *instances
-            - { name: socket, mountPath: /run/placer }
+            - { name: socket, mountPath: /run/writer }
       volumes:
         - { name: settings, hostPath: { path: /etc/quarry, type: DirectoryOrCreate } }
         - { name: data, hostPath: { path: /var/lib/quarry, type: DirectoryOrCreate } }

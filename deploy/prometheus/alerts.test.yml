@@ -404,7 +404,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryVersionsDiffer"}', value: 1 }
 
-  - name: a guest has had an I/O error, and another one has only seen a restart of quarry-files
+  - name: a guest has had an I/O error, and another one has only seen a restart of quarry-fuse
     interval: 1m
     input_series:
       - { series: 'quarry_lazy_failed_reader{job="quarry",instance="a",reader="instance 1"}', values: "1x5" }

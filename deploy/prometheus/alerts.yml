@@ -211,8 +211,8 @@ groups:
           description: Reads of {{ $labels.reader }} have failed, or their server does not run.
           runbook_url: docs/troubleshooting.md#a-guest-has-io-errors
           runbook: |
-            1. Run `quarry status` on the host. `journalctl -u quarry-files` has the cause.
-            2. Start what is missing: `quarry-files`, `quarry-node` or a seeder.
+            1. Run `quarry status` on the host. `journalctl -u quarry-fuse` has the cause.
+            2. Start what is missing: `quarry-fuse`, `quarry-node` or a seeder.
             3. Hard-reboot the instance, so that it checks its file systems. That ends this alert.
 
       - alert: QuarryFetchStands

@@ -1,4 +1,4 @@
-// Base files: Nova's own code, a real Glance, a seeder, a node, the placer and FUSE.
+// Base files: Nova's own code, a real Glance, a seeder, a node, the writer and FUSE.
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { lstat, mkdir, mkdtemp, readdir, readFile, realpath, rm, writeFile } from 'node:fs/promises';
@@ -8,7 +8,7 @@ import type { RunningProcess } from '@quarry/storm';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { pinImage } from '../../packages/daemon/src/features/pins/api.ts';
-import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
+import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
@@ -48,7 +48,7 @@ describeWithOpenStack('a base file', () => {
   let nova: NovaClient;
   let seeder: Member;
   let node: GatewayNode;
-  let placer: RunningProcess;
+  let writer: RunningProcess;
   let fuse: FuseHost | undefined;
   let instances: string;
   const images = {} as Record<Name, { readonly id: string; readonly path: string; readonly raw: Buffer }>;
@@ -63,7 +63,7 @@ describeWithOpenStack('a base file', () => {
   const startNode = async (mode: string, ...more: readonly string[]): Promise<void> => {
     await node?.kill('SIGTERM');
     const flags = ['--bootstrap', seeder.address];
-    flags.push('--unshelve-base-files', mode, '--unshelve-instances', instances, '--unshelve-placer', at('placer'));
+    flags.push('--unshelve-base-files', mode, '--unshelve-instances', instances, '--unshelve-writer', at('writer'));
     node = await startGatewayNode(cluster, 'node', cloud.glance.url, [...flags, ...more]);
   };
   const count = async (result: string): Promise<number> => {
@@ -92,8 +92,8 @@ describeWithOpenStack('a base file', () => {
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
     fuse = missingForFuse.length === 0 ? await createFuseHost() : undefined;
-    const words = ['placer', '--listen', at('placer'), '--nova-set', `instances_path=${instances}`];
-    placer = startProcess('placer', [...(fuse?.prefix ?? []), ...quarry, ...words]);
+    const words = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
+    writer = startProcess('writer', [...(fuse?.prefix ?? []), ...quarry, ...words]);
     [cloud, nova] = await Promise.all([
       startCloud({ dir: cluster.root }),
       startNovaClient(cluster.root, {}, fuse?.prefix),
@@ -112,11 +112,11 @@ describeWithOpenStack('a base file', () => {
         listed.some((each) => each.image === `raw-image:${id}` || (each.image === id && 'rawImageBytes' in each));
       return NAMES.every((name) => name === 'signed' || hasRawImage(images[name].id));
     });
-    await until(async () => (await createPlacerClient({ socketPath: at('placer') }).status()) !== undefined);
+    await until(async () => (await createWriterClient({ socketPath: at('writer') }).status()) !== undefined);
   });
 
   afterAll(async () => {
-    await Promise.all([placer?.stop(), nova?.stop(), fuse?.close()]);
+    await Promise.all([writer?.stop(), nova?.stop(), fuse?.close()]);
     await cloud?.stop();
     await cluster?.stop();
   });
@@ -186,7 +186,7 @@ describeWithOpenStack('a base file', () => {
 
   describeIf(missingForFuse, 'that is lazy', () => {
     beforeAll(async () => {
-      await fuse?.startService('files', '--data', node.directory, '--unshelve-instances', instances);
+      await fuse?.startService('fuse', '--data', node.directory, '--unshelve-instances', instances);
     });
 
     test.for([

@@ -1,5 +1,5 @@
 // A compromised daemon chooses the content of base files and new disks, and nothing else. It sends random calls to a
-// placer of Nova's user, and changes all that its own user may write.
+// writer of Nova's user, and changes all that its own user may write.
 import { execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -11,8 +11,8 @@ import { findFormats } from '@quarry/content';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { startProcess } from '@quarry/storm';
 import { expect, onTestFinished, test } from 'vitest';
-import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
-import type { Placer } from '../../packages/nova/src/placer/placer.ts';
+import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
+import type { DiskWriter } from '../../packages/nova/src/writer/disk-writer.ts';
 import { createNovaHost, flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
 import type { NovaHost } from '../../packages/nova/test/support/nova-host.ts';
 import type { Identity } from '../openstack/keystone-client.ts';
@@ -25,7 +25,7 @@ import { until } from './support/until.ts';
 const DAEMON = 65_534;
 const NOVA = 65_533;
 const CALLS = 150;
-/** The placer waits for a file that is still open. The daemon need not wait for its answer. */
+/** The writer waits for a file that is still open. The daemon need not wait for its answer. */
 const PATIENCE_MS = 300;
 const raw = Buffer.alloc(2 ** 16, 'a raw disk ');
 const withHeader = qcow2Of(raw).subarray(0, raw.length);
@@ -52,8 +52,8 @@ const newInstances = [21, 22, 23].map(idOf);
 const instances = [...USED.map(([id]) => id), staleInstance, ...newInstances];
 const user = { token: 'stolen', projectId: 'alpha' } as Identity;
 
-/** Fills Nova's directory, and starts its API and the placer. */
-async function startHost(): Promise<{ readonly host: NovaHost; readonly placer: Placer }> {
+/** Fills Nova's directory, and starts its API and the writer. */
+async function startHost(): Promise<{ readonly host: NovaHost; readonly writer: DiskWriter }> {
   const host = await createNovaHost('/tmp'); // other users must reach it, and TMPDIR may be private
   const api = await startServersApi([user]);
   onTestFinished(() => api.stop().then(() => host.remove()));
@@ -83,15 +83,15 @@ async function startHost(): Promise<{ readonly host: NovaHost; readonly placer: 
   await fs.chmod(instancesPath, 0o755);
   execFileSync('chown', ['-R', `${NOVA}:${NOVA}`, instancesPath]);
 
-  const socketPath = join(instancesPath, 'placer.sock');
-  const words = ['placer', '--listen', socketPath, '--unshelve-nova', api.url];
+  const socketPath = join(instancesPath, 'writer.sock');
+  const words = ['writer', '--listen', socketPath, '--unshelve-nova', api.url];
   const quarry = [process.execPath, daemonScript, ...words, '--nova-set', `instances_path=${instancesPath}`];
   // The checkout may be in a private directory.
   const prefix = [...asUser(NOVA), '--inh-caps=+dac_read_search', '--ambient-caps=+dac_read_search'];
-  const running = startProcess('placer', quarry, { prefix });
+  const running = startProcess('writer', quarry, { prefix });
   onTestFinished(() => running.kill());
   await Promise.race([until(() => existsSync(socketPath)), running.fails]);
-  return { host, placer: createPlacerClient({ socketPath }) };
+  return { host, writer: createWriterClient({ socketPath }) };
 }
 
 /** Returns a function that sends a command to hostile-daemon.py. */
@@ -110,7 +110,7 @@ function startDaemonUser(): (command: object, content: Buffer) => Promise<unknow
 /** The identity, the rights and the content of each file. */
 async function describeFiles(host: NovaHost): Promise<Record<string, string>> {
   const described: Record<string, string> = {};
-  for (const name of (await host.files()).filter((each) => each !== 'placer.sock')) {
+  for (const name of (await host.files()).filter((each) => each !== 'writer.sock')) {
     const path = join(host.nova.instancesPath, name);
     const { ino, mode, uid } = await fs.lstat(path);
     const hash = createHash('sha256').update(await fs.readFile(path));
@@ -120,7 +120,7 @@ async function describeFiles(host: NovaHost): Promise<Record<string, string>> {
 }
 
 /** Sends one random call, or prepares a file and offers it. */
-function createAttacker(seed: number, host: NovaHost, placer: Placer): () => Promise<unknown> {
+function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () => Promise<unknown> {
   const random = createSeededRandom(seed);
   const pick = <T>(items: readonly T[]): T => items[Math.floor(random.next() * items.length)] as T;
   const asDaemon = startDaemonUser();
@@ -139,13 +139,13 @@ function createAttacker(seed: number, host: NovaHost, placer: Placer): () => Pro
   let isKeeping = false;
   const prepareFile = async (): Promise<string> => {
     fileCount += 1;
-    await placer.shareDirectory(DAEMON);
-    await placer.changeName({ action: 'create', name: `${fileCount}.image` });
+    await writer.shareDirectory(DAEMON);
+    await writer.changeName({ action: 'create', name: `${fileCount}.image` });
     const fill = join(host.nova.baseDirectory, 'quarry', `${fileCount}.image`);
     isKeeping = random.next() < 0.25;
     await asDaemon({ fill, keeps: isKeeping }, random.next() < 0.1 ? withHeader : raw);
-    await placer.changeName({ action: 'link', name: `${fileCount}.image`, newName: `${fileCount}.taken` });
-    if (random.next() < 0.3) await placer.changeName({ action: 'remove', name: `${fileCount}.image` });
+    await writer.changeName({ action: 'link', name: `${fileCount}.image`, newName: `${fileCount}.taken` });
+    if (random.next() < 0.3) await writer.changeName({ action: 'remove', name: `${fileCount}.image` });
     return `${fileCount}.taken`;
   };
   const attack = () => asDaemon({ attack: host.nova.instancesPath }, withHeader);
@@ -155,33 +155,33 @@ function createAttacker(seed: number, host: NovaHost, placer: Placer): () => Pro
     const file = { ...fileOf(taken), image: ids.image };
     const part = `${host.base(file.image)}.part`;
     const tokens = { 'x-auth-token': fileCount % 2 === 0 ? user.token : 'wrong' };
-    await placer.place({ ...file, request: 'req', tokens, disk }, { onBuilt: () => void fs.truncate(part) });
+    await writer.place({ ...file, request: 'req', tokens, disk }, { onBuilt: () => void fs.truncate(part) });
     await fs.rename(part, host.base(file.image));
   };
-  /** A file that the daemon keeps open gets the header of qcow2 after the placer has had time to take it. */
+  /** A file that the daemon keeps open gets the header of qcow2 after the writer has had time to take it. */
   const offer = async (send: (taken: string) => Promise<unknown>): Promise<void> => {
     const answered = send(await prepareFile()).catch(() => {}); // it may be refused
     if (isKeeping) await Promise.race([answered, systemClock.sleep(PATIENCE_MS)]).then(attack);
     await answered;
   };
   const calls: readonly (() => Promise<unknown>)[] = [
-    () => placer.setAside(instance(), { 'x-auth-token': pick([user.token, user.token, 'wrong']) }),
-    () => placer.setAside(pick(instances), { 'x-auth-token': user.token }),
-    () => placer.lookAtDisks({ snapshot: image(), instance: instance() }),
-    () => placer.lookAtBase({ image: image(), request: 'req', instance: instance() }),
-    () => placer.lookAtBaseImage({ image: image() }),
-    () => placer.replaceLink({ ...fileOf(name()), ...link() }),
-    () => placer.checkLink({ ...link(), mayRemove: true }),
-    () => placer.abandonLink({ ...link(), isReplaceable: true }),
-    () => placer.removeDeadLinks(),
-    () => placer.shareDirectory(pick([DAEMON, DAEMON, 0, NOVA])),
+    () => writer.setAside(instance(), { 'x-auth-token': pick([user.token, user.token, 'wrong']) }),
+    () => writer.setAside(pick(instances), { 'x-auth-token': user.token }),
+    () => writer.lookAtDisks({ snapshot: image(), instance: instance() }),
+    () => writer.lookAtBase({ image: image(), request: 'req', instance: instance() }),
+    () => writer.lookAtBaseImage({ image: image() }),
+    () => writer.replaceLink({ ...fileOf(name()), ...link() }),
+    () => writer.checkLink({ ...link(), mayRemove: true }),
+    () => writer.abandonLink({ ...link(), isReplaceable: true }),
+    () => writer.removeDeadLinks(),
+    () => writer.shareDirectory(pick([DAEMON, DAEMON, 0, NOVA])),
     () => {
       const action = pick(['create', 'remove', 'link', 'rename', 'replace']);
-      return placer.changeName({ action, name: name(), newName: name(), content: [raw] });
+      return writer.changeName({ action, name: name(), newName: name(), content: [raw] });
     },
-    () => placer.addBase(fileOf(name())),
+    () => writer.addBase(fileOf(name())),
     () => place(name()),
-    () => offer((taken) => placer.addBase({ ...fileOf(taken), image: pick([cachedImage, ...missingImages]) })),
+    () => offer((taken) => writer.addBase({ ...fileOf(taken), image: pick([cachedImage, ...missingImages]) })),
     () => offer(place),
     () => offer((taken) => place(taken, { image: pick(lockedImages), instance: pick(newInstances) })),
   ];
@@ -198,11 +198,11 @@ const missing = [
 
 describeIf(missing, 'a compromised daemon', () => {
   test.for([1, 2, 3])('changes no disk that Nova needs and no foreign file (seed %i)', async (seed) => {
-    const { host, placer } = await startHost();
+    const { host, writer } = await startHost();
     const { [`${staleInstance}/disk`]: oldDisk, ...before } = await describeFiles(host);
-    const sendCall = createAttacker(seed, host, placer);
+    const sendCall = createAttacker(seed, host, writer);
     for (let call = 0; call < CALLS; call += 1) await sendCall();
-    await placer.setAside(staleInstance, { 'x-auth-token': user.token });
+    await writer.setAside(staleInstance, { 'x-auth-token': user.token });
 
     const isSettled = async (): Promise<boolean> =>
       !(await host.files()).some((name) => /unused$|^_base.*placed$/.test(name));
@@ -218,7 +218,7 @@ describeIf(missing, 'a compromised daemon', () => {
     for (const base of bases) expect(findFormats(await fs.readFile(base))).toEqual([]);
     // Nova unshelves none of these instances, so it would never correct a backing file.
     for (const disk of disks) expect(await readBackingFile(disk)).toBe('');
-    // The calls have reached the placer.
+    // The calls have reached the writer.
     expect([bases.length, disks.length]).not.toContain(0);
   });
 });

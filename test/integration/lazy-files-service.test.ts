@@ -1,4 +1,4 @@
-// `quarry files` with real FUSE. The test plays the daemon, so that it can be slow, wrong or away.
+// `quarry fuse` with real FUSE. The test plays the daemon, so that it can be slow, wrong or away.
 import { once } from 'node:events';
 import { constants, existsSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
@@ -25,7 +25,7 @@ const random = createSeededRandom(49);
 const below = (end: number): number => Math.floor(random.next() * end);
 const truth = Buffer.from(random.bytes(24 * 2 ** 20 + 1234));
 
-describeIf(missingForFuse, 'quarry files', () => {
+describeIf(missingForFuse, 'quarry fuse', () => {
   let [root, directory, file] = ['', '', ''];
   let host: FuseHost;
   let service: FuseService;
@@ -33,8 +33,8 @@ describeIf(missingForFuse, 'quarry files', () => {
   let answer: (response: ServerResponse, bytes: Buffer) => void;
   let requests = 0;
 
-  const words = (): string[] => ['files', '--config', join(root, 'quarry.toml')];
-  /** Writes a file as the placer does. */
+  const words = (): string[] => ['fuse', '--config', join(root, 'quarry.toml')];
+  /** Writes a file as the writer does. */
   const put = async (path: string, content: string | Buffer): Promise<void> => {
     await fs.writeFile(`${path}.new`, content);
     await fs.chown(`${path}.new`, NOVA, NOVA);
@@ -50,7 +50,7 @@ describeIf(missingForFuse, 'quarry files', () => {
   };
 
   beforeEach(async () => {
-    root = await fs.mkdtemp('/tmp/quarry-files-'); // other users must reach it, and TMPDIR may be private
+    root = await fs.mkdtemp('/tmp/quarry-fuse-'); // other users must reach it, and TMPDIR may be private
     await fs.chmod(root, 0o755);
     directory = join(root, 'instances/_base/quarry');
     for (const made of ['instances', 'data']) await fs.mkdir(join(root, made));

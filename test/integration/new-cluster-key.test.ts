@@ -13,7 +13,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { streamOf } from '../../packages/image/test/support/streams.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
-import { baseFilesOf } from '../../packages/nova/src/placer/instance-files.ts';
+import { baseFilesOf } from '../../packages/nova/src/writer/instance-files.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -83,14 +83,14 @@ async function startSite() {
   const baseDirectory = at('instances/_base');
   await mkdir(baseDirectory, { recursive: true });
   const ofNova = ['--unshelve-nova', api.url];
-  const words = ['placer', '--listen', at('placer'), '--nova-set', `instances_path=${at('instances')}`, ...ofNova];
-  stoppedLater(startProcess('the placer', [process.execPath, daemonScript, ...words]));
+  const words = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${at('instances')}`, ...ofNova];
+  stoppedLater(startProcess('the writer', [process.execPath, daemonScript, ...words]));
   return {
     cluster,
     glance,
     at,
     snapshots,
-    preparing: [...ofNova, '--unshelve-instances', at('instances'), '--unshelve-placer', at('placer')],
+    preparing: [...ofNova, '--unshelve-instances', at('instances'), '--unshelve-writer', at('writer')],
     baseOf: (image: string): string => baseFilesOf({ baseDirectory }, image).base,
     novaOn: ({ url }: { url: string }) => nova.at(url, identity, { DEFAULT: { instances_path: at('instances') } }),
     startSeeder: () => startGlanceSeeder(cluster, glance.url, { token: identity.token }),

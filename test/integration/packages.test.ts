@@ -237,7 +237,7 @@ describeIf(missing, 'the packages', () => {
     for (const unit of services) {
       const { stdout } = await run('systemd-analyze', ['security', '--offline=true', '--no-pager', unit]);
       // To mount for the whole host, this service starts as root, and has no mount namespace.
-      const limit = basename(unit) === 'quarry-files.service' ? 5 : 2.5;
+      const limit = basename(unit) === 'quarry-fuse.service' ? 5 : 2.5;
       expect(Number(/exposure level for \S+: (\d+\.\d+)/.exec(stdout)?.[1])).toBeLessThan(limit);
     }
   });

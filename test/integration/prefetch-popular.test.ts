@@ -9,7 +9,7 @@ import { showMetrics, showStatus } from '../../packages/daemon/src/control/contr
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import type { PopularImage, PrefetchReport } from '../../packages/daemon/src/features/prefetch/api.ts';
 import type { ShownPopular } from '../../packages/daemon/src/features/prefetch/popular-text.ts';
-import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
+import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startNovaClient } from '../openstack/nova-client.ts';
@@ -48,7 +48,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   let cloud: Cloud;
   let nova: NovaClient;
   let seeder: Seeder;
-  let placer: RunningProcess;
+  let writer: RunningProcess;
   let instances: string;
   /** Only `c3` writes base files, as after `quarry join --fast-unshelve`. */
   const hosts = {} as Record<'c1' | 'c2' | 'c3', GatewayNode>;
@@ -108,8 +108,8 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     cluster = await createCluster();
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
-    const words = ['placer', '--listen', at('placer'), '--nova-set', `instances_path=${instances}`];
-    placer = startProcess('placer', [...quarry, ...words]);
+    const words = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
+    writer = startProcess('writer', [...quarry, ...words]);
     [cloud, nova] = await Promise.all([startCloud({ dir: cluster.root }), startNovaClient(cluster.root)]);
     const names = Object.keys(IMAGES) as Name[];
     await Promise.all(names.map(createImage));
@@ -120,14 +120,14 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     await Promise.all([
       startHost('c1', 'a'),
       startHost('c2', 'a'),
-      startHost('c3', 'b', ...placing, '--unshelve-placer', at('placer')),
+      startHost('c3', 'b', ...placing, '--unshelve-writer', at('writer')),
     ]);
     await until(() => hasMembers(4));
-    await until(async () => (await createPlacerClient({ socketPath: at('placer') }).status()) !== undefined);
+    await until(async () => (await createWriterClient({ socketPath: at('writer') }).status()) !== undefined);
   });
 
   afterAll(async () => {
-    await Promise.all([placer?.stop(), nova?.stop()]);
+    await Promise.all([writer?.stop(), nova?.stop()]);
     await cloud?.stop();
     await cluster?.stop();
   });

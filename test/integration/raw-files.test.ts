@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { CHUNK, numbers, openRawFileHost, publishRawImage } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { publishRelatedRawImages, type RawFileHost } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
-import { writeDisk } from '../../packages/nova/src/placer/write-disk.ts';
+import { writeDisk } from '../../packages/nova/src/writer/write-disk.ts';
 import { flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
 import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
@@ -43,7 +43,7 @@ async function hostOn(mount: string, { hasCache = false } = {}) {
   return { ...host, base, freeBytes: disk.freeBytes, cutPower };
 }
 
-/** Writes a disk with all clusters of the raw image, as the placer does. */
+/** Writes a disk with all clusters of the raw image, as the writer does. */
 async function writeChanges(
   host: RawFileHost,
   rawImage: Parameters<RawFileHost['open']>[0],

@@ -69,7 +69,7 @@ describeWithOpenStack('an unshelve', () => {
     test('spares the store and the main threads, writes its changes twice, and repeats no pass', async () => {
       const hook = join(import.meta.dirname, 'support/count-hashes.ts');
       const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });
-      const processes = [site.node.process, site.placer];
+      const processes = [site.node.process, site.writer];
       let reports = 0;
       const count = async () => {
         reports += 1;
@@ -109,7 +109,7 @@ describeWithOpenStack('an unshelve', () => {
           expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
           // The changes go to the cache, and from there to the disk.
           expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
-          // Changes that have arrived during the pass are hashed again before the placer copies them.
+          // Changes that have arrived during the pass are hashed again before the writer copies them.
           const [passMiB, earlyMiB] = hasPass ? [baseImageMiB, changedMiB] : [0, 0];
           expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, passMiB + changedMiB, earlyMiB);
           // The first unshelve also loads code.

@@ -29,7 +29,7 @@ describeWithOpenStack(`a host with ${INSTANCES} unshelves of ${DISK_GIB} GiB at 
     for (const [name, value] of Object.entries(daemonEnvironment)) vi.stubEnv(name, value);
     onTestFinished(() => void vi.unstubAllEnvs());
     const site = await startUnshelveSite({ nodeFlags: daemonFlags });
-    const { root, node, placer } = site;
+    const { root, node, writer } = site;
 
     const baseImage = join(root, 'baseImage');
     await run('qemu-img', 'create', '-f', 'qcow2', baseImage, `${DISK_GIB}G`);
@@ -46,8 +46,8 @@ describeWithOpenStack(`a host with ${INSTANCES} unshelves of ${DISK_GIB} GiB at 
     await hasSigned(site.shelving, snapshots);
     await Promise.all(shelved.map((instance) => site.unshelve(instance, DISK_GIB * 2 ** 30)));
 
-    const peakMiB = await measureHostMemory([placer, node.process].map(({ pid }) => ({ pid, host: 0 })));
-    process.stdout.write(`node and placer had at most ${Math.round(peakMiB)} MiB\n`);
+    const peakMiB = await measureHostMemory([writer, node.process].map(({ pid }) => ({ pid, host: 0 })));
+    process.stdout.write(`node and writer had at most ${Math.round(peakMiB)} MiB\n`);
     const readme = await readFile(join(import.meta.dirname, '../../README.md'), 'utf8');
     expect(await node.client.call(showMetrics)).toContain(`unshelve_disks_total{result="prepared"} ${INSTANCES}\n`);
     expect(peakMiB).toBeGreaterThan(100);

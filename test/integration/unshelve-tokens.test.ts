@@ -22,7 +22,7 @@ const CHANGED_MIB = 2;
 interface ApiRequest {
   readonly number: number;
   readonly hasServiceToken: boolean;
-  /** Whether the placer has written the disk, which is when it asks. */
+  /** Whether the writer has written the disk, which is when it asks. */
   readonly isWritten: boolean;
 }
 
@@ -35,7 +35,7 @@ const CASES: readonly (readonly [what: string, answer: Answer, cause?: string])[
   ['both tokens expire', ({ isWritten }) => (isWritten ? 401 : 200), 'nova-token'],
   ['the API needs 12 s', ({ isWritten }) => systemClock.sleep(isWritten ? 0 : 12_000).then(() => 200)],
   ['the proxy of the API fails two of three requests', ({ number }) => [200, 502, 504][number % 3] ?? 0],
-  ['the API fails when the placer asks', ({ isWritten }) => (isWritten ? 503 : 200), 'nova-busy'],
+  ['the API fails when the writer asks', ({ isWritten }) => (isWritten ? 503 : 200), 'nova-busy'],
 ];
 
 describeWithOpenStack('an unshelve', () => {

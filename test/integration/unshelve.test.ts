@@ -1,4 +1,4 @@
-// Disks of unshelved instances: Nova's own code, a real Glance, daemons and the placer.
+// Disks of unshelved instances: Nova's own code, a real Glance, daemons and the writer.
 import { createHash, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, readFile, realpath, rm, stat, writeFile } from 'node:fs/promises';
@@ -12,7 +12,7 @@ import type { GuestDisks } from './support/guest-disks.ts';
 import { showHealth, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
+import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -32,7 +32,7 @@ import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
 import { until } from './support/until.ts';
 
 const diskBytes = 64 * 2 ** 20;
-const dyingPlacer = new URL('support/dying-placer.ts', import.meta.url).href;
+const dyingWriter = new URL('support/dying-writer.ts', import.meta.url).href;
 const { signal } = new AbortController();
 
 describeWithOpenStack('the disk of an unshelved instance', () => {
@@ -41,7 +41,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   let nova: NovaClient;
   let disks: GuestDisks;
   let [first, second]: GatewayNode[] = [];
-  let placer: RunningProcess | undefined;
+  let writer: RunningProcess | undefined;
   let novaApi: Awaited<ReturnType<typeof startNovaApi>>;
   /** The image from which Nova starts each instance. */
   const startedFrom = new Map<string, string>();
@@ -52,22 +52,22 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   const apiChanges: NovaApiChanges = {};
   let counted: Readonly<Record<'prepared' | 'downloaded', number>>;
 
-  const socket = (): string => join(cluster.root, 'placer.sock');
-  const startPlacer = async (
+  const socket = (): string => join(cluster.root, 'writer.sock');
+  const startWriter = async (
     imagesType: string,
     lastStep?: string,
     more: readonly string[] = [],
   ): Promise<RunningProcess> => {
-    await placer?.stop();
+    await writer?.stop();
     const settings = [`instances_path=${instances}`, `libvirt.images_type=${imagesType}`, ...more];
-    const words = ['placer', '--listen', socket(), '--unshelve-nova', novaApi.url];
+    const words = ['writer', '--listen', socket(), '--unshelve-nova', novaApi.url];
     words.push(...settings.flatMap((setting) => ['--nova-set', setting]));
-    const preloaded = lastStep === undefined ? [] : ['--import', dyingPlacer];
-    const started = startProcess('placer', [process.execPath, ...preloaded, daemonScript, ...words], {
+    const preloaded = lastStep === undefined ? [] : ['--import', dyingWriter];
+    const started = startProcess('writer', [process.execPath, ...preloaded, daemonScript, ...words], {
       env: { ...process.env, QUARRY_LAST_STEP: lastStep },
     });
-    placer = started;
-    const client = createPlacerClient({ socketPath: socket() });
+    writer = started;
+    const client = createWriterClient({ socketPath: socket() });
     await until(() =>
       client.status().then(
         () => true,
@@ -127,7 +127,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   };
   const startSecond = async (novaUrl: string): Promise<void> => {
     await second?.kill('SIGTERM');
-    const own = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-placer', socket()];
+    const own = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket()];
     second = await startGatewayNode(cluster, 'second', cloud.glance.url, [...seeder.joining, ...own]);
   };
   /** The record of a download can end after its client. */
@@ -172,7 +172,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await startSecond(novaApi.url);
     const baseImage = { name: 'baseImage', diskFormat: 'qcow2', path: disks.baseImage } as const;
     base = (await cloud.as(cloud.nova).createImage({ ...baseImage, more: { visibility: 'public' } })).id;
-    await startPlacer('qcow2');
+    await startWriter('qcow2');
   });
 
   beforeEach(async () => {
@@ -181,7 +181,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   });
 
   afterAll(async () => {
-    await placer?.stop();
+    await writer?.stop();
     await cluster?.stop();
     await nova?.stop();
     await cloud?.stop();
@@ -238,21 +238,21 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   });
 
   test.for(['replace the download', 'name the disk', 'answer'])(
-    'is not there if the placer dies before it can %s, and the next unshelve succeeds',
+    'is not there if the writer dies before it can %s, and the next unshelve succeeds',
     async (lastStep) => {
-      const dying = await startPlacer('qcow2', lastStep);
+      const dying = await startWriter('qcow2', lastStep);
       const { instance, snapshot } = await shelve();
       const unshelving = novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
       await expect(unshelving).rejects.toThrow('Connection');
       await expect(dying.ended).rejects.toThrow('SIGKILL');
 
-      await startPlacer('qcow2');
+      await startWriter('qcow2');
       await expect.poll(() => readdir(join(instances, instance))).toEqual(['disk.info']);
       expect(await readdir(join(instances, '_base'))).not.toContainEqual(expect.stringMatching(nameInBase(snapshot)));
       const { path } = await novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
       await isSame(path, disks.snapshot);
       expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
-      await expectSlow(snapshot, 'earlier-failure', 'placer');
+      await expectSlow(snapshot, 'earlier-failure', 'writer');
     },
   );
 
@@ -270,14 +270,14 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await readdir(directory)).toContain('disk.quarry-stale');
   });
 
-  test('is there although the placer dies before it can answer, if Nova has the plug-in', async () => {
+  test('is there although the writer dies before it can answer, if Nova has the plug-in', async () => {
     const here = await startNovaWithPlugin();
-    const dying = await startPlacer('qcow2', 'answer');
+    const dying = await startWriter('qcow2', 'answer');
     const shelved = await shelve();
     const { path } = await here.unshelveDisk({ ...shelved, base, diskBytes });
     await expect(dying.ended).rejects.toThrow('SIGKILL');
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
-    await startPlacer('qcow2');
+    await startWriter('qcow2');
     await expect.poll(async () => (await readdir(dirname(path))).toSorted()).toEqual(['disk', 'disk.info']);
     await isSame(path, disks.snapshot);
     await rm(join(instances, '_base', nameInBase(shelved.snapshot)));
@@ -343,10 +343,10 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   test.for([
     ['images_type of Nova is raw', 'raw'],
     ['images_type of Nova is flat', 'flat'],
-    ['the placer does not run', undefined],
+    ['the writer does not run', undefined],
   ] as const)('is not prepared if %s', async ([, imagesType]) => {
-    if (imagesType !== undefined) await startPlacer(imagesType);
-    else await placer?.stop();
+    if (imagesType !== undefined) await startWriter(imagesType);
+    else await writer?.stop();
     const { instance, snapshot } = await shelve();
     const directory = await beginSpawn(instance);
     const path = join(cluster.root, 'snapshot');
@@ -354,12 +354,12 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect((await readFile(path)).equals(await readFile(disks.snapshot))).toBe(true);
     expect(existsSync(join(directory, 'disk'))).toBe(false);
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
-    if (imagesType === undefined) await expectSlow(snapshot, 'placer', socket());
+    if (imagesType === undefined) await expectSlow(snapshot, 'writer', socket());
     else await expectSlow(snapshot, 'nova-settings', `images_type is ${imagesType}`);
   });
 
   test('is slow if the seeder makes no raw images', async () => {
-    await startPlacer('qcow2');
+    await startWriter('qcow2');
     await seeder.kill('SIGTERM');
     await seeder.start(['--raw-images', 'false']);
     await until(async () => (await hosts()[1].client.call(showStatus)).tracker?.peer === seeder.id);
@@ -367,15 +367,15 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   });
 
   test('is slow with a wrong host name, which a seeder can explain after a restart of the host', async () => {
-    await startPlacer('qcow2');
+    await startWriter('qcow2');
     apiChanges.server = { tenant_id: 'p', hostId: createHash('sha224').update('pc1.example').digest('hex') };
     const snapshot = await shelveAndUnshelve();
     await expectSlow(snapshot, 'host-name', 'whose name is not');
     await startSecond(novaApi.url);
     expect(await findWarnings()).toContainEqual(expect.stringContaining('whose name is not'));
     const words = ['explain', `${snapshot}@${hosts()[1].id}`, '--socket', join(seeder.directory, 'control.sock')];
-    await until(async () => (await cluster.run(...words)).out.includes('Remedy: Start the placer with'));
-    await startPlacer('qcow2', undefined, ['host=c1.example']);
+    await until(async () => (await cluster.run(...words)).out.includes('Remedy: Start the writer with'));
+    await startWriter('qcow2', undefined, ['host=c1.example']);
     const { findings } = await hosts()[1].client.call(examineHost, { isThorough: false });
     expect(JSON.stringify(findings)).not.toContain('whose name is not');
   });

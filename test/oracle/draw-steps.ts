@@ -127,7 +127,7 @@ class Sequence {
     this.#add({ do: 'shelve', instance });
     if (this.#isOneIn(3)) this.#editSnapshot(instance);
     const back = { ...step, retryHost: host };
-    if (this.#isOneIn(4)) this.#add({ ...back, fault: { victim: 'placer', event: 'call', n: 1 } });
+    if (this.#isOneIn(4)) this.#add({ ...back, fault: { victim: 'writer', event: 'call', n: 1 } });
     else this.#addRisky(back);
   }
 
@@ -200,8 +200,8 @@ class Sequence {
     // An upload has about 6 calls before its data, and 150 in all. The other steps have up to 23.
     const n = 1 + this.#draws.below(isUpload ? this.#pick([6, 160, 160]) : 23);
     const call = { event: 'call', n, isBackAtOnce: this.#isOneIn(2) } as const;
-    if (isUpload) return { victim: this.#pick(['daemon', 'daemon', 'nova', 'files', 'seeder']), ...call };
-    const victim = this.#pick(['daemon', 'daemon', 'placer', 'placer', 'nova', 'nova', 'files', 'seeder'] as const);
+    if (isUpload) return { victim: this.#pick(['daemon', 'daemon', 'nova', 'fuse', 'seeder']), ...call };
+    const victim = this.#pick(['daemon', 'daemon', 'writer', 'writer', 'nova', 'nova', 'fuse', 'seeder'] as const);
     const moments = [
       call,
       { event: 'file', n: 1 + this.#draws.below(16) },

@@ -27,8 +27,8 @@ export interface Content {
  * - `end`: Nova has made the disk or uploaded the snapshot, and has not recorded that yet.
  */
 export interface Fault {
-  /** `files` is `quarry files`. On a host without that service, the placer is killed instead. */
-  readonly victim: 'daemon' | 'placer' | 'files' | 'seeder' | 'nova';
+  /** `fuse` is `quarry fuse`. On a host without that service, the writer is killed instead. */
+  readonly victim: 'daemon' | 'writer' | 'fuse' | 'seeder' | 'nova';
   /** Whether Nova waits at a `call` until the victim runs again. Otherwise the victim restarts while Nova continues. */
   readonly isBackAtOnce?: boolean;
   readonly event: 'call' | 'file' | 'request' | 'end';

@@ -67,7 +67,7 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
     const chown = (owner: string) => until(() => runToEnd(['chown', '-R', owner, host.instancesPath]).then(() => true));
     const isRoot = process.getuid?.() === 0;
     if (isRoot) await chown(OTHER_OWNER);
-    await host.kill('files');
+    await host.kill('fuse');
     await host.start();
     await withCleanUp(compare, () => isRoot && chown('0:0'));
   },

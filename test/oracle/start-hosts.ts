@@ -25,10 +25,10 @@ export interface Host {
   daemon(): GatewayNode;
   /** Whether a base file can be lazy while a guest needs it. */
   readonly isLazy: boolean;
-  kill(victim: 'daemon' | 'placer' | 'files'): Promise<void>;
+  kill(victim: 'daemon' | 'writer' | 'fuse'): Promise<void>;
   /** Stops the daemon cleanly, if it runs. */
   stopDaemon(): Promise<void>;
-  /** Starts the daemon and the placer, if they do not run. `flags` win over the usual ones of the daemon. */
+  /** Starts the daemon and the writer, if they do not run. `flags` win over the usual ones of the daemon. */
   start(flags?: readonly string[]): Promise<void>;
   /** Resolves when the daemon gets all requests. The standby forgets its crashes, and loses its connections. */
   settle(): Promise<void>;
@@ -36,7 +36,7 @@ export interface Host {
   cached(image: string): Promise<void>;
   /** Number of disks and of base files that the daemon has placed since its start. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
-  /** Stops the standby, the placer and `quarry files`. The cluster stops the daemon. */
+  /** Stops the standby, the writer and `quarry fuse`. The cluster stops the daemon. */
   stop(): Promise<void>;
 }
 
@@ -78,31 +78,31 @@ interface QuarryHostOptions {
   readonly fuse: FuseHost | undefined;
 }
 
-/** A host with a daemon, a standby and a placer, and with `quarry files` unless its mode is `whole`. The caller starts it. */
+/** A host with a daemon, a standby and a writer, and with `quarry fuse` unless its mode is `whole`. The caller starts it. */
 export async function createQuarryHost(cluster: Cluster, name: string, options: QuarryHostOptions): Promise<Host> {
   const { mode, glanceUrl, novaUrl, seeder, fuse } = options;
   const instancesPath = await makeInstancesPath(cluster, name);
   const socket = join(cluster.root, `${name}.sock`);
   const gateway = await createStandbyHost(cluster, name);
   let settled: GatewayNode | undefined;
-  let placer: RunningProcess | undefined;
+  let writer: RunningProcess | undefined;
   let node: GatewayNode | undefined;
   let files: FuseService | undefined;
   const daemon = (): GatewayNode => {
     if (!node) throw new Error(`the daemon of ${name} does not run`);
     return node;
   };
-  const startPlacer = async (): Promise<void> => {
-    const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
+  const startWriter = async (): Promise<void> => {
+    const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
     words.push('--unshelve-nova', novaUrl);
-    placer = startProcess('placer', [process.execPath, daemonScript, ...words], { prefix: fuse?.prefix ?? [] });
-    await Promise.race([until(() => isListening(socket)), placer.fails]);
+    writer = startProcess('writer', [process.execPath, daemonScript, ...words], { prefix: fuse?.prefix ?? [] });
+    await Promise.race([until(() => isListening(socket)), writer.fails]);
   };
   const startDaemon = async (moreFlags: readonly string[]): Promise<void> => {
     const flags = flagWords({
       'unshelve-nova': novaUrl,
       'unshelve-instances': instancesPath,
-      'unshelve-placer': socket,
+      'unshelve-writer': socket,
       'unshelve-base-files': mode === 'lazy' ? 'lazy' : 'auto',
     });
     node = await gateway.startNode(glanceUrl, [...seeder.joining, ...flags, ...moreFlags]);
@@ -111,7 +111,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     const config = join(cluster.root, `${name}.toml`);
     const settings = `[node]\ndataDirectory = "${daemon().directory}"\n[nova]\ninstancesPath = "${instancesPath}"\n`;
     await writeFile(config, settings);
-    files = await fuse?.startService('files', '--config', config);
+    files = await fuse?.startService('fuse', '--config', config);
   };
   return {
     instancesPath,
@@ -119,10 +119,10 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     daemon,
     isLazy: mode === 'lazy',
     async kill(victim) {
-      if (victim === 'files' && files) return await files.restart('SIGKILL');
-      await (victim === 'daemon' ? daemon().kill() : placer?.kill());
+      if (victim === 'fuse' && files) return await files.restart('SIGKILL');
+      await (victim === 'daemon' ? daemon().kill() : writer?.kill());
       if (victim === 'daemon') node = undefined;
-      else placer = undefined;
+      else writer = undefined;
     },
     async stopDaemon() {
       await node?.kill('SIGTERM');
@@ -135,7 +135,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       await until(async () => (await gateway.findReason()) === undefined);
     },
     async start(flags = []) {
-      await Promise.all([placer ?? startPlacer(), node ?? startDaemon(flags)]);
+      await Promise.all([writer ?? startWriter(), node ?? startDaemon(flags)]);
       if (mode !== 'whole' && !files) await startFiles();
     },
     cached: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
@@ -146,7 +146,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       const [whole, lazy] = [count('base_files', 'whole'), count('base_files', 'lazy')];
       return { prepared: count('unshelve_disks', 'prepared'), whole, lazy };
     },
-    stop: async () => void (await Promise.all([placer?.stop(), files?.stop(), gateway[Symbol.asyncDispose]()])),
+    stop: async () => void (await Promise.all([writer?.stop(), files?.stop(), gateway[Symbol.asyncDispose]()])),
   };
 }
 

@@ -11,7 +11,7 @@ once. Nova needs no change: the daemon is a Glance for the Nova of its host.`;
 
 /** In the order of their start. */
 const UNITS =
-  'quarry-seeder.service quarry-files.service quarry-placer.socket quarry-placer.service quarry-gateway.socket quarry-standby.service quarry-node.service quarry-compact.timer';
+  'quarry-seeder.service quarry-fuse.service quarry-writer.socket quarry-writer.service quarry-gateway.socket quarry-standby.service quarry-node.service quarry-compact.timer';
 /** The removal writes lines such as "enable UNIT" and "start UNIT" here, for the next installation. */
 const REMOVED = '/etc/quarry/removed-services';
 
@@ -30,11 +30,11 @@ cp -al /usr/lib/quarry/lib/. "$code"
 ln -sfn "\${code##*/}" /usr/lib/quarry/lib.current
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
-    systemctl try-restart quarry-node.service quarry-seeder.service quarry-placer.service || true
+    systemctl try-restart quarry-node.service quarry-seeder.service quarry-writer.service || true
     # The old standby has served Nova meanwhile.
     systemctl try-reload-or-restart quarry-standby.service || true
     # Only a restart keeps the mount. A stop would give I/O errors to guests.
-    systemctl try-restart quarry-files.service || true
+    systemctl try-restart quarry-fuse.service || true
     if [ -e ${REMOVED} ]; then
         # RPM renames changed settings when it removes the package.
         for saved in /etc/quarry/quarry.toml.rpmsave /etc/quarry/seeder.toml.rpmsave; do
@@ -53,7 +53,7 @@ export const beforeRemove = `for_each_daemon() {
     done
 }
 for_each_daemon dependents
-# This comes before the unmount, which ends quarry-files.
+# This comes before the unmount, which ends quarry-fuse.
 services=$(for unit in ${UNITS}; do
     if systemctl is-enabled -q $unit 2>/dev/null; then echo "enable $unit"; fi
     if systemctl is-active -q $unit 2>/dev/null; then echo "start $unit"; fi
@@ -72,9 +72,9 @@ if [ -d /run/systemd/system ]; then
     [ -z "$services" ] || echo "$services" >> ${REMOVED}
     systemctl disable --now quarry-compact.timer || true
     systemctl stop quarry-compact.service || true
-    systemctl disable --now quarry-files.service || true
+    systemctl disable --now quarry-fuse.service || true
     unmount_lazy_files || true
-    systemctl disable --now quarry-node.service quarry-seeder.service quarry-placer.socket || true
+    systemctl disable --now quarry-node.service quarry-seeder.service quarry-writer.socket || true
     # The socket refuses "systemctl stop".
     systemd-run -q --wait -p Conflicts=quarry-gateway.socket -p After=quarry-gateway.socket true || true
     systemctl disable --now quarry-standby.service || true

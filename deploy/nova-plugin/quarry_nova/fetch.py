@@ -51,7 +51,7 @@ def _download(options, image_id, headers, path, accepts_raw):
         record = gateway.get_record(options, image_id, without_id)
     digest = _new_digest(record)
     size = record['size']
-    # The order is Nova's: the placer replaces the file only after the client has got the headers and emptied the file.
+    # The order is Nova's: the writer replaces the file only after the client has got the headers and emptied the file.
     with gateway.open_data(options, image_id, headers) as body, open(path, 'wb') as file:
         length = _write_sparse(body, file, digest, size)
         if is_planned and length == 0 and not os.path.samestat(os.fstat(file.fileno()), os.lstat(path)):

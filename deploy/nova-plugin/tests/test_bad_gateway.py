@@ -92,7 +92,7 @@ class BadGatewayTest(unittest.TestCase):
             self.assertTrue(data == file.read())
 
     def replace_file(self, handler):
-        """As the placer: waits until the client has opened its file."""
+        """As the writer: waits until the client has opened its file."""
         while not os.path.exists(self.path):
             os.sched_yield()
         with open(self.path + '.raw', 'wb') as file:

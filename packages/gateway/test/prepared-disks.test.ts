@@ -46,7 +46,7 @@ test('Nova gets the format raw once its file is replaced, also from a gateway th
 test('the download breaks off if the files cannot be placed after the headers, and the image stays qcow2', async () => {
   const failing: Preparation['run'] = async ({ beginAnswer }) => {
     beginAnswer();
-    throw new Error('the placer has died');
+    throw new Error('the writer has died');
   };
   const { gateway } = await start(withQcow2, { preparedDisks: disks(failing) });
   await show(gateway.url);

@@ -2,8 +2,8 @@
 import { readlink, rm, symlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { createBaseDirectory } from '@quarry/files/protocol';
-import { exists, ownDirectoryIn } from './placer/instance-files.ts';
-import { findUnfitFileSystem } from './placer/nova-config.ts';
+import { exists, ownDirectoryIn } from './writer/instance-files.ts';
+import { findUnfitFileSystem } from './writer/nova-config.ts';
 
 /**
  * Creates the directory if base files are on, or if it exists: earlier lazy files must still become complete. Points

@@ -4,8 +4,8 @@ export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findi
 export { createNovaApi, findNovaUrl } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
 export { basePathOf, openBaseFile } from './open-base-file.ts';
-export { findUnfitFileSystem, parseNovaConfig } from './placer/nova-config.ts';
-export { createPlacerClient } from './placer/placer-client.ts';
-export { isDirectoryOfNova } from './placer/running-nova.ts';
+export { findUnfitFileSystem, parseNovaConfig } from './writer/nova-config.ts';
+export { createWriterClient } from './writer/writer-client.ts';
+export { isDirectoryOfNova } from './writer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';
 export { createDiskGuard } from './prepare/disk-guard.ts';

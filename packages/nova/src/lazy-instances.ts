@@ -1,9 +1,9 @@
-/** What depends on Quarry in Nova's directory, and what Quarry leaves there. Needs neither the daemon nor the placer. */
+/** What depends on Quarry in Nova's directory, and what Quarry leaves there. Needs neither the daemon nor the writer. */
 import { lstat, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readLazyOwners } from '@quarry/files';
-import { baseFilesOf, findInstancesOn, ignoreMissing, lazyNameAt, listBaseFiles } from './placer/instance-files.ts';
-import { listLazyLinks, ownDirectoryIn, removeUnfinished, type NovaPaths } from './placer/instance-files.ts';
+import { baseFilesOf, findInstancesOn, ignoreMissing, lazyNameAt, listBaseFiles } from './writer/instance-files.ts';
+import { listLazyLinks, ownDirectoryIn, removeUnfinished, type NovaPaths } from './writer/instance-files.ts';
 
 const pathsOf = (instancesPath: string): NovaPaths => ({ instancesPath, baseDirectory: join(instancesPath, '_base') });
 
@@ -24,7 +24,7 @@ export async function findLazyInstances(instancesPath: string): Promise<string[]
 }
 
 /**
- * Removes `_base/quarry`, the links into it, and the placer's unfinished files. Complete base files and disks stay.
+ * Removes `_base/quarry`, the links into it, and the writer's unfinished files. Complete base files and disks stay.
  * Call it as Nova's user, when `findLazyInstances` finds none and the services are stopped.
  */
 export async function removeOwnFiles(instancesPath: string): Promise<void> {

@@ -1,19 +1,19 @@
 import { basename, dirname } from 'node:path';
 import { novaLazyDirectory } from '@quarry/files/protocol';
 import { createFileNames, within, type Clock, type FileNames } from '@quarry/runtime';
-import type { NameChange, Placer } from './placer/placer.ts';
+import type { NameChange, DiskWriter } from './writer/disk-writer.ts';
 
-/** A placer that hangs must not stop the cache's work on other files for ever. */
+/** A writer that hangs must not stop the cache's work on other files for ever. */
 const CALL_MS = 60_000;
 
-/** Has the placer change the names in `_base/quarry`, and changes all others in this process. Paths are absolute. */
+/** Has the writer change the names in `_base/quarry`, and changes all others in this process. Paths are absolute. */
 export function createNovaFileNames(
-  { placer, clock }: { readonly placer: Pick<Placer, 'changeName'>; readonly clock: Clock },
+  { writer, clock }: { readonly writer: Pick<DiskWriter, 'changeName'>; readonly clock: Clock },
   instancesPath: string,
 ): FileNames {
   const send = (action: keyof FileNames, path: string, more: Partial<NameChange> = {}): Promise<void> =>
     within(clock, CALL_MS, undefined, (options) =>
-      placer.changeName({ action, name: basename(path), ...more }, options),
+      writer.changeName({ action, name: basename(path), ...more }, options),
     );
   const ofNova: FileNames = {
     create: (path) => send('create', path),

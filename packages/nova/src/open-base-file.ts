@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { open, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
-import { baseFilesOf } from './placer/instance-files.ts';
+import { baseFilesOf } from './writer/instance-files.ts';
 
 /**
  * Opens Nova's base file of an image for reading. Undefined if there is none that this process may read. The link to a

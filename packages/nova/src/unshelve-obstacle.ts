@@ -1,4 +1,4 @@
-/** The daemon and the placer each apply these rules to their own answer of the Nova API. */
+/** The daemon and the writer each apply these rules to their own answer of the Nova API. */
 import { createHash } from 'node:crypto';
 import type { NovaInstance } from './nova-api.ts';
 

@@ -5,9 +5,9 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
 import { checkDisks } from '../src/doctor/check-disks.ts';
 import { createNovaApi, findNovaUrl } from '../src/nova-api.ts';
-import { findProblems } from '../src/placer/nova-config.ts';
-import { createPlacerClient } from '../src/placer/placer-client.ts';
-import type { PlacerStatus } from '../src/placer/placer.ts';
+import { findProblems } from '../src/writer/nova-config.ts';
+import { createWriterClient } from '../src/writer/writer-client.ts';
+import type { WriterStatus } from '../src/writer/disk-writer.ts';
 import { createNovaHost } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
 
@@ -19,34 +19,34 @@ beforeEach(async () => {
 });
 afterEach(() => host.remove());
 
-const statusOf = (changes: Partial<PlacerStatus> = {}) => ({
+const statusOf = (changes: Partial<WriterStatus> = {}) => ({
   status: async () => ({ ...host.nova, problems: [], lazyProblems: [], ...changes }),
   checkApi: async () => {},
 });
 
 test('the doctor finds a host that can prepare disks', async () => {
-  expect(await checkDisks({ placer: statusOf(), nova }, {})).toMatchObject([{ check: 'unshelve', level: 'ok' }]);
+  expect(await checkDisks({ writer: statusOf(), nova }, {})).toMatchObject([{ check: 'unshelve', level: 'ok' }]);
 });
 
-test('the doctor warns if the placer has a problem or does not run, and says how to start it', async () => {
-  const silent = createPlacerClient({ socketPath: `${host.nova.instancesPath}/none` });
-  for (const placer of [
+test('the doctor warns if the writer has a problem or does not run, and says how to start it', async () => {
+  const silent = createWriterClient({ socketPath: `${host.nova.instancesPath}/none` });
+  for (const writer of [
     silent,
     statusOf({ problems: [{ message: 'disable_process_locking is on', advice: 'Remove it.' }] }),
-    { ...statusOf(), checkApi: () => Promise.reject(new Error('the placer has no nova.url')) },
+    { ...statusOf(), checkApi: () => Promise.reject(new Error('the writer has no nova.url')) },
   ])
-    expect(await checkDisks({ placer, nova }, {})).toMatchObject([{ level: 'warning' }]);
+    expect(await checkDisks({ writer, nova }, {})).toMatchObject([{ level: 'warning' }]);
   const [finding] = await checkBaseFiles(silent, { ...host.nova, preparesDisks: true, isLazy: false }, {});
-  expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-placer.socket') });
+  expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-writer.socket') });
 });
 
 test.for([true, false])('a host that cannot have base files gets its reason once, and no warning', async (isLazy) => {
   const config = { ...host.nova, imagesType: 'rbd', locksFiles: false };
-  const lazyProblems = [{ message: 'quarry-files.service does not run', advice: 'Start it.' }];
-  const placer = statusOf({ problems: await findProblems(config), lazyProblems });
+  const lazyProblems = [{ message: 'quarry-fuse.service does not run', advice: 'Start it.' }];
+  const writer = statusOf({ problems: await findProblems(config), lazyProblems });
   expect([
-    ...(await checkBaseFiles(placer, { ...host.nova, preparesDisks: true, isLazy }, {})),
-    ...(await checkDisks({ placer, nova }, {})),
+    ...(await checkBaseFiles(writer, { ...host.nova, preparesDisks: true, isLazy }, {})),
+    ...(await checkDisks({ writer, nova }, {})),
   ]).toMatchObject([{ level: 'ok', message: expect.stringContaining('images_type is rbd') }]);
 });
 
@@ -77,5 +77,5 @@ test.for([
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const api = createNovaApi({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/v2.1` });
   const message = expect.stringContaining(level === 'ok' ? 'can be prepared' : 'is not version 2.1 of the Nova API');
-  expect(await checkDisks({ placer: statusOf(), nova: api }, {})).toMatchObject([{ level, message }]);
+  expect(await checkDisks({ writer: statusOf(), nova: api }, {})).toMatchObject([{ level, message }]);
 });

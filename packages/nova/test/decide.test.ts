@@ -74,7 +74,7 @@ test('the flavor limits the size of a snapshot, unless it has no size', () => {
   expect(limits).toEqual([20 * 2 ** 30, 2 ** 30, Number.MAX_SAFE_INTEGER]);
 });
 
-test('without the placer, an unshelve is stopped only if Nova would start an old disk', async () => {
+test('without the writer, an unshelve is stopped only if Nova would start an old disk', async () => {
   const host = await createNovaHost();
   onTestFinished(() => host.remove());
   const check = (image = snapshot): Promise<undefined> => refuseStaleDisk(image, host.nova.instancesPath);

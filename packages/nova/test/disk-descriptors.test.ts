@@ -13,10 +13,10 @@ import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { noise } from '../../image/test/support/any-image.ts';
-import { lockPathOf, withNovaLock } from '../src/placer/nova-locks.ts';
-import { createPlacerServer } from '../src/placer/placer-server.ts';
-import type { Placer } from '../src/placer/placer.ts';
-import { writeDisk } from '../src/placer/write-disk.ts';
+import { lockPathOf, withNovaLock } from '../src/writer/nova-locks.ts';
+import { createWriterServer } from '../src/writer/writer-server.ts';
+import type { DiskWriter } from '../src/writer/disk-writer.ts';
+import { writeDisk } from '../src/writer/write-disk.ts';
 import { createNovaHost, qcow2Of, snapshot } from './support/nova-host.ts';
 
 const CLUSTER = 65536;
@@ -26,15 +26,15 @@ const O_PATH = 0o10000000;
 const own = noise(2 * DISK_BYTES, 1);
 const secret = noise(2 * DISK_BYTES, 2);
 
-/** The server of a placer that only writes the disk. */
+/** The server of a writer that only writes the disk. */
 async function start() {
   const host = await createNovaHost();
   const at = (name: string): string => join(host.nova.instancesPath, name);
-  const place: Placer['place'] = async ({ rawBytes, disk }) => {
+  const place: DiskWriter['place'] = async ({ rawBytes, disk }) => {
     if (disk) await writeDisk({ path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {});
     return undefined;
   };
-  const server = createPlacerServer({ place } as Placer, silentLogger);
+  const server = createWriterServer({ place } as DiskWriter, silentLogger);
   await once(server.listen(at('socket')), 'listening');
   onTestFinished(() => server[Symbol.asyncDispose]().then(() => host.remove()));
   const post = (path: string, headers = {}) =>
@@ -63,7 +63,7 @@ function countOpen(path: string): number {
   return links.filter((link) => existsSync(link) && readlinkSync(link) === path).length;
 }
 
-test('a disk has the header and tables of the placer, and bytes that the daemon can read', async () => {
+test('a disk has the header and tables of the writer, and bytes that the daemon can read', async () => {
   const { at, send } = await start();
   await Promise.all([writeFile(at('own'), own), writeFile(at('secret'), secret)]);
   execFileSync('mkfifo', [at('pipe')]);
@@ -74,14 +74,14 @@ test('a disk has the header and tables of the placer, and bytes that the daemon 
     openSync(at('pipe'), constants.O_RDWR),
     ...[at(''), '/dev/zero', '/proc/self/environ'].map((path) => openSync(path, 'r')),
   ];
-  /** A file of the placer, which the daemon can name only by its number. */
-  const ofPlacer = openSync(at('secret'), 'r');
-  onTestFinished(() => [...opened, ofPlacer].forEach(closeSync));
+  /** A file of the writer, which the daemon can name only by its number. */
+  const ofWriter = openSync(at('secret'), 'r');
+  onTestFinished(() => [...opened, ofWriter].forEach(closeSync));
   const usually = <T>(usual: T, other: fc.Arbitrary<T>) =>
     fc.oneof({ weight: 9, arbitrary: fc.constant(usual) }, { weight: 1, arbitrary: other });
   const odd = fc.constantFrom(-CLUSTER, -1, 0, 0.5, 1, 512, CLUSTER, 2 * DISK_BYTES, 2 ** 53, Number.NaN, Infinity);
   const range = fc.tuple(
-    usually(0, fc.constantFrom(1, -1, ofPlacer)),
+    usually(0, fc.constantFrom(1, -1, ofWriter)),
     fc.oneof(fc.nat(DISK_BYTES), usually(CLUSTER, odd)),
     usually(CLUSTER, odd),
   );
@@ -107,13 +107,13 @@ test('a disk has the header and tables of the placer, and bytes that the daemon 
   expect(writtenCount).toBeGreaterThan(0);
 });
 
-test("a descriptor of Nova's lock file does not end the placer's lock", async () => {
+test("a descriptor of Nova's lock file does not end the writer's lock", async () => {
   const { host, send } = await start();
   const base = host.base(snapshot);
   const isStillLocked = await withNovaLock(host.nova, base, async () => {
     const fd = openSync(lockPathOf(host.nova, base), 'r+');
     onTestFinished(() => closeSync(fd));
-    expect(await send([fd], [1, 0])).toBe('PLACER_BAD_REQUEST');
+    expect(await send([fd], [1, 0])).toBe('WRITER_BAD_REQUEST');
     return !tryLock(fd, 'descriptor');
   });
   expect(isStillLocked).toBe(true);

@@ -15,13 +15,13 @@ import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
 import { reorderChunks } from '../../seeder/src/raw-images/reorder-chunks.ts';
 import { writeQcow2 } from '../../seeder/test/raw-images/write-qcow2.ts';
-import { openPlacer } from '../src/placer/open-placer.ts';
+import { openDiskWriter } from '../src/writer/open-disk-writer.ts';
 import { openGlanceFallback } from '../src/prepare/glance-fallback.ts';
 import { createBaseImages } from '../src/prepare/base-images.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
 import type { PreparerRoom } from '../src/prepare/preparer-deps.ts';
 import { provideBaseFile } from '../src/prepare/provide-base-file.ts';
-import { createNovaHost, instance, placerDeps, snapshot } from './support/nova-host.ts';
+import { createNovaHost, instance, writerDeps, snapshot } from './support/nova-host.ts';
 import { preparerDepsOf } from './support/preparer-deps.ts';
 
 const CLUSTER = 65536;
@@ -62,8 +62,8 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
   mkdirSync(join(baseDirectory, 'quarry'), { recursive: true });
   const directory = join(instancesPath, 'cache');
   const cache = await createDiskCache({ ...seeder, clock: systemClock }, { directory, reserveBytes: 0 });
-  const placer = openPlacer(host.nova, placerDeps);
-  onTestFinished(() => Promise.all([placer.close(), cache.close()]).then(() => host.remove()));
+  const writer = openDiskWriter(host.nova, writerDeps);
+  onTestFinished(() => Promise.all([writer.close(), cache.close()]).then(() => host.remove()));
 
   const counts = { requests: 0, limitedBytes: 0 };
   const origin: GlanceOrigin = {
@@ -78,7 +78,7 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
   const take = async (bytes: number) => void (counts.limitedBytes += bytes);
   const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], peers);
   const settings = { instancesPath, isLazy: false, readTimeoutMs: 1000 };
-  const usual = preparerDepsOf(node, { placer, settings, lazyFiles: { open: async () => ({ name: 'lazy' }) } });
+  const usual = preparerDepsOf(node, { writer, settings, lazyFiles: { open: async () => ({ name: 'lazy' }) } });
   const reads = { openOriginRead: async () => ({ take, release() {} }) };
   const deps = { ...usual, reads, room: { ...usual.room, ...room } };
   const rawImage = (await findRawImage(deps, image, { searchMs: 0 })) ?? expect.unreachable();
@@ -115,7 +115,7 @@ test('the base file of a private image takes one request within the limit', asyn
   expect(counts).toEqual(ONE_COPY);
 });
 
-test('after a failure of the placer, the cache has all that the ordinary download needs', async () => {
+test('after a failure of the writer, the cache has all that the ordinary download needs', async () => {
   const { deps, prepare, counts, file } = await start();
   await expect(prepare(() => Promise.reject(new Error('refused')))).rejects.toThrow('refused');
   expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);
@@ -126,7 +126,7 @@ test('a read of Glance goes on to its end after its fetch has ended', async () =
   const fallback = openGlanceFallback(deps, wanted, { signal });
   await using opened = openImageFile({ ...deps, swarm: fallback.swarm }, wanted.rawImage);
   const leaving = new AbortController();
-  deps.cache.onPresent(() => leaving.abort(new Error('the placer has died')));
+  deps.cache.onPresent(() => leaving.abort(new Error('the writer has died')));
   await expect(opened.fill(undefined, { signal: leaving.signal })).rejects.toThrow('died');
   await fallback[Symbol.asyncDispose]();
   expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);
@@ -155,7 +155,7 @@ test.for([false, true])(
 
 test('of two snapshots that name each other as their base image, one stops waiting', async () => {
   const { deps, wanted } = await start();
-  vi.spyOn(deps.placer, 'lookAtBaseImage').mockResolvedValue({ kind: 'locked' });
+  vi.spyOn(deps.writer, 'lookAtBaseImage').mockResolvedValue({ kind: 'locked' });
   const baseImages = createBaseImages(deps);
   const leaving = new AbortController();
   const provide = (name: string, base: string) =>

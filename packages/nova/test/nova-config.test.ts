@@ -2,10 +2,10 @@ import { rmdir, symlink, writeFile } from 'node:fs/promises';
 import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { findLazyProblems } from '../src/placer/lazy-problems.ts';
-import { findConfigProblems, findProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
-import type { NovaConfig } from '../src/placer/nova-config.ts';
-import { followNova } from '../src/placer/running-nova.ts';
+import { findLazyProblems } from '../src/writer/lazy-problems.ts';
+import { findConfigProblems, findProblems, parseNovaConfig } from '../src/writer/nova-config.ts';
+import type { NovaConfig } from '../src/writer/nova-config.ts';
+import { followNova } from '../src/writer/running-nova.ts';
 import { createNovaHost } from './support/nova-host.ts';
 
 const problemsOf = (...texts: readonly string[]): readonly string[] =>

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { findNovaProcesses } from '../src/nova-process.ts';
 import { parseNovaSettings, readFilesOfProcess } from '../src/nova-settings.ts';
-import { findConfigProblems, findHashProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
+import { findConfigProblems, findHashProblems, parseNovaConfig } from '../src/writer/nova-config.ts';
 
 const ALL_USERS = '         0          0 4294967295';
 

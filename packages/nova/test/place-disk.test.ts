@@ -26,8 +26,8 @@ import { noise } from '../../image/test/support/any-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
-import { openPlacer, type PlacerProcess } from '../src/placer/open-placer.ts';
-import { PlacerError } from '../src/placer/placer.ts';
+import { openDiskWriter, type WriterProcess } from '../src/writer/open-disk-writer.ts';
+import { WriterError } from '../src/writer/disk-writer.ts';
 import type { BaseDigests } from '../src/prepare/base-digests.ts';
 import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts';
 import { createBaseImages } from '../src/prepare/base-images.ts';
@@ -38,7 +38,7 @@ import {
   baseImage as baseImageId,
   request,
   snapshot,
-  placerDeps,
+  writerDeps,
 } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
 import { preparerDepsOf } from './support/preparer-deps.ts';
@@ -97,7 +97,7 @@ test('each cluster of two disks is shared, zeroed or data, as its bytes are', ()
 
 describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   let host: NovaHost;
-  let placer: PlacerProcess;
+  let writer: WriterProcess;
   let cache: DiskCache;
   let seeder: TestNode;
   const pathOf = (name: string): string => join(host.nova.instancesPath, name);
@@ -106,14 +106,14 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
 
   beforeEach(async () => {
     host = await createNovaHost();
-    placer = openPlacer(host.nova, placerDeps);
+    writer = openDiskWriter(host.nova, writerDeps);
     seeder = createTestNode();
     cache = await createDiskCache({ ...seeder, clock: systemClock }, { directory: pathOf('cache'), reserveBytes: 0 });
     mkdirSync(lazyMountPath(join(host.nova.baseDirectory, 'quarry')), { recursive: true });
     await Promise.all([host.spawn(), host.lock(snapshot)]);
   });
   afterEach(async () => {
-    await Promise.all([placer.close(), cache.close()]);
+    await Promise.all([writer.close(), cache.close()]);
     await host.remove();
   });
 
@@ -150,7 +150,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     if (baseImage) contents.set((await publish(baseImageId, baseImage)).manifest.id, baseImage);
     const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
     const usual = preparerDepsOf(node, {
-      placer,
+      writer,
       lazyFiles: {
         async open({ manifest: { id: name } }, { directory }) {
           writeFileSync(join(lazyMountPath(directory), name), contents.get(name) ?? '');
@@ -171,7 +171,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
       { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
       async (file, newDisk) => {
         if (error) throw error;
-        await placer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() });
+        await writer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() });
       },
       { signal },
     );
@@ -216,7 +216,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const disk = usedDisk(baseImage, 4 * MIB, 10);
     const fetchedBytes = await prepare(disk, { baseImage, isLazy });
     expect(readFileSync(host.base(baseImageId)).equals(baseImage)).toBe(true);
-    expect(await placer.lookAtBaseImage({ image: baseImageId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
+    expect(await writer.lookAtBaseImage({ image: baseImageId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
     expect(fetchedBytes).toBeLessThanOrEqual(expectAsNova(disk) + CLUSTER);
   });
 
@@ -255,7 +255,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   test("leaves no chunks in the way of Nova's own download if the host's disk is full", async () => {
     const disk = noise(2 * MIB, 23);
     writeFileSync(host.base(baseImageId), disk.subarray(0, MIB));
-    const error = new PlacerError('PLACER_DISK_FULL', 'ENOSPC: no space left on device, write');
+    const error = new WriterError('WRITER_DISK_FULL', 'ENOSPC: no space left on device, write');
     await expect(prepare(disk, { error })).rejects.toBe(error);
     expect(cache.packs.usage().presentBytes).toBe(0);
     await expect.poll(() => readdirSync(join(host.nova.baseDirectory, 'quarry'))).toEqual(['lazy']);
@@ -323,7 +323,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const settings = { instancesPath: host.nova.instancesPath, isLazy: false, readTimeoutMs: 1000 };
     const lazyFiles = { open: () => Promise.reject(new Error('there is no FUSE')) };
     const baseImages = createBaseImages(
-      preparerDepsOf(connect(createTestNode(), [], []), { placer, lazyFiles, settings }),
+      preparerDepsOf(connect(createTestNode(), [], []), { writer, lazyFiles, settings }),
     );
     const options = { snapshot: imageRef(snapshot), lazyObstacle: undefined, signal };
     const providing = limits.map((maxBytes) => baseImages.provide(imageOf(baseImageId), { ...options, maxBytes }));
@@ -338,7 +338,7 @@ interface Conditions {
   readonly isLazy?: boolean;
   readonly isGone?: boolean;
   readonly hasRoom?: boolean;
-  /** The answer of the placer. */
+  /** The answer of the writer. */
   readonly error?: Error;
   /** Delays the pass over the base file. Gets the manifest of the snapshot. */
   readonly beforePass?: (manifest: Manifest) => Promise<void>;

@@ -3,10 +3,10 @@ import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { findLazyMount, findReaderProblems } from '../src/placer/lazy-mount.ts';
-import { findLazyProblems } from '../src/placer/lazy-problems.ts';
-import { findConfigProblems, readNovaConfig } from '../src/placer/nova-config.ts';
-import { followNova, type RunningNova } from '../src/placer/running-nova.ts';
+import { findLazyMount, findReaderProblems } from '../src/writer/lazy-mount.ts';
+import { findLazyProblems } from '../src/writer/lazy-problems.ts';
+import { findConfigProblems, readNovaConfig } from '../src/writer/nova-config.ts';
+import { followNova, type RunningNova } from '../src/writer/running-nova.ts';
 
 const OWN_UID = process.getuid?.() ?? 0;
 const NOVA_LAZY = '/var/lib/nova/instances/_base/quarry/lazy';
@@ -102,7 +102,7 @@ const PROPAGATED = mountLine(51, '0:70', NOVA_LAZY, ' master:9');
 test.for([
   ['both have the mount', PROPAGATED, mountLine(52, '0:70', NOVA_LAZY, ' shared:9'), undefined],
   [
-    'both are in the namespace of the placer',
+    'both are in the namespace of the writer',
     mountLine(50, '0:70', NOVA_LAZY),
     mountLine(50, '0:70', NOVA_LAZY),
     undefined,

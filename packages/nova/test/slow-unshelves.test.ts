@@ -4,7 +4,7 @@ import type { SlowUnshelve } from '@quarry/download/records';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { NovaInstance } from '../src/nova-api.ts';
-import { refusedBySetting } from '../src/placer/placer.ts';
+import { refusedBySetting } from '../src/writer/disk-writer.ts';
 import { asErrorOfBaseImage, REMEDIES, slowBecause } from '../src/slow/causes.ts';
 import { decideCause, type CauseFacts } from '../src/slow/decide-cause.ts';
 import { findLastingCauses } from '../src/doctor/lasting-causes.ts';
@@ -44,8 +44,8 @@ test.for<[string, Partial<CauseFacts>, string, string?]>([
   ['an unknown authority', novaFails('UNABLE_TO_VERIFY_LEAF_SIGNATURE'), 'nova-certificate'],
   ['a certificate for another name', novaFails('ERR_TLS_CERT_ALTNAME_INVALID'), 'nova-certificate'],
   ['a wrong directory of the daemon', { baseDirectory: '/other/_base' }, 'instances-path'],
-  ['a wrong directory of the daemon and the placer', { ...noDisk, ...unlocked }, 'instances-path', 'at-once'],
-  ['a lock that the placer cannot see', unlocked, 'placer', 'at-once'],
+  ['a wrong directory of the daemon and the writer', { ...noDisk, ...unlocked }, 'instances-path', 'at-once'],
+  ['a lock that the writer cannot see', unlocked, 'writer', 'at-once'],
   ['a wrong host name', elsewhere, 'host-name', 'at-once'],
   ['a weak account of the seeder', { error: unsigned('account') }, 'seeder-account', 'at-once'],
   ['a stopped seeder', { error: unsigned('silent') }, 'seeder-down'],

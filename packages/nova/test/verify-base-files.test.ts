@@ -9,7 +9,7 @@ import { CHUNK, publishRawImage } from '../../files/test/lazy/sample-raw-image.t
 import { connect } from '../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
 import { verifyBaseFiles } from '../src/doctor/verify-base-files.ts';
-import { baseFilesOf, lazyTargetOf } from '../src/placer/instance-files.ts';
+import { baseFilesOf, lazyTargetOf } from '../src/writer/instance-files.ts';
 
 async function start() {
   const baseDirectory = await mkdtemp(join(tmpdir(), 'quarry-verify-'));

@@ -1,6 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { waitWhile } from '../src/placer/wait-while.ts';
+import { waitWhile } from '../src/writer/wait-while.ts';
 
 test.for([0, 3, 50, 700, 9000, 119_000, Infinity])(
   'a step after %d ms is seen soon, with few polls',

@@ -8,7 +8,7 @@ import { StormError } from './storm-error.ts';
 import { findCommand } from './toolkit/processes.ts';
 
 const MIB = 2 ** 20;
-/** Private memory of a host's processes in a storm: the daemon and its clients, and with disks also the placer. */
+/** Private memory of a host's processes in a storm: the daemon and its clients, and with disks also the writer. */
 const HOST_BYTES = { image: 60 * MIB, file: 60 * MIB, disk: 120 * MIB } as const;
 
 /** Debian's packages, by the programs that they contain. */

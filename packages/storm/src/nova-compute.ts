@@ -17,7 +17,7 @@ export function basePathOf(instancesPath: string, id: string): string {
   return join(instancesPath, '_base', createHash('sha1').update(id).digest('hex'));
 }
 
-/** Takes the lock of a base file, and holds it until the result is disposed. The placer recognises Nova by it. */
+/** Takes the lock of a base file, and holds it until the result is disposed. The writer recognises Nova by it. */
 export async function acquireLock(
   base: string,
   { clock, signal }: Abortable & { readonly clock: Clock },
@@ -31,8 +31,8 @@ export async function acquireLock(
 }
 
 /**
- * Nova empties the file of its download when the headers arrive, and the placer waits for that. curl writes to another
- * file, so this function does it when the placer has made the file write-only.
+ * Nova empties the file of its download when the headers arrive, and the writer waits for that. curl writes to another
+ * file, so this function does it when the writer has made the file write-only.
  */
 export function openLikeNova(part: string): Disposable {
   const watcher = watch(dirname(part), (_, name) => {
@@ -42,7 +42,7 @@ export function openLikeNova(part: string): Disposable {
       truncateSync(part);
       watcher.close();
     } catch {
-      // The placer has removed the file again.
+      // The writer has removed the file again.
     }
   });
   return { [Symbol.dispose]: () => watcher.close() };

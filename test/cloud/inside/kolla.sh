@@ -56,7 +56,7 @@ ln -s "${VOLUME#/var/lib/}" /var/lib/nova
 container() {
   cat > "/etc/systemd/system/$1.service" <<UNIT
 [Unit]
-After=quarry-files.service quarry-placer.service
+After=quarry-fuse.service quarry-writer.service
 [Service]
 Environment="LAZY_VOLUME=--volume $VOLUME/instances:/var/lib/nova/instances:rslave" MORE_OPTIONS=
 ExecStart=podman run --rm --replace --name $2 --cgroups split --log-driver passthrough --network host --uts host \

@@ -98,16 +98,16 @@ nova_settings() {
 configure_node() {
   local file=$CLOUD/$1/etc/quarry/quarry.d/nova.toml settings
   settings=$(nova_settings "$2")
-  [ -z "$settings" ] || on "$1" systemctl enable -q --now quarry-placer.socket
+  [ -z "$settings" ] || on "$1" systemctl enable -q --now quarry-writer.socket
   if [ "$settings" != "$(cat "$file" 2> /dev/null)" ]; then
     echo "$settings" > "$file"
     on "$1" systemctl restart quarry-node
-    [ -n "$settings" ] || on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
+    [ -n "$settings" ] || on "$1" systemctl disable -q --now quarry-writer.socket quarry-writer.service
   fi
   case $2 in
-    prepared | lazy) on "$1" systemctl enable -q --now quarry-files ;;
-    whole) on "$1" systemctl disable -q --now quarry-files ;;
-    *) on "$1" systemctl disable -q quarry-files ;;
+    prepared | lazy) on "$1" systemctl enable -q --now quarry-fuse ;;
+    whole) on "$1" systemctl disable -q --now quarry-fuse ;;
+    *) on "$1" systemctl disable -q quarry-fuse ;;
   esac
 }
 
@@ -189,8 +189,8 @@ was_prepared() { node_log "$2" "$3" | grep 'prepared the disk' | grep -q "$1"; }
 check_prepared() {
   within 20 was_prepared "$@" ||
     fail "Quarry did not prepare the disk of $1. $(node_log "$2" "$3" | grep 'Nova downloads the whole snapshot')"
-  ! prints "cannot ask the Nova API.*$1" "$2" journalctl -u quarry-placer -o cat --since "$3" ||
-    fail "the placer could not ask Nova about $1"
+  ! prints "cannot ask the Nova API.*$1" "$2" journalctl -u quarry-writer -o cat --since "$3" ||
+    fail "the writer could not ask Nova about $1"
 }
 
 # unshelve_prepared SERVER HOST: unshelves and checks the guest. Fails unless Quarry has prepared the disk.

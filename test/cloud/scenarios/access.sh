@@ -95,7 +95,7 @@ private_authority() {
   on_each "${COMPUTES[*]}" gateway_works
 }
 
-# move_exactly SERVER HOST IMAGE: the disk is prepared, and is thin, so the placer has reached the Nova API.
+# move_exactly SERVER HOST IMAGE: the disk is prepared, and is thin, so the writer has reached the Nova API.
 move_exactly() {
   local since
   shelve "$1"

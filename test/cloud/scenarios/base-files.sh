@@ -69,8 +69,8 @@ whole_base_file() {
 # The host has none of the guest's files. Nova must start the instance over a link that cannot bring them in time.
 # FUNCTION then runs while the guest waits for blocks.
 scenario lazy-boot lazy_boot true
-scenario lazy-boot-kill-all lazy_boot kill_each node files placer seeder
-scenario lazy-boot-kill-repeatedly lazy_boot kill_repeatedly node files placer seeder
+scenario lazy-boot-kill-all lazy_boot kill_each node fuse writer seeder
+scenario lazy-boot-kill-repeatedly lazy_boot kill_repeatedly node fuse writer seeder
 scenario lazy-boot-upgrade lazy_boot upgrade_seeder_and_host
 lazy_boot() {
   local id image

@@ -6,14 +6,14 @@ kolla_host() {
   cat "$CLOUD/kolla"
 }
 
-# set_container_options HOST LINE: the line goes to /etc/default/quarry, and the node and the placer restart.
+# set_container_options HOST LINE: the line goes to /etc/default/quarry, and the node and the writer restart.
 set_container_options() {
   echo "$2" > "$CLOUD/$1/etc/default/quarry"
-  on "$1" systemctl try-restart quarry-node quarry-placer
+  on "$1" systemctl try-restart quarry-node quarry-writer
   wait_for_node "$1"
 }
 
-# Nova's container changes all owners when it starts. The guest still reads through quarry-files at that time.
+# Nova's container changes all owners when it starts. The guest still reads through quarry-fuse at that time.
 scenario lazy-containers-restart
 lazy_containers_restart() {
   local host id image qemu
@@ -22,7 +22,7 @@ lazy_containers_restart() {
   id=$(create "$image" "$host")
   check_lazy "$host" "$image"
   qemu=$(on "$host" pgrep -f "^/usr/bin/qemu-system.*$id")
-  on "$host" systemctl restart quarry-node quarry-placer quarry-files libvirtd ssh
+  on "$host" systemctl restart quarry-node quarry-writer quarry-fuse libvirtd ssh
   restart_nova "$host"
   on "$host" test -d "/proc/$qemu" || fail "the guest has not survived the restart"
   guest_reads "$id" 1050 || fail "the guest gets I/O errors"
@@ -41,26 +41,26 @@ container_lacks_volume() {
   doctor_says "$host" 'the guard against the old disk of a failed unshelve is off'
 }
 
-restore_placer() {
+restore_writer() {
   rm -f "$CLOUD/$1/etc/quarry/quarry.d/path.toml"
-  change_unit "$1" quarry-placer ''
+  change_unit "$1" quarry-writer ''
   set_container_options "$1" ''
 }
 
-# The placer runs on the host, and it and the node know the instances by the host's path. The disk must have Nova's.
-scenario whole-placer-has-another-path
-whole_placer_has_another_path() {
+# The writer runs on the host, and it and the node know the instances by the host's path. The disk must have Nova's.
+scenario whole-writer-has-another-path
+whole_writer_has_another_path() {
   local host id image path user program=/opt/package/usr/lib/quarry
   host=$(kolla_host)
   path=$(on "$host" realpath $INSTANCES)
   user=$(nova_user "$host")
   # shellcheck disable=SC2064 # the variable is local
-  trap "restore_placer $host" EXIT
+  trap "restore_writer $host" EXIT
   on "$host" sh -c 'rm -rf /opt/package; dpkg-deb --extract /shared/quarry.deb /opt/package'
   # podman lets only root enter its storage.
   on "$host" chmod o+x /var/lib/containers{,/storage{,/volumes{,/nova_compute}}}
-  change_unit "$host" quarry-placer "ExecStart=
-ExecStart=setpriv --reuid $user --regid $user --groups quarry $program/bin/node $program/quarry.mjs placer \
+  change_unit "$host" quarry-writer "ExecStart=
+ExecStart=setpriv --reuid $user --regid $user --groups quarry $program/bin/node $program/quarry.mjs writer \
   --nova-set instances_path=$path"
   echo "nova.instancesPath = \"$path\"" > "$CLOUD/$host/etc/quarry/quarry.d/path.toml"
   set_container_options "$host" "OPTIONS='--volume $path:$path'"

@@ -7,14 +7,14 @@ NEW_BYTES=8000000
 
 # An upgrade restarts the node. The scenario upgrade-long-unshelve does that during an unshelve.
 for how in kill-node upgrade; do scenario "shelve-$how" disturb_shelve $how; done
-for how in kill-node kill-placer kill-both restart-placer; do scenario "unshelve-$how" disturb_unshelve $how; done
+for how in kill-node kill-writer kill-both restart-writer; do scenario "unshelve-$how" disturb_unshelve $how; done
 
 disturb() {
   case $2 in
     kill-node) on "$1" systemctl kill -s KILL quarry-node ;;
-    kill-placer) on "$1" systemctl kill -s KILL quarry-placer ;;
-    kill-both) on "$1" systemctl kill -s KILL quarry-node quarry-placer ;;
-    restart-placer) on "$1" systemctl restart quarry-placer ;;
+    kill-writer) on "$1" systemctl kill -s KILL quarry-writer ;;
+    kill-both) on "$1" systemctl kill -s KILL quarry-node quarry-writer ;;
+    restart-writer) on "$1" systemctl restart quarry-writer ;;
     upgrade) install_package "$1" ;;
   esac
 }
@@ -27,9 +27,9 @@ has_passed() { [ "$(link_bytes "$1" "$2")" -gt "$3" ]; }
 # The transfer cannot be complete before the counter of the link reaches END_BYTES. The service must stop before that.
 interrupt() {
   local unit=quarry-node before disturbance
-  if [[ $2 == *-placer || $2 == *-both ]]; then
-    unit=quarry-placer
-    within 30 on "$1" systemctl is-active -q $unit || missed "the placer is not running"
+  if [[ $2 == *-writer || $2 == *-both ]]; then
+    unit=quarry-writer
+    within 30 on "$1" systemctl is-active -q $unit || missed "the writer is not running"
   fi
   before=$(unit_state "$1" $unit)
   disturb "$1" "$2" &

@@ -37,11 +37,11 @@ leave_old_disk() {
   shelve "$id"
 }
 
-# With the placer, the next unshelve on c2 must start the newest disk.
+# With the writer, the next unshelve on c2 must start the newest disk.
 scenario crash-leaves-old-disk-prepared
 crash_leaves_old_disk_prepared() {
   local id image
-  # The placer would add the base image before the disk, so that failure could not happen.
+  # The writer would add the base image before the disk, so that failure could not happen.
   configure_node c2 gateway
   wait_for_node c2
   image=$(new_image)
@@ -53,7 +53,7 @@ crash_leaves_old_disk_prepared() {
   on c2 test -e "$INSTANCES/$id/disk.quarry-stale" || fail "the old disk is gone"
 }
 
-# Without the placer, the next unshelve on c2 must fail and keep the snapshot, until the operator deletes the old disk.
+# Without the writer, the next unshelve on c2 must fail and keep the snapshot, until the operator deletes the old disk.
 scenario crash-leaves-old-disk-gateway
 crash_leaves_old_disk_gateway() {
   local id image copy

@@ -3,9 +3,9 @@ SMALL=/srv/small
 
 # without_quarry HOST COMMAND...: runs the command while Quarry has no file open, and Nova reserves no disk space.
 without_quarry() {
-  on "$1" systemctl stop quarry-node quarry-placer.socket quarry-placer quarry-files
+  on "$1" systemctl stop quarry-node quarry-writer.socket quarry-writer quarry-fuse
   on "$@"
-  on "$1" systemctl start quarry-files quarry-placer.socket quarry-node
+  on "$1" systemctl start quarry-fuse quarry-writer.socket quarry-node
   on "$1" crudini --del "$(nova_directory "$1")/nova.conf" DEFAULT reserved_host_disk_mb
   wait_for_node "$1"
   reserve_disk "$1"
@@ -86,7 +86,7 @@ guests_fill_the_disk() {
   check_disk "${IDS[0]}"
   echo "TIMING With 320 MiB of room, the disk is prepared with $((($(store_bytes) - before) >> 20)) MiB from the store"
   delete_server "${IDS[0]}"
-  on c1 systemctl stop quarry-placer.socket quarry-placer
+  on c1 systemctl stop quarry-writer.socket quarry-writer
   unshelve "${IDS[1]}" c1
   check_disk "${IDS[1]}"
 }

@@ -19,7 +19,7 @@ scenario join-fast-unshelve
 join_fast_unshelve() {
   local id snapshot command file=$CLOUD/c2/etc/quarry/quarry.d/join.toml
   configure_node c2 gateway
-  on c2 systemctl stop quarry-files
+  on c2 systemctl stop quarry-fuse
   cp "$file" "$CLOUD/join.toml"
   # shellcheck disable=SC2064 # the variable is local
   trap "cp $CLOUD/join.toml $file" EXIT

@@ -32,7 +32,7 @@ lazy_chown_of_nova() {
   [ -z "$(on c1 find $INSTANCES -user quarry)" ] || fail "the daemon owns a name in $INSTANCES"
   for mib in 1050 1052; do
     on c1 chown -R "$(nova_user c1)" $INSTANCES/_base
-    on c1 systemctl restart quarry-node quarry-files
+    on c1 systemctl restart quarry-node quarry-fuse
     guest_reads "$id" $mib || fail "the guest gets I/O errors"
     fast_link c1
     check_base c1 "$image" padded.raw
@@ -52,7 +52,7 @@ lazy_chmod_of_nova() {
   check_base c1 "$image" padded.raw
 }
 
-# A guest reads through quarry-files until its next hard reboot, also when its file is complete.
+# A guest reads through quarry-fuse until its next hard reboot, also when its file is complete.
 scenario lazy-users-are-named
 lazy_users_are_named() {
   local id image
@@ -64,14 +64,14 @@ lazy_users_are_named() {
   prints "$id" c1 quarry status || fail "status does not name the instance"
   trap 'on c1 quarry undrain' EXIT
   prints "$id" c1 quarry drain --yes || fail "drain does not name the instance"
-  if on c1 systemctl stop quarry-files; then fail "quarry-files was stopped below a guest"; fi
-  prints "$id" c1 journalctl -u quarry-files -n 20 || fail "the refusal does not name the instance"
+  if on c1 systemctl stop quarry-fuse; then fail "quarry-fuse was stopped below a guest"; fi
+  prints "$id" c1 journalctl -u quarry-fuse -n 20 || fail "the refusal does not name the instance"
   guest_reads "$id" 1052 || fail "the refused stop has cut off the guest"
   # Root can still force the end of the mount.
   on c1 umount --force $INSTANCES/_base/quarry/lazy || true
   wait_until 60 prints 'I/O errors' c1 quarry doctor --quick
   hard_reboot "$id"
-  on c1 systemctl stop quarry-files
+  on c1 systemctl stop quarry-fuse
 }
 
 # The controller reboots, and a read waits for it. If the operator has chosen a short timeout, the error is reported.
@@ -104,7 +104,7 @@ lazy_read_freezes_nova() {
   fetch_base c1 "$image"
   check_lazy c1 "$image"
   stop_node c1
-  on c1 systemctl restart quarry-files # This empties its cache.
+  on c1 systemctl restart quarry-fuse # This empties its cache.
   on c1 dd if="$(base_of "$image")" iflag=nocache count=0 status=none
   id=$(begin_create "$image" c1)
   settle "$id" ACTIVE
@@ -125,7 +125,7 @@ lazy_resize_copies_short_file() {
   on controller systemctl stop quarry-seeder
   WHO=admin act "$id" "{migrate: {host: \"$host\"}}"
   wait_until $ACTION_SECONDS has_status "$id" ERROR
-  prints 'copy to another host is refused' "$source" journalctl -u quarry-files -n 5 || missed "Nova did not copy the file"
+  prints 'copy to another host is refused' "$source" journalctl -u quarry-fuse -n 5 || missed "Nova did not copy the file"
   on "$host" test ! -e "$(base_of "$image")" || fail "Nova has kept a part of the base file"
   on controller systemctl start quarry-seeder
   fast_link "$source"
@@ -160,7 +160,7 @@ lazy_node_loses_data() {
   check_lazy c1 "$image"
   stop_node c1
   on c1 find /var/lib/quarry -mindepth 1 -maxdepth 1 ! -name '*.key' -exec rm -rf {} +
-  on c1 systemctl restart quarry-files
+  on c1 systemctl restart quarry-fuse
   start_node c1
   guest_reads "$id" 1050 || fail "the guest gets I/O errors"
   fast_link c1

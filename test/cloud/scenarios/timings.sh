@@ -174,7 +174,7 @@ node_read_mib() { on "$1" sh -c 'cat /proc/$(systemctl show -P MainPID quarry-no
 measure_copy() {
   local id snapshot read_mib
   {
-    on c1 systemctl restart quarry-node quarry-placer
+    on c1 systemctl restart quarry-node quarry-writer
     wait_for_node c1
     id=$(create "$1" c1 big)
     stop_guest "$id"

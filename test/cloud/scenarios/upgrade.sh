@@ -1,5 +1,5 @@
 # Upgrades the hosts one after the other during unshelves, and removes and installs the package. No action may fail.
-UNITS=(quarry-{seeder,node,standby,placer,files}.service quarry-{gateway,placer}.socket)
+UNITS=(quarry-{seeder,node,standby,writer,fuse}.service quarry-{gateway,writer}.socket)
 
 installed_version() { on "$1" quarry --version; }
 versions_seen_by() { on "$1" quarry status --json | jq -r '[.versions[].version] | join(" ")'; }
@@ -113,7 +113,7 @@ check_removal_is_refused() {
 scenario lazy-reinstall
 lazy_reinstall() {
   local id
-  on c1 systemctl start quarry-placer
+  on c1 systemctl start quarry-writer
   on_each "${COMPUTES[*]}" check_removal_is_refused
   on_each "${COMPUTES[*]}" set_endpoint ''
   on_each "${HOSTS[*]}" reinstall

@@ -103,11 +103,11 @@ async function startHost(
   joining: readonly string[],
 ) {
   const instances = join(root, `${name}-instances`);
-  const socket = join(root, `${name}-placer`);
+  const socket = join(root, `${name}-writer`);
   await mkdir(join(instances, '_base'), { recursive: true });
-  const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
-  stoppedLater(startProcess('the placer', [process.execPath, daemonScript, ...words]));
-  const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-placer', socket];
+  const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
+  stoppedLater(startProcess('the writer', [process.execPath, daemonScript, ...words]));
+  const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket];
   const startNode = () => startGatewayNode(cluster, name, glanceUrl, [...joining, ...flags]);
   let node = await startNode();
   return {

@@ -1,4 +1,4 @@
-// A placer and `quarry files`, so that a node makes lazy base files. This process sends the requests of Nova.
+// A writer and `quarry fuse`, so that a node makes lazy base files. This process sends the requests of Nova.
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { lstat, mkdir, readFile, readlink, rename } from 'node:fs/promises';
@@ -44,15 +44,15 @@ export function rawImageOf(bytes: Buffer): GlanceImage {
 export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: string): Promise<LazyHost> {
   const data = join(root, name);
   const instances = `${data}-instances`;
-  const placer = `${data}-placer.sock`;
+  const writer = `${data}-writer.sock`;
   await mkdir(data, { recursive: true, mode: 0o700 });
   await mkdir(join(instances, '_base'), { recursive: true });
   const fuse = await createFuseHost();
-  fuse.spawn(...quarry, 'placer', '--listen', placer, '--nova-set', `instances_path=${instances}`).stderr?.resume();
-  await fuse.startService('files', '--data', data, '--unshelve-instances', instances);
-  await until(() => existsSync(placer));
+  fuse.spawn(...quarry, 'writer', '--listen', writer, '--nova-set', `instances_path=${instances}`).stderr?.resume();
+  await fuse.startService('fuse', '--data', data, '--unshelve-instances', instances);
+  await until(() => existsSync(writer));
   return {
-    flags: ['--unshelve-base-files', 'lazy', '--unshelve-instances', instances, '--unshelve-placer', placer],
+    flags: ['--unshelve-base-files', 'lazy', '--unshelve-instances', instances, '--unshelve-writer', writer],
     async open(node, image) {
       const base = basePathOf(instances, image);
       const lazyName = await fetchLink(`${node.url}/v2/images/${image}`, base);

@@ -15,9 +15,9 @@ import { startGatewayNode } from './gateway-node.ts';
 import { startGlanceSeeder } from './glance-seeder.ts';
 
 interface SiteOptions {
-  /** Options of Node.js for all daemons and the placer. */
+  /** Options of Node.js for all daemons and the writer. */
   readonly nodeFlags: readonly string[];
-  /** Whether `quarry files` runs. That needs root. */
+  /** Whether `quarry fuse` runs. That needs root. */
   readonly hasFuse?: boolean;
   /** Further flags of the host that prepares disks. */
   readonly hostFlags?: readonly string[];
@@ -66,24 +66,24 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   /** Starts a host that prepares disks. `directory` gets its instances. */
   const startCompute = async (name: string, directory: string, moreFlags: readonly string[] = []) => {
     const instances = join(directory, 'instances');
-    const socket = join(directory, 'placer.sock');
+    const socket = join(directory, 'writer.sock');
     await mkdir(join(instances, '_base'), { recursive: true });
-    const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
+    const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
     words.push('--unshelve-nova', api.url);
-    const placer = started(startProcess('the placer', [process.execPath, ...command, ...words], { prefix }));
-    const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
+    const writer = started(startProcess('the writer', [process.execPath, ...command, ...words], { prefix }));
+    const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-writer', socket];
     const node = await startGatewayNode(cluster, name, glance.url, [...seeder.joining, ...flags, ...moreFlags]);
-    await fuse?.startService('files', '--data', node.directory, '--unshelve-instances', instances);
-    return { node, placer, compute: nova.at(node.url, identity, { DEFAULT: { instances_path: instances } }) };
+    await fuse?.startService('fuse', '--data', node.directory, '--unshelve-instances', instances);
+    return { node, writer, compute: nova.at(node.url, identity, { DEFAULT: { instances_path: instances } }) };
   };
-  const { node, placer, compute } = await startCompute('unshelving', root, hostFlags);
+  const { node, writer, compute } = await startCompute('unshelving', root, hostFlags);
   return {
     root,
     glance,
     seeder,
     shelving,
     node,
-    placer,
+    writer,
     compute,
     apiChanges,
     startCompute,

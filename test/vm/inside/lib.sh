@@ -57,18 +57,18 @@ expect_quiet_gateway() {
   local image guest snapshot
   image=$(seeded "$1") guest=$(new_id)
   rm -f /etc/quarry/quarry.d/lazy.toml
-  systemctl stop quarry-node quarry-placer.socket quarry-placer
+  systemctl stop quarry-node quarry-writer.socket quarry-writer
   umount --recursive --lazy --quiet $INSTANCES $INSTANCES/_base/quarry/lazy
-  systemctl disable -q --now quarry-files
+  systemctl disable -q --now quarry-fuse
   mount "${@:3}" $INSTANCES
   [ "$(stat -c %U $INSTANCES)" = nova ] || chown nova: $INSTANCES
   mark
   expect 'the host joins' join_cluster
   expect '... and gets the reason once' test "$(grep -c "$2" /run/answer)" = 1
-  systemctl start quarry-files # as Ansible does, or an earlier installation at each boot
+  systemctl start quarry-fuse # as Ansible does, or an earlier installation at each boot
   pause 8
-  expect 'quarry-files ends, and neither fails nor restarts' \
-    test "$(systemctl show -P ActiveState,NRestarts quarry-files | sort | xargs)" = '0 inactive'
+  expect 'quarry-fuse ends, and neither fails nor restarts' \
+    test "$(systemctl show -P ActiveState,NRestarts quarry-fuse | sort | xargs)" = '0 inactive'
   expect 'Nova makes a disk' nova spawn "$guest" "$image"
   snapshot=$(change_and_shelve "$guest" "$image")
   nova spawn "$guest" "$snapshot" "$image" > /dev/null

@@ -17,7 +17,7 @@ const groups: Readonly<Record<string, readonly string[]>> = {
     'dependents',
     'remove-images',
   ],
-  'Started by systemd:': ['standby', 'placer', 'files', 'base-directory'],
+  'Started by systemd:': ['standby', 'writer', 'fuse', 'base-directory'],
 };
 const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain' };
 

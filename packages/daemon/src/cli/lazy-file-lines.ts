@@ -14,7 +14,7 @@ export function lazyFileLines(files: readonly LazyFileSummary[]): string[] {
   ]);
 }
 
-/** Names the guests and programs that read through `quarry files`. */
+/** Names the guests and programs that read through `quarry fuse`. */
 export function lazyReaderLines({ open }: LazyReaders): string[] {
   return open.map((reader) => `${reader} reads through Quarry until it is stopped or migrated`);
 }

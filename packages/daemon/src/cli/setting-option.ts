@@ -2,7 +2,7 @@ import { Option } from 'commander';
 import type { ConfigKey } from '../config/config.ts';
 import { flag as trueOrFalse, textList, type Setting } from '../config/value-kind.ts';
 
-/** The flag of a setting. An ordinary option can have the same name, such as `--listen` of the placer. */
+/** The flag of a setting. An ordinary option can have the same name, such as `--listen` of the writer. */
 export class SettingOption extends Option {
   readonly key: ConfigKey;
   readonly isList: boolean;

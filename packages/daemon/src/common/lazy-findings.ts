@@ -11,13 +11,13 @@ export function lazyFindings(files: readonly LazyFileSummary[], { failed, unserv
     add(
       'error',
       `I/O errors on a lazy file have hit ${failed.join(', ')}`,
-      '"journalctl -u quarry-files" has the cause. Repair it, then hard-reboot each of these instances.',
+      '"journalctl -u quarry-fuse" has the cause. Repair it, then hard-reboot each of these instances.',
     );
   if (unserved.length > 0)
     add(
       'error',
       `no process serves the lazy files of ${unserved.join(', ')}`,
-      'Run "systemctl start quarry-files". Until then, reads wait or fail.',
+      'Run "systemctl start quarry-fuse". Until then, reads wait or fail.',
     );
   for (const { name, instances, problem, isForged } of files) {
     const users = instances.length > 0 ? ` (instances: ${instances.join(', ')})` : '';

@@ -5,7 +5,7 @@ export interface NovaSection {
   readonly url: string;
   readonly baseFiles: 'auto' | 'whole' | 'lazy';
   readonly instancesPath: string;
-  readonly placer: string;
+  readonly writer: string;
 }
 
 /** The configuration must have the settings of all features. */

@@ -1,7 +1,7 @@
 import { readdir, realpath } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
-import { createBaseDigests, createNovaFileNames, createPlacerClient, type Placer } from '@quarry/nova';
+import { createBaseDigests, createNovaFileNames, createWriterClient, type DiskWriter } from '@quarry/nova';
 import { createComparisons, errorCode, isTimeout, makeDirectory, messageOf, openFileLimit } from '@quarry/runtime';
 import { unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
@@ -53,8 +53,8 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
       fault && `the cache does not work, so Nova gets its images from Glance until it does: ${fault}`,
     );
   const nova = novaSectionOf(config);
-  const placer: Placer = createPlacerClient({ socketPath: nova.placer });
-  const fileNames = createNovaFileNames({ placer, clock }, resolve(nova.instancesPath));
+  const writer: DiskWriter = createWriterClient({ socketPath: nova.writer });
+  const fileNames = createNovaFileNames({ writer, clock }, resolve(nova.instancesPath));
   const comparisons = createComparisons(clock);
   const cacheDeps = {
     fileNames,
@@ -82,7 +82,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     cacheDirectory,
     /** The free space below which the cache writes nothing. */
     reserveBytes: cacheDefaults.reserveBytes,
-    placer,
+    writer,
     fileNames,
     cache: cache.packs,
     catalog: cache.images,

@@ -89,9 +89,9 @@ test('nobody else can open the socket, not even in the moment before its mode is
 test.each([
   { ofDirectory: 0o777, ofSocket: 0o700 },
   { ofDirectory: 0o2777, ofSocket: 0o770 },
-])("only a setgid directory opens the placer's socket to its group (%#)", async ({ ofDirectory, ofSocket }) => {
+])("only a setgid directory opens the writer's socket to its group (%#)", async ({ ofDirectory, ofSocket }) => {
   const server = http.createServer();
-  const path = join(directory, 'placer');
+  const path = join(directory, 'writer');
   await chmod(directory, ofDirectory);
   await listenForGroup(server, path);
   const { mode } = await stat(path);

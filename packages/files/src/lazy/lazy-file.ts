@@ -153,7 +153,7 @@ export class LazyFile {
     if ((await exists(path)) || this.isComplete) return;
     const head = await this.read({ from: 0, to: Math.min(headBytes, rawImage.manifest.imageBytes) }, options);
     const [format] = findFormats(Buffer.from(head));
-    // `quarry files` would answer with an I/O error.
+    // `quarry fuse` would answer with an I/O error.
     if (format !== undefined) throw new Error(`its disk looks like an image of the format ${format}`);
     await this.#deps.fileNames.replace(path, head);
   }
@@ -189,7 +189,7 @@ export class LazyFile {
     await fileNames.remove(lazyInfoPath(directory, this.#name));
     await fileNames.remove(lazyHeadPath(directory, this.#name));
     await fileNames.remove(lazyPacksPath(directory, this.#name));
-    // `quarry files` removes the complete file after its last reader.
+    // `quarry fuse` removes the complete file after its last reader.
     await this.#deps.states.remove(this.state);
   }
 
@@ -263,7 +263,7 @@ export class LazyFile {
   }
 
   /**
-   * A crash or an error in `add` can leave an owner without `NAME.json`. That owner gets no link, and `quarry files`
+   * A crash or an error in `add` can leave an owner without `NAME.json`. That owner gets no link, and `quarry fuse`
    * would remove the complete file. Resolves to whether the file has only such owners.
    */
   async #dropUnannounced(options: Abortable): Promise<boolean> {

@@ -37,7 +37,7 @@ export const lazyId = (name: string, directory: string): string => `${name}-${sh
 export const LAZY_PIN_PREFIX = 'lazy:';
 
 export interface LazyStates {
-  /** Loads all states, or `only` one. Never rejects. A damaged state is renamed, so the placer removes its links. */
+  /** Loads all states, or `only` one. Never rejects. A damaged state is renamed, so the writer removes its links. */
   load(directory: string, onError: (error: unknown) => void, only?: string): Promise<LazyState[]>;
   /** Resolves when the state is on the disk. */
   save(state: LazyState): Promise<void>;

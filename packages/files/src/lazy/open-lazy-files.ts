@@ -1,6 +1,6 @@
 /**
  * Opens the parts in `lazy/`.
- *   lazy-socket      receives the reads of `quarry files`
+ *   lazy-socket      receives the reads of `quarry fuse`
  *   lazy-file        reads and fills an `ImageFile`, and gives the complete file to its owners
  *   lazy-state       is what survives a restart
  */

@@ -47,7 +47,7 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
     for (const name of names.filter((each) => each.includes('.')))
       await shareFile(join(pathOf(directory, path), name), nova, uid);
   }
-  // `quarry files` changes names as the owner of this directory, and must not stay root.
+  // `quarry fuse` changes names as the owner of this directory, and must not stay root.
   await setOwner(directory, { uid: nova.uid === ROOT ? uid : nova.uid, gid: nova.gid }, DIRECTORY_MODE);
 }
 
@@ -59,10 +59,10 @@ export async function isProvided(directory: string): Promise<boolean> {
 
 /** A copy to a new disk drops the list of a file, and a `chmod` limits it. A base file (two names) needs none. */
 async function shareFile(path: string, nova: Owner, uid: number): Promise<void> {
-  // The placer may have removed the file meanwhile.
+  // The writer may have removed the file meanwhile.
   await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK).catch(() => undefined);
   if (!file) return;
-  // Nothing waits from here on. Otherwise the placer could take the file for `_base`, and check its mode too early.
+  // Nothing waits from here on. Otherwise the writer could take the file for `_base`, and check its mode too early.
   const found = fstatSync(file.fd);
   if (!found.isFile() || found.uid !== nova.uid) return;
   if (found.nlink > 1 && found.mode & OTHERS_READ) return;

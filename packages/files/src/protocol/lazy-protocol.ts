@@ -1,5 +1,5 @@
 /**
- * What the daemon and the server `quarry files` agree on. These files are in the directory of lazy files:
+ * What the daemon and the server `quarry fuse` agree on. These files are in the directory of lazy files:
  *
  * - `NAME.json` is a `LazyFileInfo`. The daemon writes it atomically. The lazy file exists as long as this file does.
  * - `NAME.raw` is a hard link to the complete file. A server reads it without the daemon.
@@ -49,6 +49,6 @@ export const lazyPacksPath = (directory: string, name: string): string => join(d
 export const lazyStatePath = (directory: string, name: string): string => join(directory, `${name}.state`);
 export const readerReportPath = (directory: string, mountPath: string): string =>
   join(directory, `${createHash('sha256').update(mountPath).digest('hex').slice(0, 16)}.readers`);
-/** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
+/** Where `quarry fuse` mounts its file system. Each lazy file appears there under its name. */
 export const lazyMountPath = (directory: string): string => join(directory, 'lazy');
 export const lazySocketPath = (controlSocket: string): string => join(dirname(controlSocket), 'lazy.sock');

@@ -63,7 +63,7 @@ test('each read has the bytes of the raw image, and each owner gets the file, wh
     'delete',
     'evict',
     'isCacheFailing',
-    'isPlacerAway',
+    'isWriterAway',
     'seeder',
     'mayFill',
   );
@@ -81,14 +81,14 @@ test('each read has the bytes of the raw image, and each owner gets the file, wh
       else if (step === 'seeder') world.isSeederAway = true;
       else world[step] = !world[step];
       const wanted = rawImage.bytes.subarray(offset, offset + length);
-      // As `quarry files` does, after the daemon has released the file.
+      // As `quarry fuse` does, after the daemon has released the file.
       const readRaw = async () =>
         (await readFile(join(host.directory, `${name}.raw`))).subarray(offset, offset + length);
       const reading = host.read(name, offset, wanted.length).catch(readRaw);
       setTimeout(() => (world.isSeederAway = false), 5);
       expect((await reading).equals(wanted)).toBe(true);
     }
-    Object.assign(world, { mayFill: true, isCacheFailing: false, isPlacerAway: false });
+    Object.assign(world, { mayFill: true, isCacheFailing: false, isWriterAway: false });
     await untilGone(host);
     for (const label of ['one', 'two'])
       expect((await readFile(join(host.root, label))).equals(rawImage.bytes)).toBe(true);

@@ -37,7 +37,7 @@ export async function createLazyHost(seeder: TestNode) {
     /** The value of `skippedMs` when the links were first abandoned. */
     abandonedAtMs: undefined as number | undefined,
     isCacheFailing: false,
-    isPlacerAway: false,
+    isWriterAway: false,
     /** A `chmod` has taken the right to write the file. */
     isClosedToDaemon: false,
     /** QEMU owns the complete file, so Linux refuses a second name for it. */
@@ -142,7 +142,7 @@ export async function createLazyHost(seeder: TestNode) {
     );
     files.onComplete(directory, {
       async replaceLink({ label, path }) {
-        if (world.isPlacerAway) throw new Error('the placer does not answer');
+        if (world.isWriterAway) throw new Error('the writer does not answer');
         await rename(path, join(root, label));
         return true;
       },

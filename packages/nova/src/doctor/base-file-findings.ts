@@ -1,7 +1,7 @@
 /** Explains the result of `verify-base-files.ts`. The command runs this, because the daemon may not read disks. */
 import { dirname } from 'node:path';
 import { counted, messageOf } from '@quarry/runtime';
-import { findInstancesOn } from '../placer/instance-files.ts';
+import { findInstancesOn } from '../writer/instance-files.ts';
 import type { Finding } from './finding.ts';
 
 export interface BaseFileVerdict {

@@ -4,8 +4,8 @@ import { join, resolve } from 'node:path';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { readMounts } from '@quarry/runtime/linux';
-import { ownDirectoryIn } from '../placer/instance-files.ts';
-import type { HostProblem, Placer } from '../placer/placer.ts';
+import { ownDirectoryIn } from '../writer/instance-files.ts';
+import type { HostProblem, DiskWriter } from '../writer/disk-writer.ts';
 import type { Finding } from './finding.ts';
 
 interface Host {
@@ -17,17 +17,17 @@ interface Host {
 
 /** For `quarry doctor`: whether this host is fit for whole base files, and for lazy ones if they are on. */
 export async function checkBaseFiles(
-  placer: Pick<Placer, 'status'>,
+  writer: Pick<DiskWriter, 'status'>,
   { isLazy, preparesDisks, baseDirectory }: Host,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   const problems: HostProblem[] = [];
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
-  const status = await placer.status(options).catch((error: unknown) => {
+  const status = await writer.status(options).catch((error: unknown) => {
     options.signal?.throwIfAborted();
     add(
       messageOf(error),
-      'Run "systemctl enable --now quarry-placer.socket". The log is in "journalctl -u quarry-placer".',
+      'Run "systemctl enable --now quarry-writer.socket". The log is in "journalctl -u quarry-writer".',
     );
   });
   problems.push(...(status?.problems ?? []));
@@ -69,7 +69,7 @@ function findingsOf(effect: string, problems: readonly HostProblem[]): readonly 
   }));
 }
 
-/** The placer creates the files. The daemon must list them, and its unit must not make them read-only. */
+/** The writer creates the files. The daemon must list them, and its unit must not make them read-only. */
 async function checkUsable(directory: string): Promise<void> {
   await access(directory, constants.R_OK | constants.X_OK);
   const real = `${await realpath(directory)}/`;

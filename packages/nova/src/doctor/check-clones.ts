@@ -7,7 +7,7 @@ import type { Finding } from './finding.ts';
 
 interface Directories {
   readonly cacheDirectory: string;
-  /** `_base/quarry`. Only the placer creates names there. */
+  /** `_base/quarry`. Only the writer creates names there. */
   readonly novaDirectory: string;
 }
 
@@ -17,7 +17,7 @@ export async function checkClones(
   directories: Directories,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
-  // Other checks report a cache or a placer that does not work.
+  // Other checks report a cache or a writer that does not work.
   const isCloned = await unlessAborted(tryClone(fileNames, directories), options).catch(() => undefined);
   options.signal?.throwIfAborted();
   if (isCloned === undefined) return [];

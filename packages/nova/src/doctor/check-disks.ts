@@ -3,13 +3,13 @@ import { join } from 'node:path';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
-import type { Placer } from '../placer/placer.ts';
+import type { DiskWriter } from '../writer/disk-writer.ts';
 import { slowByNovaError } from '../slow/causes.ts';
 import type { Finding } from './finding.ts';
 
 /** For `quarry doctor`: what the disks of unshelved instances need besides base files. */
 export async function checkDisks(
-  { placer, nova }: { readonly placer: Pick<Placer, 'status' | 'checkApi'>; readonly nova: Pick<NovaApi, 'check'> },
+  { writer, nova }: { readonly writer: Pick<DiskWriter, 'status' | 'checkApi'>; readonly nova: Pick<NovaApi, 'check'> },
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   const findings: Finding[] = [];
@@ -18,10 +18,10 @@ export async function checkDisks(
     const message = `unshelved instances need a full download: ${reason}`;
     findings.push({ check: 'unshelve', level: 'warning', message, advice });
   };
-  const status = await placer.status(options).catch(() => undefined); // the check of base files has the reason
+  const status = await writer.status(options).catch(() => undefined); // the check of base files has the reason
   if (status?.problems.some(({ isPermanent }) => isPermanent)) return [];
   if (status?.problems.length !== 0)
-    warn('the placer cannot write base files', 'This ends with the other warning about the placer or its files.');
+    warn('the writer cannot write base files', 'This ends with the other warning about the writer or its files.');
   await nova.check(options).catch((error: unknown) => {
     const { reason, remedy } = slowByNovaError(error);
     warn(reason, remedy);
@@ -34,22 +34,22 @@ export async function checkDisks(
     );
   if (findings.length > 0) return findings;
   try {
-    await placer.checkApi(options);
+    await writer.checkApi(options);
   } catch (error) {
     options.signal?.throwIfAborted();
-    return [placerApiFinding(error)];
+    return [writerApiFinding(error)];
   }
   const message = 'disks of unshelved instances can be prepared on this host';
   return [{ check: 'unshelve', level: 'ok', message, advice: '' }];
 }
 
-function placerApiFinding(error: unknown): Finding {
+function writerApiFinding(error: unknown): Finding {
   return {
     check: 'unshelve',
     level: 'warning',
-    message: `the placer cannot ask the Nova API, so unshelves are slow, and fail if an earlier one has left a disk here: ${messageOf(error)}`,
+    message: `the writer cannot ask the Nova API, so unshelves are slow, and fail if an earlier one has left a disk here: ${messageOf(error)}`,
     advice:
-      'Set nova.url and origin.caFile in /etc/quarry, and let the placer read these files. It does not get the flags of the daemon.',
+      'Set nova.url and origin.caFile in /etc/quarry, and let the writer read these files. It does not get the flags of the daemon.',
   };
 }
 

@@ -6,7 +6,7 @@ import { isSuccess } from '@quarry/content';
 import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
 import type { AbortOptions } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
-import type { Placer } from '../placer/placer.ts';
+import type { DiskWriter } from '../writer/disk-writer.ts';
 import { describeSetup } from '../slow/causes.ts';
 import type { Finding } from './finding.ts';
 
@@ -29,12 +29,12 @@ export function findLastingCauses(records: readonly Ended[], wallMs: number): Sl
 
 /** For `quarry doctor` and `quarry status`. A cause no longer counts when the settings of this host have changed. */
 export async function checkLastingCauses(
-  { placer, nova }: { readonly placer: Pick<Placer, 'status'>; readonly nova: Pick<NovaApi, 'url'> },
+  { writer, nova }: { readonly writer: Pick<DiskWriter, 'status'>; readonly nova: Pick<NovaApi, 'url'> },
   causes: readonly SlowUnshelve[],
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   if (causes.length === 0) return [];
-  const status = await placer.status(options).catch(() => undefined); // the check of base files has the reason
+  const status = await writer.status(options).catch(() => undefined); // the check of base files has the reason
   return causes
     .filter(({ setup }) => setup === undefined || !status || setup === describeSetup(nova, status))
     .map(({ reason, remedy }) => ({

@@ -15,7 +15,7 @@ import {
   lazyNameAt,
   listBaseFiles,
   ownDirectoryIn,
-} from '../placer/instance-files.ts';
+} from '../writer/instance-files.ts';
 import { compareDisks, digestsOfRawImage } from '../prepare/compare-disks.ts';
 import { digestFile } from '../prepare/digest-file.ts';
 import type { BaseFileVerdict } from './base-file-findings.ts';

@@ -3,8 +3,8 @@ import { lstat, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { counted, errorCode, setRecent, type Clock } from '@quarry/runtime';
 import { isInstanceId } from '../prepare/decide.ts';
-import { baseFilesOf, ignoreMissing, listBaseFiles, listInstances } from '../placer/instance-files.ts';
-import { findNetworkFileSystem } from '../placer/nova-config.ts';
+import { baseFilesOf, ignoreMissing, listBaseFiles, listInstances } from '../writer/instance-files.ts';
+import { findNetworkFileSystem } from '../writer/nova-config.ts';
 import type { Finding } from './finding.ts';
 
 export interface NovaUse {

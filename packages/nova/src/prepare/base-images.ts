@@ -5,7 +5,7 @@ import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
-import type { BaseFile } from '../placer/placer.ts';
+import type { BaseFile } from '../writer/disk-writer.ts';
 import { openBase } from './base-digests.ts';
 import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
 import { findFormatObstacle } from './decide.ts';
@@ -85,9 +85,9 @@ export function createBaseImages(deps: PreparerDeps): BaseImages {
 }
 
 async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
-  const { placer, clock } = deps;
+  const { writer, clock } = deps;
   for (let hasAdded = false; ; ) {
-    const state = await placer.lookAtBaseImage({ image: image.ref, diskFormat: image.diskFormat }, options);
+    const state = await writer.lookAtBaseImage({ image: image.ref, diskFormat: image.diskFormat }, options);
     if (state.kind === 'file') return await describeFile(deps, state.path);
     if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
     if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);
@@ -100,7 +100,7 @@ async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOpti
 }
 
 async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions) {
-  const { placer, clock, observer } = deps;
+  const { writer, clock, observer } = deps;
   const startedAtMs = clock.now();
   const beganWallMs = clock.wallMs();
   const obstacle = findFormatObstacle(image);
@@ -111,7 +111,7 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
     const path = join(novaLazyDirectory(deps.settings.instancesPath), file.name);
     const findDigests = () => describeRawImage(deps, wanted.rawImage, options);
     if (!file.isLazy) await deps.baseDigests.learn(path, beganWallMs, findDigests);
-    isAdded = await placer.addBase(file, options);
+    isAdded = await writer.addBase(file, options);
   };
   const provided = await provideBaseFile(deps, wanted, place, options);
   if (isAdded) observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });

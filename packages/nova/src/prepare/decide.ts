@@ -1,6 +1,6 @@
 import type { GlanceImage } from '@quarry/gateway';
 import type { NovaInstance } from '../nova-api.ts';
-import type { Download } from '../placer/placer.ts';
+import type { Download } from '../writer/disk-writer.ts';
 import { findUnshelveObstacle } from '../unshelve-obstacle.ts';
 
 const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;

@@ -55,5 +55,5 @@ export function createDeclines({ clock, logger, observer }: PreparerDeps): Decli
 
 function levelOf(reason: unknown): 'warn' | 'info' {
   const code = errorCode(reason);
-  return code === 'PLACER_NO_DOWNLOAD' || code === 'PLACER_FAILED' || code === 'PLACER_DISK_FULL' ? 'warn' : 'info';
+  return code === 'WRITER_NO_DOWNLOAD' || code === 'WRITER_FAILED' || code === 'WRITER_DISK_FULL' ? 'warn' : 'info';
 }

@@ -2,8 +2,8 @@ import { join } from 'node:path';
 import type { PreparedDisks } from '@quarry/gateway';
 import { within, type Clock } from '@quarry/runtime';
 import { createNovaApi, NOVA_ANSWER_MS } from '../nova-api.ts';
-import { baseFilesOf } from '../placer/instance-files.ts';
-import { isPlacedFor } from '../placer/placed-bases.ts';
+import { baseFilesOf } from '../writer/instance-files.ts';
+import { isPlacedFor } from '../writer/placed-bases.ts';
 import { isInstanceId } from './decide.ts';
 import { refuseStaleDisk } from './refuse-stale-disk.ts';
 
@@ -14,7 +14,7 @@ interface GuardSettings {
 }
 
 /**
- * Prepares nothing, and needs neither the node nor the placer. It refuses a snapshot if Nova would start a stale disk
+ * Prepares nothing, and needs neither the node nor the writer. It refuses a snapshot if Nova would start a stale disk
  * instead, and it completes a download that an earlier process has replaced with a base file. `novaUrl` may be empty.
  */
 export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }: GuardSettings): PreparedDisks {

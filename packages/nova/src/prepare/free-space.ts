@@ -1,7 +1,7 @@
 import { isEmpty, type Manifest, type PackCache } from '@quarry/content';
 import { codesOf } from '@quarry/runtime';
 
-const NO_SPACE = new Set(['CACHE_DISK_FULL', 'IMAGE_NO_SPACE', 'PLACER_DISK_FULL']);
+const NO_SPACE = new Set(['CACHE_DISK_FULL', 'IMAGE_NO_SPACE', 'WRITER_DISK_FULL']);
 
 /**
  * Runs `work`, which fetches chunks of the image, and closes its files before it ends. If it fails because the disk is
@@ -15,13 +15,13 @@ export async function freeingSpace<T>(cache: PackCache, { packs }: Manifest, wor
   try {
     return await work();
   } catch (error) {
-    // The placer has taken a whole base file before it writes the disk, so that file may still count as linked.
+    // The writer has taken a whole base file before it writes the disk, so that file may still count as linked.
     if (isNoSpace(error)) await cache.evict(0, { only: new Set(newPacks), includesLinked: true });
     throw error;
   }
 }
 
-/** Whether the cache or the placer has found the disk full. */
+/** Whether the cache or the writer has found the disk full. */
 export function isNoSpace(error: unknown): boolean {
   return codesOf(error).some((code) => NO_SPACE.has(code));
 }

@@ -1,5 +1,5 @@
 /**
- * The downloads of a host share its processors and its placer, so each step takes longer in a mass unshelve. A fixed
+ * The downloads of a host share its processors and its writer, so each step takes longer in a mass unshelve. A fixed
  * timeout would then give all of them the ordinary download, which makes the host busier still.
  */
 export interface HostLoad {

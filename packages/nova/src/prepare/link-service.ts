@@ -3,29 +3,29 @@ import { basename } from 'node:path';
 import process from 'node:process';
 import type { LinkService } from '@quarry/files';
 import type { Logger } from '@quarry/runtime';
-import type { Placer } from '../placer/placer.ts';
+import type { DiskWriter } from '../writer/disk-writer.ts';
 
 /** Looks after the links in `_base` to lazy files. The label of each owner is the id of its image. */
-export function createLinkService(placer: Placer, logger: Logger): LinkService {
+export function createLinkService(writer: DiskWriter, logger: Logger): LinkService {
   return {
     async replaceLink({ label: image, name: lazyName, path, isAbandoned }, options) {
       const file = { image, name: basename(path), rawBytes: (await stat(path)).size };
-      const isReplaced = await placer.replaceLink({ ...file, lazyName }, options);
+      const isReplaced = await writer.replaceLink({ ...file, lazyName }, options);
       if (isReplaced) logger.info('replaced the link to a lazy file with the complete base file', { image });
       if (isReplaced || !isAbandoned) return isReplaced;
       // Nova may have failed to fetch the image. This file is then the only copy.
-      if (await placer.addBase({ ...file, isLazy: false }, options)) return true;
-      if ((await placer.lookAtBaseImage({ image }, options)).kind === 'file') return true;
+      if (await writer.addBase({ ...file, isLazy: false }, options)) return true;
+      if ((await writer.lookAtBaseImage({ image }, options)).kind === 'file') return true;
       throw new Error('Nova is still fetching the image itself');
     },
     abandonLink: ({ label: image, name: lazyName, isReplaceable }, options) =>
-      placer.abandonLink({ image, lazyName, isReplaceable }, options),
+      writer.abandonLink({ image, lazyName, isReplaceable }, options),
     async checkLink({ label: image, name: lazyName, mayRemove }, options) {
-      const state = await placer.checkLink({ image, lazyName, mayRemove }, options);
+      const state = await writer.checkLink({ image, lazyName, mayRemove }, options);
       if (state === 'removed') logger.info('removed the unused base file of a snapshot', { image });
       return state;
     },
-    restoreAccess: (options) => placer.shareDirectory(process.getuid?.() ?? -1, options),
-    findInstances: ({ label }, options) => placer.findInstances(label, options),
+    restoreAccess: (options) => writer.shareDirectory(process.getuid?.() ?? -1, options),
+    findInstances: ({ label }, options) => writer.findInstances(label, options),
   };
 }

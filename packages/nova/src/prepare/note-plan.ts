@@ -6,7 +6,7 @@ import type { SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage } from '@quarry/gateway';
 import { isTimeout, messageOf } from '@quarry/runtime';
 import type { NovaApi, NovaInstance } from '../nova-api.ts';
-import { instanceFilesOf, SPAWN_MS } from '../placer/instance-files.ts';
+import { instanceFilesOf, SPAWN_MS } from '../writer/instance-files.ts';
 import { downloadOf, hasShelvedName } from './decide.ts';
 import type { Requester } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -16,7 +16,7 @@ import { describeSetup, slowBecause } from '../slow/causes.ts';
 import { decideCause, type CauseFacts, type PlanTrace } from '../slow/decide-cause.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
 
-type DiagnosisDeps = Pick<PreparerDeps, 'nova' | 'placer' | 'settings' | 'clock'>;
+type DiagnosisDeps = Pick<PreparerDeps, 'nova' | 'writer' | 'settings' | 'clock'>;
 
 interface EndedPlan extends Pick<Requester, 'caller'>, TimedSteps {
   readonly image: GlanceImage;
@@ -36,9 +36,9 @@ const CLOCK_SKEW_MS = 1000;
 
 /** The same services, which also write their answers about this snapshot into `trace`. */
 export function withTrace(deps: PreparerDeps, image: GlanceImage, trace: PlanTrace): PreparerDeps {
-  const { nova, placer } = deps;
-  const onPlacerError = (error: unknown): never => {
-    trace.placerError = error;
+  const { nova, writer } = deps;
+  const onWriterError = (error: unknown): never => {
+    trace.writerError = error;
     throw error;
   };
   return {
@@ -51,10 +51,10 @@ export function withTrace(deps: PreparerDeps, image: GlanceImage, trace: PlanTra
         return shown;
       },
     },
-    placer: {
-      ...placer,
-      lookAtDisks: (...args) => placer.lookAtDisks(...args).catch(onPlacerError),
-      lookAtBase: (...args) => placer.lookAtBase(...args).catch(onPlacerError),
+    writer: {
+      ...writer,
+      lookAtDisks: (...args) => writer.lookAtDisks(...args).catch(onWriterError),
+      lookAtBase: (...args) => writer.lookAtBase(...args).catch(onWriterError),
     },
   };
 }
@@ -86,14 +86,14 @@ async function diagnosePlan(
   deps: DiagnosisDeps & { readonly nova: NovaApi },
   { image, trace, caller, step, novaStep }: EndedPlan,
 ): Promise<SlowUnshelve | undefined> {
-  const { nova, placer, settings } = deps;
+  const { nova, writer, settings } = deps;
   const { instance: id } = downloadOf(image);
   if (trace.outlook?.stage === 'cached' || trace.outlook?.stage === 'placed') return undefined;
   if (!hasShelvedName(image) && !trace.disks?.isSpawning) return undefined;
   if (id === undefined) return slowBecause('snapshot', 'its property instance_uuid names no instance');
   const answer = await readAnswer(nova, trace.shown ?? novaStep((options) => nova.show(id, caller, options)), novaStep);
-  const needsStatus = trace.placerError === undefined && (!answer.instance || isUnshelving(answer.instance));
-  const asking = needsStatus ? step((options) => placer.status(options)) : undefined;
+  const needsStatus = trace.writerError === undefined && (!answer.instance || isUnshelving(answer.instance));
+  const asking = needsStatus ? step((options) => writer.status(options)) : undefined;
   const status = await asking?.catch(() => undefined); // the error of the plan decides then
   const baseDirectory = join(settings.instancesPath, '_base');
   const isDiskNew = await isBegunLately(deps, id, answer.instance);

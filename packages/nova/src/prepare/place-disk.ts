@@ -5,7 +5,7 @@ import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
 import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import { codesOf, type Abortable, type FileRange } from '@quarry/runtime';
-import type { BaseFile, NewDisk } from '../placer/placer.ts';
+import type { BaseFile, NewDisk } from '../writer/disk-writer.ts';
 import { asErrorOfBaseImage, slowBecause } from '../slow/causes.ts';
 import { openBase } from './base-digests.ts';
 import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';

@@ -3,7 +3,7 @@ import { findRawImage, findManifest, findRawImageWhenSigned, type FoundManifest 
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
-import type { BaseOutlook, DiskOutlook } from '../placer/placer.ts';
+import type { BaseOutlook, DiskOutlook } from '../writer/disk-writer.ts';
 import { ObstacleError, slowBecause, slowBySeeder } from '../slow/causes.ts';
 import { maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { downloadOf, findObstacle, isStale } from './decide.ts';
@@ -27,17 +27,17 @@ export interface DiskPlan {
 }
 
 /**
- * Has the placer move away the disks that failed unshelves have left, and returns what Nova's files show afterwards.
+ * Has the writer move away the disks that failed unshelves have left, and returns what Nova's files show afterwards.
  * Rejects if such a disk may still be in the way of this snapshot.
  */
 export async function clearStaleDisks(
-  { placer, nova, logger }: PreparerDeps,
+  { writer, nova, logger }: PreparerDeps,
   image: GlanceImage,
   { caller }: Requester,
   { step, novaStep }: TimedSteps,
 ): Promise<DiskOutlook> {
   const download = downloadOf(image);
-  const look = (): Promise<DiskOutlook> => step((options) => placer.lookAtDisks(download, options));
+  const look = (): Promise<DiskOutlook> => step((options) => writer.lookAtDisks(download, options));
   const outlook = await look();
   const clearing = outlook.suspects.map(async (instance) => {
     const isNamed = instance === download.instance;
@@ -51,7 +51,7 @@ export async function clearStaleDisks(
     const isLeftOver = isStale(instance, details, download);
     if (isLeftOver === undefined && isNamed) throw new Error('the instance that it names has a disk on this host');
     if (!isLeftOver) return false;
-    await novaStep((options) => placer.setAside(instance, tokensIn(caller.headers), options));
+    await novaStep((options) => writer.setAside(instance, tokensIn(caller.headers), options));
     logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });
     return true;
   });

@@ -7,7 +7,7 @@ import type { GlanceImage } from '@quarry/gateway';
 import type { Compute } from '@quarry/image';
 import type { FileNames } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
-import type { Placer } from '../placer/placer.ts';
+import type { DiskWriter } from '../writer/disk-writer.ts';
 import type { BaseDigests } from './base-digests.ts';
 
 export type PreparerDeps = ImageFileDeps &
@@ -20,7 +20,7 @@ export type PreparerDeps = ImageFileDeps &
     readonly downloads: Downloads;
     readonly reads: ImageReads;
     readonly room: PreparerRoom;
-    readonly placer: Placer;
+    readonly writer: DiskWriter;
     readonly fileNames: Pick<FileNames, 'remove'>;
     /** Undefined: no disks are prepared. */
     readonly nova: NovaApi | undefined;

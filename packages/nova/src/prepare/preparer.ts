@@ -5,8 +5,8 @@ import type { SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import { setRecent, type Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
-import { refusedBySetting } from '../placer/placer.ts';
-import type { BaseFile, BaseOutlook, NewDisk, Unconfirmed } from '../placer/placer.ts';
+import { refusedBySetting } from '../writer/disk-writer.ts';
+import type { BaseFile, BaseOutlook, NewDisk, Unconfirmed } from '../writer/disk-writer.ts';
 import { createRecentFailures } from '../recent-failures.ts';
 import { slowByError, slowByUnconfirmed } from '../slow/causes.ts';
 import type { PlanTrace } from '../slow/decide-cause.ts';
@@ -78,7 +78,7 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): Pr
 }
 
 function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, notes: UnshelveNotes) {
-  const { placer, observer, clock } = deps;
+  const { writer, observer, clock } = deps;
   const baseImages = createBaseImages(deps);
   /** Images that get the ordinary download, so that an action that has failed can be repeated. */
   const failures = createRecentFailures(clock);
@@ -99,7 +99,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
         let unconfirmed: Unconfirmed | undefined;
         const place = async (file: BaseFile, newDisk?: NewDisk, onCloned?: () => void): Promise<void> => {
           using _alone = options.excludeOthers();
-          unconfirmed = await placer.place({ ...file, request, tokens, disk: newDisk }, { ...placing, onCloned });
+          unconfirmed = await writer.place({ ...file, request, tokens, disk: newDisk }, { ...placing, onCloned });
           if (unconfirmed) onDrawback(slowByUnconfirmed(unconfirmed));
         };
         const { origin } = options;
@@ -133,7 +133,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     const traced = withTrace(deps, image, trace);
     const { instance } = downloadOf(image);
     const outlook = await step((options) =>
-      traced.placer.lookAtBase({ image: ref, request, diskFormat, instance }, options),
+      traced.writer.lookAtBase({ image: ref, request, diskFormat, instance }, options),
     );
     trace.outlook = outlook;
     if (outlook.stage === 'placed') return 'placed';

@@ -7,7 +7,7 @@ import { novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { dataBytesOf } from '@quarry/image';
 import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
-import type { BaseFile } from '../placer/placer.ts';
+import type { BaseFile } from '../writer/disk-writer.ts';
 import { openGlanceFallback } from './glance-fallback.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { downloadBaseFile, type WholeFileOptions } from './whole-base-file.ts';
@@ -38,7 +38,7 @@ export interface ProvidedFile {
 
 /**
  * Makes the base file of an image: a lazy one if that is wanted and possible, else a whole one. `place` gives it to the
- * placer. A lazy file ends by itself if no link to it appears.
+ * writer. A lazy file ends by itself if no link to it appears.
  * @throws as `downloadBaseFile` and `place`
  */
 export async function provideBaseFile(
@@ -108,7 +108,7 @@ async function placeLazyFile(
     await place(opened.name);
     return true;
   } catch (error) {
-    if (errorCode(error) === 'PLACER_NO_LAZY_FILE') return decline(error);
+    if (errorCode(error) === 'WRITER_NO_LAZY_FILE') return decline(error);
     throw error;
   }
 }

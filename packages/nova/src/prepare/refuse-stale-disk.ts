@@ -4,12 +4,12 @@ import type { GlanceImage } from '@quarry/gateway';
 import { NovaError } from '../nova-error.ts';
 import { downloadOf, hasShelvedName, isInstanceId, isStale } from './decide.ts';
 import type { NovaInstance } from '../nova-api.ts';
-import { baseFilesOf, exists, findSuspects, instanceFilesOf } from '../placer/instance-files.ts';
-import type { InstanceFiles } from '../placer/instance-files.ts';
+import { baseFilesOf, exists, findSuspects, instanceFilesOf } from '../writer/instance-files.ts';
+import type { InstanceFiles } from '../writer/instance-files.ts';
 
 /**
  * Stops an unshelve that would start the disk of an earlier, failed one, after which Nova would delete the newer
- * snapshot. This is for hosts on which no placer can move that disk.
+ * snapshot. This is for hosts on which no writer can move that disk.
  *
  * `findInstance` shows an instance. If that decides nothing, the image's name and properties are the only hints. A user
  * who forges them only stops her own download.

@@ -9,7 +9,7 @@ export type RunOptions = Parameters<Preparation['run']>[0];
 export type TimedStep = <T>(work: (options: Abortable) => Promise<T>) => Promise<T>;
 
 export interface TimedSteps {
-  /** For the placer and the cluster. */
+  /** For the writer and the cluster. */
   readonly step: TimedStep;
   /** For work that waits for the Nova API. */
   readonly novaStep: TimedStep;
@@ -33,14 +33,14 @@ const LATE_SEARCH_MS = 5000;
 type RunDeps = Pick<PreparerDeps, 'clock' | 'cacheLoss' | 'planMs'>;
 
 interface Work {
-  /** Has the placer replace Nova's download. Nova opens its file after `onBuilt`. */
+  /** Has the writer replace Nova's download. Nova opens its file after `onBuilt`. */
   place(options: Abortable & { readonly onBuilt: () => void }): Promise<void>;
   /** `isCut`: the ordinary download cannot follow, so Nova's action fails. */
   onFailed(error: unknown, isCut: boolean): void;
 }
 
 /**
- * Does the work, and keeps the laws of `Preparation.run`. The work may take any time: fetches and calls to the placer end
+ * Does the work, and keeps the laws of `Preparation.run`. The work may take any time: fetches and calls to the writer end
  * their own stalls, and this function ends those of the cache.
  */
 export async function runPreparation(deps: RunDeps, { beginAnswer, signal }: RunOptions, work: Work): Promise<boolean> {

@@ -3,7 +3,7 @@ import type { SlowUnshelve } from '@quarry/download/records';
 import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';
-import type { PlacerStatus, Unconfirmed } from '../placer/placer.ts';
+import type { WriterStatus, Unconfirmed } from '../writer/disk-writer.ts';
 
 export const REMEDIES = {
   'turned-off': 'Run "quarry join --fast-unshelve" on this host.',
@@ -17,11 +17,11 @@ export const REMEDIES = {
   'nova-token': 'Nothing needs a repair. If this happens often, raise [token] expiration in keystone.conf.',
   'nova-settings': 'Remove this setting from nova.conf, unless you need it.',
   'host-name':
-    'Start the placer with "--nova-set host=NAME", and the name that "openstack compute service list" shows for this host.',
+    'Start the writer with "--nova-set host=NAME", and the name that "openstack compute service list" shows for this host.',
   'instances-path':
-    'Set nova.instancesPath, and "--nova-set instances_path=PATH" of the placer, to the directory of instances. The daemon must be allowed to read _base in it.',
-  placer:
-    'Run "systemctl enable --now quarry-placer.socket", and check that nova.placer names its socket. The log is in "journalctl -u quarry-placer".',
+    'Set nova.instancesPath, and "--nova-set instances_path=PATH" of the writer, to the directory of instances. The daemon must be allowed to read _base in it.',
+  writer:
+    'Run "systemctl enable --now quarry-writer.socket", and check that nova.writer names its socket. The log is in "journalctl -u quarry-writer".',
   'seeder-down': 'Start a seeder. If one runs, "quarry doctor" on this host shows why it cannot be used.',
   'seeder-busy': 'If this happens often, add a seeder, or raise the limit on reads from Glance.',
   'seeder-account':
@@ -47,7 +47,7 @@ export function slowBecause(cause: SlowCause, reason: string, warns?: SlowUnshel
 }
 
 /** The settings of this host that an operator changes to repair an unshelve. */
-export function describeSetup({ url }: Pick<NovaApi, 'url'>, { host, baseDirectory }: PlacerStatus): string {
+export function describeSetup({ url }: Pick<NovaApi, 'url'>, { host, baseDirectory }: WriterStatus): string {
   return [url, host, baseDirectory].join(' ');
 }
 
@@ -63,12 +63,12 @@ export class ObstacleError extends Error {
 
 type Kind = readonly [cause: SlowCause, warns?: SlowUnshelve['warns']];
 
-/** The first match decides. The doctor finds a stopped placer or a broken network itself, and also their repair. */
+/** The first match decides. The doctor finds a stopped writer or a broken network itself, and also their repair. */
 const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
-  [/^PLACER_SETTING_REFUSED$/, ['nova-settings']],
-  [/^PLACER_UNREACHABLE$/, ['placer']],
-  [/^PLACER_(FAILED|NO_DOWNLOAD|BAD_REQUEST)$/, ['placer', 'if-repeated']],
-  [/^(IMAGE_NO_SPACE|PLACER_DISK_FULL|ENOSPC|EIO|CACHE_\w+)$/, ['host-disk', 'if-repeated']],
+  [/^WRITER_SETTING_REFUSED$/, ['nova-settings']],
+  [/^WRITER_UNREACHABLE$/, ['writer']],
+  [/^WRITER_(FAILED|NO_DOWNLOAD|BAD_REQUEST)$/, ['writer', 'if-repeated']],
+  [/^(IMAGE_NO_SPACE|WRITER_DISK_FULL|ENOSPC|EIO|CACHE_\w+)$/, ['host-disk', 'if-repeated']],
   [/^EACCES$/, ['instances-path']],
   [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_PARTS|SWARM_NO_SOURCE)$/, ['not-ready']],
   [/^(IMAGE_STALLED|SWARM_CUT_OFF|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
@@ -117,8 +117,8 @@ const FORBIDDEN = 403;
 
 /** The cause of a disk that Nova makes itself. The daemon has asked the same API with the same user's token before. */
 export function slowByUnconfirmed({ kind, reason }: Unconfirmed): SlowUnshelve {
-  const cause = ({ token: 'nova-token', busy: 'nova-busy', other: 'placer' } as const)[kind];
-  return slowBecause(cause, `the placer could not ask the Nova API, so Nova had to make the disk itself: ${reason}`);
+  const cause = ({ token: 'nova-token', busy: 'nova-busy', other: 'writer' } as const)[kind];
+  return slowBecause(cause, `the writer could not ask the Nova API, so Nova had to make the disk itself: ${reason}`);
 }
 
 /** The cause behind an error of `NovaApi`. */

@@ -7,7 +7,7 @@ import type { SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage } from '@quarry/gateway';
 import { messageOf } from '@quarry/runtime';
 import type { NovaInstance } from '../nova-api.ts';
-import type { BaseOutlook, DiskOutlook, PlacerStatus } from '../placer/placer.ts';
+import type { BaseOutlook, DiskOutlook, WriterStatus } from '../writer/disk-writer.ts';
 import { isElsewhere, isUnshelving } from '../unshelve-obstacle.ts';
 import { slowBecause, slowByError, slowByNovaError } from './causes.ts';
 
@@ -17,7 +17,7 @@ export interface PlanTrace {
   outlook?: BaseOutlook;
   /** Nova's answer about the instance that the snapshot names. */
   shown?: Promise<NovaInstance | undefined>;
-  placerError?: unknown;
+  writerError?: unknown;
   /** The first reason for which the disk was declined. */
   error?: unknown;
   /** Whether an earlier request for the image counts as that of Nova. */
@@ -33,7 +33,7 @@ export interface CauseFacts extends Readonly<Omit<PlanTrace, 'shown'>> {
   /** Undefined if Nova does not show the instance. */
   readonly instance?: NovaInstance | undefined;
   readonly novaError?: unknown;
-  readonly status?: PlacerStatus | undefined;
+  readonly status?: WriterStatus | undefined;
   /** Whether Nova has begun the disk on this host in its current action. Failed actions leave the same files. */
   readonly isDiskNew: boolean;
 }
@@ -46,13 +46,13 @@ export function decideCause(facts: CauseFacts): SlowUnshelve | undefined {
 }
 
 /** The doctor finds these causes without an unshelve, so they need no warning of their own. */
-function findHostCause({ placerError, status, baseDirectory }: CauseFacts): SlowUnshelve | undefined {
-  if (placerError !== undefined) return slowBecause('placer', `the placer has failed: ${messageOf(placerError)}`);
+function findHostCause({ writerError, status, baseDirectory }: CauseFacts): SlowUnshelve | undefined {
+  if (writerError !== undefined) return slowBecause('writer', `the writer has failed: ${messageOf(writerError)}`);
   if (!status) return undefined;
   if (resolve(status.baseDirectory) !== baseDirectory)
     return slowBecause(
       'instances-path',
-      `the placer has its base files in ${status.baseDirectory}, but nova.instancesPath leads to ${baseDirectory}`,
+      `the writer has its base files in ${status.baseDirectory}, but nova.instancesPath leads to ${baseDirectory}`,
     );
   const problem = status.problems.find(({ isPermanent }) => isPermanent) ?? status.problems[0];
   return problem && { ...slowBecause('nova-settings', problem.message), remedy: problem.advice };
@@ -82,7 +82,7 @@ function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshe
   }
   if (isLocked) return slowByError(error);
   return {
-    ...slowBecause('placer', 'the placer does not see the lock that Nova has during a download', 'at-once'),
-    remedy: 'Run the placer with the process ids of the host, and remove disable_process_locking from nova.conf.',
+    ...slowBecause('writer', 'the writer does not see the lock that Nova has during a download', 'at-once'),
+    remedy: 'Run the writer with the process ids of the host, and remove disable_process_locking from nova.conf.',
   };
 }

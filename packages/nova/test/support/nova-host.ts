@@ -7,10 +7,10 @@ import { basename, dirname, join } from 'node:path';
 import { encodeDisk } from '@quarry/qcow2';
 import { hasReliableCtime, silentLogger, systemClock, type FileRange } from '@quarry/runtime';
 import type { NovaInstance } from '../../src/nova-api.ts';
-import type { PlacerDeps } from '../../src/placer/open-placer.ts';
-import type { NewDisk, Placement } from '../../src/placer/placer.ts';
-import { parseNovaConfig } from '../../src/placer/nova-config.ts';
-import type { NovaConfig } from '../../src/placer/nova-config.ts';
+import type { WriterDeps } from '../../src/writer/open-disk-writer.ts';
+import type { NewDisk, Placement } from '../../src/writer/disk-writer.ts';
+import { parseNovaConfig } from '../../src/writer/nova-config.ts';
+import type { NovaConfig } from '../../src/writer/nova-config.ts';
 
 export const snapshot = '11111111-2222-4333-8444-555555555555';
 export const baseImage = '66666666-7777-4888-9999-aaaaaaaaaaaa';
@@ -30,7 +30,7 @@ export const unshelving: NovaInstance = {
 };
 
 /** Its Nova API is unshelving each instance from `snapshot` on this host. */
-export const placerDeps: PlacerDeps = {
+export const writerDeps: WriterDeps = {
   clock: systemClock,
   logger: silentLogger,
   api: { show: async () => unshelving, check: async () => {} },

@@ -11,7 +11,7 @@ const compute = createCompute({ maxThreads: 0 });
 /** The services of a host that has room for everything. */
 export function preparerDepsOf(
   node: FetchNode,
-  own: Pick<PreparerDeps, 'placer' | 'lazyFiles' | 'settings'>,
+  own: Pick<PreparerDeps, 'writer' | 'lazyFiles' | 'settings'>,
 ): PreparerDeps {
   const baseDeps = { clock: systemClock, compute, comparisons: createComparisons(systemClock) };
   const baseDigests = createBaseDigests(baseDeps, own.settings.instancesPath);

@@ -22,11 +22,11 @@ export function untilDisk(contestant: Contestant): Contestant {
     async prepare(stage) {
       const { storm, network, images, signal } = stage;
       const downloads = downloadsOf(stage);
-      const placers = createPlacers(stage);
+      const writers = createWriters(stage);
       const baseImages = new Set(images.files.flatMap(({ baseImage }) => baseImage ?? []));
       for (const host of storm.hosts.keys())
         await mkdir(join(instancesPath(stage, host), '_base'), { recursive: true });
-      const inner = { ...stage, storm: { ...storm, unshelves: downloads }, nodeFlags: placers.nodeFlags };
+      const inner = { ...stage, storm: { ...storm, unshelves: downloads }, nodeFlags: writers.nodeFlags };
       const attempt = await contestant.prepare(inner);
       const cache = createImageCache(stage, attempt, downloads);
       for (const host of storm.hosts.keys())
@@ -35,7 +35,7 @@ export function untilDisk(contestant: Contestant): Contestant {
       signal.throwIfAborted();
       return {
         ...attempt,
-        processes: () => [...attempt.processes(), ...placers.processes],
+        processes: () => [...attempt.processes(), ...writers.processes],
         async unshelve({ host, image }, file, options) {
           const running = { ...options, prefix: placeOf(network, host).prefix };
           const { base, disk = `${file}.disk` } = await cache.fetch(host, image, options);
@@ -48,7 +48,7 @@ export function untilDisk(contestant: Contestant): Contestant {
         async account(options) {
           for (const count of cache.describe()) stage.note(`${contestant.name} ${count}`);
           const account = await attempt.account(options);
-          const counts = placers.processes.length > 0 ? cache.describe() : [];
+          const counts = writers.processes.length > 0 ? cache.describe() : [];
           return { ...account, explanation: [...(account.explanation ?? []), ...counts] };
         },
       };
@@ -128,8 +128,8 @@ function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly St
   };
 }
 
-/** Starts the placer of a host when its daemon starts for the first time. */
-function createPlacers(stage: Stage): {
+/** Starts the writer of a host when its daemon starts for the first time. */
+function createWriters(stage: Stage): {
   readonly nodeFlags: NonNullable<Stage['nodeFlags']>;
   readonly processes: readonly WatchedProcess[];
 } {
@@ -141,22 +141,22 @@ function createPlacers(stage: Stage): {
       const socket = join(directory, `p${host}`);
       const instances = instancesPath(stage, host);
       const api = ['--unshelve-nova', `${glance.url}/v2.1`];
-      if (!processes.some((placer) => placer.host === host)) {
-        const words = ['placer', '--listen', socket, ...api, '--nova-set', `instances_path=${instances}`];
-        const placer = startProcess(
-          `the placer of host ${host}`,
+      if (!processes.some((writer) => writer.host === host)) {
+        const words = ['writer', '--listen', socket, ...api, '--nova-set', `instances_path=${instances}`];
+        const writer = startProcess(
+          `the writer of host ${host}`,
           [process.execPath, ...daemonFlags, script, ...words],
           {
             signal,
             prefix: placeOf(network, host).prefix,
             env: { PATH: process.env.PATH, ...daemonEnvironment },
-            logFile: join(directory, `placer-${host}.log`),
+            logFile: join(directory, `writer-${host}.log`),
           },
         );
-        processes.push({ pid: placer.pid, host });
-        lifecycle.onClose('a placer', () => placer.kill());
+        processes.push({ pid: writer.pid, host });
+        lifecycle.onClose('a writer', () => writer.kill());
       }
-      return [...api, '--unshelve-instances', instances, '--unshelve-placer', socket];
+      return [...api, '--unshelve-instances', instances, '--unshelve-writer', socket];
     },
   };
 }

@@ -1,4 +1,4 @@
-/** The seeders, nodes and placers of a month, installed with the commands of the README. All run on loopback. */
+/** The seeders, nodes and writers of a month, installed with the commands of the README. All run on loopback. */
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
@@ -38,7 +38,7 @@ export class Machine {
   readonly #cacheBytes: number;
   readonly #ports: Readonly<Record<'control' | 'data' | 'gateway', number>>;
   #daemon: RunningDaemon | undefined;
-  #placer: RunningProcess | undefined;
+  #writer: RunningProcess | undefined;
 
   constructor(site: ClusterSite, role: Mishap['role'], number: number, cacheBytes: number, ports: readonly number[]) {
     const [control = 0, data = 0, gateway = 0] = ports;
@@ -61,7 +61,7 @@ export class Machine {
   }
 
   get processes(): readonly RunningProcess[] {
-    return [this.#daemon, this.#placer].filter((each) => each !== undefined);
+    return [this.#daemon, this.#writer].filter((each) => each !== undefined);
   }
 
   /** Runs a command of `quarry` on this machine, and resolves to its output. */
@@ -82,7 +82,7 @@ export class Machine {
       const forNova = [`--glance=${glanceUrl}`, '--fast-unshelve', `--unshelve-nova=${glanceUrl}/v2.1`];
       await this.run('join', invitation.token, '--no-start', ...(isHost ? forNova : []));
     }
-    if (isHost) this.#startPlacer();
+    if (isHost) this.#startWriter();
     await this.start();
   }
 
@@ -114,22 +114,22 @@ export class Machine {
     await rm(this.directory, { recursive: true });
   }
 
-  #startPlacer(): void {
+  #startWriter(): void {
     const { glanceUrl, logs, lifecycle } = this.#site;
     const words = [
-      `--listen=${this.#placerSocket()}`,
+      `--listen=${this.#writerSocket()}`,
       `--unshelve-nova=${glanceUrl}/v2.1`,
       `--nova-set=instances_path=${this.instancesPath}`,
     ];
-    const name = `the placer of ${this.name}`;
-    const logFile = join(logs, `${this.name}-placer.log`);
-    const placer = startProcess(name, this.#commandOf('placer', ...words), { logFile });
-    lifecycle.onClose(name, () => placer.kill());
-    this.#placer = placer;
+    const name = `the writer of ${this.name}`;
+    const logFile = join(logs, `${this.name}-writer.log`);
+    const writer = startProcess(name, this.#commandOf('writer', ...words), { logFile });
+    lifecycle.onClose(name, () => writer.kill());
+    this.#writer = writer;
   }
 
   #nodeWords(): readonly string[] {
-    const nova = [`--unshelve-instances=${this.instancesPath}`, `--unshelve-placer=${this.#placerSocket()}`];
+    const nova = [`--unshelve-instances=${this.instancesPath}`, `--unshelve-writer=${this.#writerSocket()}`];
     return ['node', `--gateway=127.0.0.1:${this.#ports.gateway}`, ...nova];
   }
 
@@ -139,8 +139,8 @@ export class Machine {
     return ['seed', '--origin=glance', `--origin-url=${this.#site.glanceUrl}`, account, '--watch=1m'];
   }
 
-  #placerSocket(): string {
-    return join(this.directory, 'placer.sock');
+  #writerSocket(): string {
+    return join(this.directory, 'writer.sock');
   }
 
   #ownFlags(): readonly string[] {

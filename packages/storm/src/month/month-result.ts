@@ -30,7 +30,7 @@ export interface DayResult {
   /** All image data that has left the store, and what Nova alone would have read. */
   readonly storeBytes: number;
   readonly aloneBytes: number;
-  /** CPU time of all daemons and placers during the unshelves. */
+  /** CPU time of all daemons and writers during the unshelves. */
   readonly cpuSeconds: number;
   /** Before the morning, by machine: the bytes of its chunks as a part of `cache.maxBytes`. */
   readonly cacheParts: Readonly<Record<string, number>>;

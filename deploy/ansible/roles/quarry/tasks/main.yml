@@ -99,9 +99,9 @@
   loop:
     - unit: quarry-standby.service
       needed: true
-    - unit: quarry-placer.socket
+    - unit: quarry-writer.socket
       needed: "{{ quarry_base_files != 'auto' or quarry_nova.url | default('') != '' }}"
-    - unit: quarry-files.service
+    - unit: quarry-fuse.service
       needed: "{{ quarry_base_files == 'lazy' or quarry_nova.url | default('') != '' }}"
   when: quarry_role == 'node' and quarry_start and not ansible_check_mode and item.needed | bool
 

@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { groupByPeer } from '@quarry/network';
-import { createPlacerClient, findNovaUrl } from '@quarry/nova/host';
+import { createWriterClient, findNovaUrl } from '@quarry/nova/host';
 import { codesOf, errorCode, isCertificateError, makeDirectory, messageOf, replaceFile, within } from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
@@ -50,15 +50,15 @@ export async function joinCluster(session: Session, word: string | undefined, op
   const found = options.fastUnshelve === true ? await findNova(session, before) : {};
   const chosen = { ...chosenSettings(session.flags(), before), ...found };
   const isChanged = await redeem(session, token, { file, config: before, chosen, isForced: options.force === true });
-  const needsPlacer = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
-  if (needsPlacer && !options.start)
-    terminal.note('Fast unshelves also need "systemctl enable --now quarry-placer.socket quarry-files".');
+  const needsWriter = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
+  if (needsWriter && !options.start)
+    terminal.note('Fast unshelves also need "systemctl enable --now quarry-writer.socket quarry-fuse".');
   if (!options.start)
     return terminal.result({ isChanged }, () => {
       const command = file === packagedConfig.node ? `systemctl restart ${NODE_SERVICE}` : `quarry node -c ${file}`;
       return `To use it, start the daemon, or restart it if it runs: ${command}`;
     });
-  await start(session, { file, isChanged, needsPlacer });
+  await start(session, { file, isChanged, needsWriter });
 }
 
 /** A seeder needs its origin in its configuration, so the operator starts it. */
@@ -151,15 +151,15 @@ async function start(
   {
     file,
     isChanged,
-    needsPlacer,
-  }: { readonly file: string; readonly isChanged: boolean; readonly needsPlacer: boolean },
+    needsWriter,
+  }: { readonly file: string; readonly isChanged: boolean; readonly needsWriter: boolean },
 ): Promise<void> {
   const { terminal } = session;
   const isRunning = (await findStatus(session)) !== undefined;
   if (file === packagedConfig.node && (await hasService())) {
     terminal.note(`Starting the service ${NODE_SERVICE} ...`);
     await startService({ isRestart: isRunning && isChanged });
-    if (needsPlacer) await startNovaServices(session, novaSectionOf(session.configIn(file)).placer);
+    if (needsWriter) await startNovaServices(session, novaSectionOf(session.configIn(file)).writer);
   } else if (isRunning && isChanged) {
     throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon that runs on this host');
   } else if (!isRunning) {
@@ -245,23 +245,23 @@ async function startService({ isRestart }: { readonly isRestart: boolean }): Pro
 
 /** Starts the services for base files and disks, now and at each boot. */
 async function startNovaServices({ terminal, signal }: Session, socketPath: string): Promise<void> {
-  terminal.note('Starting quarry-placer.socket and quarry-files ...');
-  await run('systemctl', ['enable', '--now', 'quarry-placer.socket']).catch((cause: unknown) => {
-    const message = 'this host has joined, but the placer did not start. Run "systemctl status quarry-placer.socket"';
+  terminal.note('Starting quarry-writer.socket and quarry-fuse ...');
+  await run('systemctl', ['enable', '--now', 'quarry-writer.socket']).catch((cause: unknown) => {
+    const message = 'this host has joined, but the writer did not start. Run "systemctl status quarry-writer.socket"';
     throw new CliError('CLI_INCOMPLETE', message, { cause });
   });
-  // `quarry doctor` reports a placer that does not answer.
-  const status = await createPlacerClient({ socketPath })
+  // `quarry doctor` reports a writer that does not answer.
+  const status = await createWriterClient({ socketPath })
     .status({ signal })
     .catch(() => signal.throwIfAborted());
   const unfit = status?.problems.find(({ isPermanent }) => isPermanent);
   if (unfit) return terminal.note(`This host cannot have fast unshelves, because ${unfit.message}. ${unfit.advice}`);
   // Without FUSE, systemd skips the service and reports success.
-  await run('systemctl', ['enable', '--now', 'quarry-files'])
-    .then(() => run('systemctl', ['is-active', 'quarry-files']))
+  await run('systemctl', ['enable', '--now', 'quarry-fuse'])
+    .then(() => run('systemctl', ['is-active', 'quarry-fuse']))
     .catch(() =>
       terminal.note(
-        'quarry-files did not start, so all base files are whole. The log is in "journalctl -u quarry-files".',
+        'quarry-fuse did not start, so all base files are whole. The log is in "journalctl -u quarry-fuse".',
       ),
     );
 }

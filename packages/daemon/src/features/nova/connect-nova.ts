@@ -24,10 +24,10 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const { base, disk, cluster, lazyFiles } = node;
   const { url } = node.settings;
   const instancesPath = resolve(node.settings.instancesPath);
-  const { placer } = disk;
+  const { writer } = disk;
   cluster.memberReports.provide('prepares-disks', () => url !== '');
   // The lazy files of an earlier run need this, whatever the settings are now.
-  lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, base.logger));
+  lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(writer, base.logger));
   const use = watchNovaUse(base.clock, instancesPath);
   const notes = createUnshelveNotes(base.clock);
   const unplanned = reportSlowUnshelves({ ...base, downloads: cluster.downloads, metrics: node.metrics }, notes);
@@ -57,23 +57,23 @@ async function openPreparer(
 ): Promise<PreparedDisks> {
   const { base, disk, cluster, images, lazyFiles } = node;
   const { url, baseFiles, readTimeoutMs } = node.settings;
-  const { placer } = disk;
+  const { writer } = disk;
   const baseDirectory = join(instancesPath, '_base');
   // This succeeds if the daemon has Nova's user. Otherwise its unit has done it, or the doctor reports it.
   await createBaseDirectory(baseDirectory, process.getuid?.() ?? -1).catch(() => {});
-  // This also starts the placer, so the first instance need not wait for that. The doctor reports a failure.
-  node.onStart(() => void placer.removeDeadLinks().catch(() => {}));
+  // This also starts the writer, so the first instance need not wait for that. The doctor reports a failure.
+  node.onStart(() => void writer.removeDeadLinks().catch(() => {}));
   const isLazy = baseFiles === 'lazy';
   const host = { isLazy, preparesDisks: url !== '', baseDirectory };
-  node.addCheck('base files', (options) => checkBaseFiles(placer, host, options));
+  node.addCheck('base files', (options) => checkBaseFiles(writer, host, options));
   const nova = url === '' ? undefined : createNovaApi({ url, caFile: base.config.origin.caFile });
-  if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
+  if (nova) node.addCheck('unshelve', (options) => checkDisks({ writer, nova }, options));
   const directories = { cacheDirectory: disk.cacheDirectory, novaDirectory: novaLazyDirectory(instancesPath) };
   if (nova) node.addCheck('clones', (options) => checkClones(disk.fileNames, directories, options));
   const findCauses = () => findLastingCauses(cluster.downloads.records(), base.clock.wallMs());
   if (nova) {
     const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, (options) =>
-      checkLastingCauses({ placer, nova }, findCauses(), options),
+      checkLastingCauses({ writer, nova }, findCauses(), options),
     );
     node.addCheck('slow unshelves', warning.check);
     node.onStart(warning.refresh);
@@ -82,7 +82,7 @@ async function openPreparer(
   const deps = {
     ...cluster.fileDeps,
     ...unlessCutOff(cluster.swarm),
-    placer,
+    writer,
     fileNames: disk.fileNames,
     baseDigests: disk.baseDigests,
     downloads: cluster.downloads,

@@ -7,7 +7,7 @@ import { collect, examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import type { Feature } from '../../node/node.ts';
-import type { PlacerOptions } from './run-placer.ts';
+import type { WriterOptions } from './run-writer.ts';
 import { metrics, settings } from './settings-and-metrics.ts';
 
 export const nova: Feature<typeof settings, typeof metrics> = {
@@ -22,7 +22,7 @@ export const nova: Feature<typeof settings, typeof metrics> = {
 };
 
 function addCommands(cli: Cli): void {
-  addPlacerCommand(cli);
+  addWriterCommand(cli);
   const command = cli.program
     .command('base-directory')
     .description('Create the directory for base files, as root before the daemon starts')
@@ -41,9 +41,9 @@ function addCommands(cli: Cli): void {
   });
 }
 
-function addPlacerCommand(cli: Cli): void {
+function addWriterCommand(cli: Cli): void {
   const command = cli.program
-    .command('placer')
+    .command('writer')
     .description('Write disks and base files, as the user of nova-compute')
     .option('--listen <path>', 'Listen here, without systemd. A setgid directory admits its group')
     .option('--nova-config <file>', 'Settings until nova-compute runs. Repeat it for more files', collect)
@@ -51,13 +51,13 @@ function addPlacerCommand(cli: Cli): void {
     .addHelpText(
       'after',
       examples(
-        'systemctl enable --now quarry-placer.socket',
-        'sudo -u nova quarry placer --listen /var/lib/nova/quarry-placer.sock',
+        'systemctl enable --now quarry-writer.socket',
+        'sudo -u nova quarry writer --listen /var/lib/nova/quarry-writer.sock',
       ),
     );
-  const serve = async (session: Session, options: PlacerOptions): Promise<void> => {
-    const { runPlacer } = await import('./run-placer.ts');
-    await runPlacer(options, session);
+  const serve = async (session: Session, options: WriterOptions): Promise<void> => {
+    const { runWriter } = await import('./run-writer.ts');
+    await runWriter(options, session);
   };
   cli.run(command, serve, { settings: [novaKeyOf('url'), 'origin.caFile'] });
 }

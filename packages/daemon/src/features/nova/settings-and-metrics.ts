@@ -23,13 +23,13 @@ export const settings = {
     kind: text,
     default: '',
     flag: 'unshelve-nova',
-    doc: 'URL of the Nova API, such as "http://controller:8774/v2.1". With it, Quarry writes base files and the disks of unshelved instances, so that Nova need not download images. It asks Nova for the state and the flavor of an instance. Needs `quarry-placer.socket`. `quarry join --fast-unshelve` sets it, and starts the services.',
+    doc: 'URL of the Nova API, such as "http://controller:8774/v2.1". With it, Quarry writes base files and the disks of unshelved instances, so that Nova need not download images. It asks Nova for the state and the flavor of an instance. Needs `quarry-writer.socket`. `quarry join --fast-unshelve` sets it, and starts the services.',
   },
   baseFiles: {
     kind: choice('auto', 'whole', 'lazy'),
     default: 'auto',
     flag: 'unshelve-base-files',
-    doc: 'How Quarry writes the raw file of an image into `_base`. "whole": Nova waits for the file. "lazy": the instance starts at once, and its reads wait for their blocks; needs `quarry-files.service`. "auto": whole if `nova.url` is set, else Nova downloads each image.',
+    doc: 'How Quarry writes the raw file of an image into `_base`. "whole": Nova waits for the file. "lazy": the instance starts at once, and its reads wait for their blocks; needs `quarry-fuse.service`. "auto": whole if `nova.url` is set, else Nova downloads each image.',
   },
   readTimeoutMs: {
     kind: duration,
@@ -43,10 +43,10 @@ export const settings = {
     flag: 'unshelve-instances',
     doc: '`instances_path` of Nova. Quarry looks there for disks that failed unshelves have left, reads the base images in `_base`, and writes base files to `_base/quarry`.',
   },
-  placer: {
+  writer: {
     kind: text,
-    default: '/run/quarry-placer.sock',
-    flag: 'unshelve-placer',
-    doc: 'Socket of `quarry placer`, which writes disks and base files as the user of Nova.',
+    default: '/run/quarry-writer.sock',
+    flag: 'unshelve-writer',
+    doc: 'Socket of `quarry writer`, which writes disks and base files as the user of Nova.',
   },
 };

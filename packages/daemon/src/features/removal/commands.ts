@@ -19,7 +19,7 @@ const STATUS_MS = 20_000;
 
 /** Reads Nova's files, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
 export async function refuseDependents(session: Session, { isOnlyFiles }: { readonly isOnlyFiles: boolean }) {
-  // `quarry files` keeps its mount when the operator changes `nova.instancesPath`.
+  // `quarry fuse` keeps its mount when the operator changes `nova.instancesPath`.
   const served = (await listMountPoints()).flatMap((path) => instancesPathOf(dirname(path)));
   const instancesPaths = [...new Set([resolve(novaSectionOf(session.config()).instancesPath), ...served])];
   const lines = [
@@ -27,7 +27,7 @@ export async function refuseDependents(session: Session, { isOnlyFiles }: { read
       (instance) => `instance ${instance}: its base file is not complete. "quarry drain" waits for it`,
     ),
     ...(await findLazyReaders(instancesPaths.map(novaLazyDirectory))).open.map(
-      (reader) => `${reader}: it reads through quarry-files. Stop, hard-reboot or migrate it`,
+      (reader) => `${reader}: it reads through quarry-fuse. Stop, hard-reboot or migrate it`,
     ),
   ];
   if (!isOnlyFiles) {

@@ -1,4 +1,4 @@
-/** Keeps an operator from taking Quarry away below Nova. The packages and `quarry-files.service` run these commands. */
+/** Keeps an operator from taking Quarry away below Nova. The packages and `quarry-fuse.service` run these commands. */
 import { examples } from '../../cli/command-help.ts';
 import type { Feature } from '../../node/node.ts';
 
@@ -10,12 +10,12 @@ export const removal: Feature = {
     const dependents = cli.program
       .command('dependents')
       .description('Name what needs Quarry on this host, and fail if anything does')
-      .option('--files', 'Only what needs quarry-files')
+      .option('--files', 'Only what needs quarry-fuse')
       .addHelpText('after', examples('sudo quarry dependents', 'sudo quarry dependents -c /etc/quarry/seeder.toml'));
     cli.run(dependents, async (session, { files = false }: { readonly files?: boolean }) => {
       const { refuseDependents } = await import('./commands.ts');
       await refuseDependents(session, { isOnlyFiles: files });
-      session.terminal.result({ dependents: [] }, () => (files ? 'Nothing needs quarry-files here.' : NO_DEPENDENTS));
+      session.terminal.result({ dependents: [] }, () => (files ? 'Nothing needs quarry-fuse here.' : NO_DEPENDENTS));
     });
     const remove = cli.program
       .command('remove-images')

@@ -49,7 +49,7 @@ async function serveUntilOutdated({ clock, signal, stopLater }: Session, logger:
   stopLater(coreSettings['gateway.drainMs'].default);
   let busyAtMs = Infinity;
   while (!signal.aborted) {
-    // The guard reads the placer's marks in `_base`.
+    // The guard reads the writer's marks in `_base`.
     if (await isBaseHidden()) isOutdated = true;
     if (!standby.isIdle()) busyAtMs = clock.now();
     // A new process does not know the crashes of the node, so those must be too old to count.

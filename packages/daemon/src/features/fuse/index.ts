@@ -1,0 +1,19 @@
+/** `quarry fuse` shows lazy base files to Nova and QEMU through FUSE. */
+import { examples } from '../../cli/command-help.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import type { Feature } from '../../node/node.ts';
+
+export const fuse: Feature = { name: 'fuse', addCommands };
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('fuse')
+    .description('Serve the lazy base files of Nova, as root')
+    .option('--user <name>', 'User of the daemon. Default: the owner of its data directory')
+    .addHelpText('after', examples('systemctl enable --now quarry-fuse', 'sudo quarry fuse'));
+  const serve = async (session: Session, { user }: { readonly user?: string }): Promise<void> => {
+    const { serveFuseCommand } = await import('./serve-fuse-command.ts');
+    await serveFuseCommand(session, user);
+  };
+  cli.run(command, serve, { hasAllSettings: true });
+}

@@ -1,0 +1,28 @@
+/** Connects `quarry fuse` to the settings and the log. */
+import { statSync } from 'node:fs';
+import { join } from 'node:path';
+import { runFuseServer } from '@quarry/files/run-fuse-server';
+import type { FilesSettings } from '@quarry/files/run-fuse-server';
+import { findUnfitFileSystem } from '@quarry/nova/host';
+import type { Session } from '../../cli/feature-cli.ts';
+import { createLog } from '../../cli/log.ts';
+import { findUser } from '../../common/find-user.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+
+const LOG = { level: 'info', format: 'auto' } as const;
+
+export async function serveFuseCommand({ clock, signal, config }: Session, user: string | undefined): Promise<void> {
+  const readSettings = (): FilesSettings => {
+    const all = config();
+    const { node, control } = all;
+    const { uid, gid } = user === undefined ? statSync(node.dataDirectory) : findUser(user);
+    return {
+      instancesPath: novaSectionOf(all).instancesPath,
+      controlSocket: control.socket,
+      user: { uid, gid },
+    };
+  };
+  const findUnfitReason = (instancesPath: string): Promise<string | undefined> =>
+    findUnfitFileSystem({ instancesPath, baseDirectory: join(instancesPath, '_base') });
+  await runFuseServer({ clock, logger: createLog(LOG), readSettings, findUnfitReason }, { signal });
+}

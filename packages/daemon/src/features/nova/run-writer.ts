@@ -1,0 +1,60 @@
+import process from 'node:process';
+import { createNovaApi, createWriterServer, openDiskWriter, readNovaConfig, refused } from '@quarry/nova/writer';
+import type { WriterDeps } from '@quarry/nova/writer';
+import { findInheritedSocket, parseListenFds, untilAborted } from '@quarry/runtime';
+import type { Session } from '../../cli/feature-cli.ts';
+import { createLog } from '../../cli/log.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+import { coreSettings } from '../../config/settings.ts';
+import { removeStaleSocket, listenForGroup } from '../../control/sockets.ts';
+
+/** `FileDescriptorName=` of the socket's systemd unit. */
+const SOCKET_NAME = 'writer';
+
+export interface WriterOptions {
+  /** Path of a socket, if systemd provides none. */
+  readonly listen?: string;
+  readonly novaConfig?: readonly string[];
+  readonly novaSet?: readonly string[];
+}
+
+/** Each call reads the writer's own settings, which `quarry join` may have changed. The daemon cannot write them. */
+function novaApiOf(readConfig: Session['config']): WriterDeps['api'] {
+  const connect = (): WriterDeps['api'] => {
+    const config = readConfig();
+    const { url } = novaSectionOf(config);
+    if (url === '') throw refused('the writer has no nova.url');
+    return createNovaApi({ url, caFile: config.origin.caFile });
+  };
+  return {
+    check: async (options) => await connect().check(options),
+    show: async (instance, caller, options) => await connect().show(instance, caller, options),
+  };
+}
+
+/** Serves the daemon of this host until the signal aborts. */
+export async function runWriter(
+  { listen, novaConfig: files, novaSet: overrides }: WriterOptions,
+  { clock, config, signal, stopLater }: Session,
+): Promise<void> {
+  const logger = createLog({ level: 'info', format: 'auto' });
+  const inherited = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME);
+  if (!inherited && listen === undefined)
+    throw new Error('there is no socket: start quarry-writer.socket, or name one with --listen');
+  const nova = await readNovaConfig({ files, overrides });
+  const writer = openDiskWriter(nova, { clock, logger, api: novaApiOf(config) });
+  await writer.recover().catch((error: unknown) => logger.error('cannot clean up', { ...nova, error }));
+
+  const server = createWriterServer(writer, logger);
+  if (inherited) await new Promise<void>((resolve) => server.listen({ fd: inherited.fd }, resolve));
+  else if (listen !== undefined) {
+    await removeStaleSocket(listen);
+    await listenForGroup(server, listen);
+  }
+  logger.info('ready', { instancesPath: nova.instancesPath });
+  await untilAborted(signal);
+  // An interrupted request can fail Nova's action. In a socket of systemd, new requests wait for the next writer.
+  stopLater(coreSettings['gateway.drainMs'].default);
+  await new Promise((resolve) => server.close(resolve));
+  await writer.close();
+}

@@ -1,0 +1,82 @@
+/**
+ * A disk must not keep a backing file that the daemon has chosen. After a live migration, Nova would fill that base
+ * file on the other host with the image of the instance, and other projects would boot from it.
+ *
+ * Nova's API does not show the base image of an instance during its unshelve. But in an unshelve, Nova rebases the disk
+ * onto the base image from its own database before the guest starts. So the writer asks whether this is one.
+ */
+import { join, relative } from 'node:path';
+import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
+import { NOVA_ANSWER_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
+import { isNovaBusy } from '../nova-error.ts';
+import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
+import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
+import { refused, type NewDisk, type Placement, type PlaceOptions, type Unconfirmed } from './disk-writer.ts';
+import type { UnusedDisks } from './unused-disks.ts';
+import { writeDisk } from './write-disk.ts';
+
+export interface DiskDeps {
+  readonly nova: NovaPaths;
+  readonly api: Pick<NovaApi, 'show'>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly unused: UnusedDisks;
+}
+
+interface DiskPlacement extends Placement {
+  readonly disk: NewDisk;
+  /** The name of this host in Nova's own settings. */
+  readonly host: string;
+}
+
+/**
+ * Writes and marks the disk with its unfinished name. Its backing file can only be a raw file in `_base`, under Nova's
+ * path. If it rejects, or resolves to a reason, the caller must delete the file.
+ * @throws as `writeDisk`
+ */
+export async function buildDisk(
+  deps: DiskDeps,
+  placement: DiskPlacement,
+  options: PlaceOptions,
+): Promise<Unconfirmed | undefined> {
+  const { nova, unused } = deps;
+  const { image: snapshot, rawBytes, disk } = placement;
+  const files = instanceFilesOf(nova, disk.instance);
+  const info = await readDiskInfo(files);
+  if (!info) throw refused('Nova is not creating a disk for this instance');
+  const base = disk.baseImage === undefined ? undefined : baseFilesOf(nova, disk.baseImage).base;
+  const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
+  if (await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options))
+    options.onCloned?.();
+  // The question comes after the last byte. The daemon could delay that byte until Nova does something else.
+  const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);
+  if (unconfirmed) return unconfirmed;
+  if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted its base image');
+  await unused.mark(disk.instance, { snapshot, baseImage: disk.baseImage });
+  return undefined;
+}
+
+/** Resolves to the reason if the writer cannot ask Nova. Refuses if Nova's answer does not fit the disk. */
+async function confirmUnshelve(
+  { api, clock, logger }: DiskDeps,
+  { image, rawBytes, host, tokens = {}, disk: { instance } }: DiskPlacement,
+  { signal }: AbortOptions,
+): Promise<Unconfirmed | undefined> {
+  let details: NovaInstance | undefined;
+  try {
+    details = await within(clock, NOVA_ANSWER_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
+  } catch (error) {
+    signal?.throwIfAborted();
+    logger.warn('cannot ask the Nova API, so Nova makes the disk itself', { instance, image, error });
+    return { kind: kindOf(error), reason: messageOf(error) };
+  }
+  const obstacle = findUnshelveObstacle(image, details, host);
+  if (obstacle !== undefined) throw refused(obstacle);
+  if (details && rawBytes > maxDiskBytesOf(details)) throw refused('its disk is larger than that of the flavor');
+  return undefined;
+}
+
+function kindOf(error: unknown): Unconfirmed['kind'] {
+  if (isCodedError(error) && error.details.status === 401) return 'token';
+  return isNovaBusy(error) ? 'busy' : 'other';
+}

@@ -1,0 +1,85 @@
+/** The calls of the writer that change `_base` while Nova does not wait for a download. */
+import { lstat, rename, rm } from 'node:fs/promises';
+import type { LinkState } from '@quarry/files';
+import { syncDirectory } from '@quarry/runtime';
+import type { AbortOptions, Clock } from '@quarry/runtime';
+import { baseFilesOf, exists, findInstancesOn, ignoreMissing, instanceFilesOf } from './instance-files.ts';
+import { lazyNameAt, listInstances, SPAWN_MS, type BaseFiles } from './instance-files.ts';
+import type { NovaPaths } from './instance-files.ts';
+import { withNovaLock } from './nova-locks.ts';
+import { refused, type BaseFile, type LazyLink, type LinkReplacement } from './disk-writer.ts';
+import { takeFile } from './take-file.ts';
+
+/** See `DiskWriter.addBase`. The caller runs one call of this file for an image at a time. */
+export async function addBase(nova: NovaPaths, clock: Clock, file: BaseFile, options: AbortOptions): Promise<boolean> {
+  const { base, unfinished } = baseFilesOf(nova, file.image);
+  const renameIfMissing = async (): Promise<boolean> => {
+    if (await exists(base)) return false;
+    await rename(unfinished, base);
+    await syncDirectory(nova.baseDirectory);
+    return true;
+  };
+  try {
+    await takeFile(nova, clock, file, options);
+    return (await withNovaLock(nova, base, renameIfMissing)) ?? false;
+  } finally {
+    await rm(unfinished, { force: true });
+  }
+}
+
+/** See `DiskWriter.replaceLink`. */
+export async function replaceLink(nova: NovaPaths, clock: Clock, replacement: LinkReplacement): Promise<boolean> {
+  const files = baseFilesOf(nova, replacement.image);
+  const stage = await stageOf(files, replacement);
+  if (stage === 'downloading') throw refused('Nova has not accepted it yet');
+  if (stage === 'missing') return false;
+  try {
+    await takeFile(nova, clock, { ...replacement, isLazy: false }, {});
+    // If Nova deletes the link after this test, it gets the same base file back and deletes that later.
+    if ((await lazyNameAt(files.base)) === replacement.lazyName) await rename(files.unfinished, files.base);
+  } finally {
+    await rm(files.unfinished, { force: true });
+  }
+  await syncDirectory(nova.baseDirectory);
+  return true;
+}
+
+/** See `DiskWriter.checkLink`. */
+export async function checkLink(
+  nova: NovaPaths,
+  clock: Clock,
+  link: LazyLink & { readonly mayRemove: boolean },
+): Promise<LinkState> {
+  const files = baseFilesOf(nova, link.image);
+  const stage = await stageOf(files, link);
+  if (stage !== 'accepted') return stage === 'missing' ? 'missing' : 'unused';
+  const isUsed = async (): Promise<boolean> =>
+    (await findInstancesOn(nova, files.base, { countsUnreadable: true })).length > 0;
+  if (await isUsed()) return 'used';
+  // Nova reads a base file without its lock before it creates a disk on it.
+  if (!link.mayRemove || (await isAnySpawning(nova, clock))) return 'unused';
+  const removeUnlessUsed = async (): Promise<LinkState> => {
+    if (await isUsed()) return 'used';
+    if ((await lazyNameAt(files.base)) !== link.lazyName) return 'missing';
+    await rm(files.base, { force: true });
+    await syncDirectory(nova.baseDirectory);
+    return 'removed';
+  };
+  return (await withNovaLock(nova, files.base, removeUnlessUsed)) ?? 'unused';
+}
+
+/** Follows a link in the order in which it is renamed. */
+async function stageOf(files: BaseFiles, { lazyName }: LazyLink): Promise<'downloading' | 'accepted' | 'missing'> {
+  if ((await lazyNameAt(files.part)) === lazyName) return 'downloading';
+  return (await lazyNameAt(files.base)) === lazyName ? 'accepted' : 'missing';
+}
+
+/** Whether Nova is making the disks of any instance. */
+async function isAnySpawning(nova: NovaPaths, clock: Clock): Promise<boolean> {
+  for (const instance of await listInstances(nova)) {
+    const { directory, consoleLog } = instanceFilesOf(nova, instance);
+    const changedAtMs = (await lstat(directory).catch(ignoreMissing))?.mtimeMs ?? 0;
+    if (changedAtMs > clock.wallMs() - SPAWN_MS && !(await exists(consoleLog))) return true;
+  }
+  return false;
+}

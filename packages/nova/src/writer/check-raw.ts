@@ -1,0 +1,40 @@
+import { execFile } from 'node:child_process';
+import { open } from 'node:fs/promises';
+import { promisify } from 'node:util';
+import { createSemaphore, type AbortOptions } from '@quarry/runtime';
+import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
+import { refused } from './disk-writer.ts';
+
+const PROBE_MS = 30_000;
+/** Nova's inspection reads this far, in its only thread: the region table of VHDX ends here. */
+const INSPECTED_BYTES = 256 * 1024;
+/** Limits the memory: each probe is a process. */
+const probes = createSemaphore(4);
+
+/**
+ * Accepts a guest's disk only if qemu-img takes it for raw. A guest can write the header of another format to its first
+ * sectors, and Nova would then read the file in that format. Known signatures are refused first, so that qemu-img never
+ * opens a file that names other files (CVE-2022-47951, CVE-2024-32498).
+ * @throws WriterError WRITER_REFUSED; the error of qemu-img
+ */
+export async function checkRaw(path: string, { signal }: AbortOptions): Promise<void> {
+  const format = (await findSignature(path)) ?? (await probes.run(() => probe(path, { signal }), { signal }));
+  if (format !== 'raw') throw refused(`its disk looks like an image of the format ${format}`);
+}
+
+/** Reads the beginning of a file in a process of its own, which can be killed if the file system hangs. */
+export async function checkReadable(path: string, { signal }: AbortOptions): Promise<void> {
+  await promisify(execFile)('head', ['-c', `${INSPECTED_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
+}
+
+async function findSignature(path: string): Promise<string | undefined> {
+  await using file = await open(path, 'r');
+  const { buffer } = await file.read(Buffer.alloc(SIGNATURE_BYTES), 0, SIGNATURE_BYTES, 0);
+  return findFormats(buffer)[0];
+}
+
+async function probe(path: string, { signal }: AbortOptions): Promise<string> {
+  const words = ['info', '--force-share', '--output=json', path];
+  const { stdout } = await promisify(execFile)('qemu-img', words, { signal, timeout: PROBE_MS });
+  return (JSON.parse(stdout) as { readonly format: string }).format;
+}

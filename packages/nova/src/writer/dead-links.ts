@@ -1,0 +1,45 @@
+/** Nova never fetches an image again while its name exists in `_base`. So a link that leads nowhere must go. */
+import { rm } from 'node:fs/promises';
+import type { AbandonedLink } from '@quarry/files';
+import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath, lazyStatePath } from '@quarry/files/protocol';
+import { syncDirectory, type Logger } from '@quarry/runtime';
+import { baseFilesOf, exists, findInstancesOn, lazyNameAt, listLazyLinks, ownDirectoryIn } from './instance-files.ts';
+import type { NovaPaths } from './instance-files.ts';
+import { withNovaLock } from './nova-locks.ts';
+import { refused, type LazyLink } from './disk-writer.ts';
+
+/** See `DiskWriter.abandonLink`. */
+export async function abandonLink(
+  nova: NovaPaths,
+  logger: Logger,
+  { image, lazyName, isReplaceable }: LazyLink & { readonly isReplaceable: boolean },
+): Promise<AbandonedLink> {
+  const { base: path } = baseFilesOf(nova, image);
+  const abandoned = await withNovaLock(nova, path, async () => {
+    const isUsed = (await findInstancesOn(nova, path, { countsUnreadable: true })).length > 0;
+    if (isReplaceable || !isUsed) await removeLink(nova, logger, { path, name: lazyName });
+    return { path, isUsed };
+  });
+  if (!abandoned) throw refused('Nova is using its base file');
+  return abandoned;
+}
+
+/** See `DiskWriter.removeDeadLinks`. The daemon saves a state before the link is made, and removes it after the link. */
+export async function removeDeadLinks(nova: NovaPaths, logger: Logger): Promise<void> {
+  const directory = ownDirectoryIn(nova.baseDirectory);
+  for (const link of await listLazyLinks(nova.baseDirectory)) {
+    const { name } = link;
+    if ((await exists(lazyStatePath(directory, name))) || (await exists(lazyRawPath(directory, name)))) continue;
+    await removeLink(nova, logger, link);
+    // Without these files, running guests get an error instead of waiting in vain.
+    for (const pathOf of [lazyInfoPath, lazyHeadPath, lazyPacksPath])
+      await rm(pathOf(directory, name), { force: true });
+  }
+}
+
+async function removeLink(nova: NovaPaths, logger: Logger, { path, name }: { path: string; name: string }) {
+  if ((await lazyNameAt(path)) !== name) return;
+  await rm(path, { force: true });
+  await syncDirectory(nova.baseDirectory);
+  logger.warn('removed the link to a lazy file that cannot be filled. Nova fetches the image again', { path });
+}

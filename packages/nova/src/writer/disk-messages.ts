@@ -1,0 +1,119 @@
+/**
+ * A disk on its way to the writer. Node's sockets cannot carry descriptors, so a second connection does: the channel.
+ *
+ * 1. The daemon opens the channel with an HTTP upgrade, and names it in its request.
+ * 2. The body of that request begins with both lists of clusters, as 32-bit numbers.
+ * 3. The writer answers with the line `NEXT`. The daemon sends the descriptors of one batch into the channel, and then
+ *    a table into the body. So the writer never has to wait for the channel.
+ * 4. Step 3 repeats until the daemon ends the body.
+ *
+ * A table has 64-bit floats: the numbers of files and of ranges, then file, position and length of each range.
+ */
+import { close } from 'node:fs';
+import { promisify } from 'node:util';
+import type { FileRange } from '@quarry/runtime';
+import { receiveDescriptor } from '@quarry/runtime/linux';
+import { badRequest, type NewDisk } from './disk-writer.ts';
+
+/** The value of the header `Upgrade` for a channel. The path of that request is a slash and the name of the channel. */
+export const CHANNEL_PROTOCOL = 'descriptors';
+
+const MAX_FILES = 64;
+const MAX_RANGES = 4096;
+const FIELDS_PER_RANGE = 3;
+
+/** The descriptors of a batch in the order in which they are sent, and its table. */
+export function encodeBatch(ranges: readonly FileRange[]): { readonly fds: number[]; readonly table: Uint8Array } {
+  const fds = [...new Set(ranges.map(({ fd }) => fd))];
+  const fields = ranges.flatMap(({ fd, position, length }) => [fds.indexOf(fd), position, length]);
+  return { fds, table: new Uint8Array(Float64Array.from([fds.length, ranges.length, ...fields]).buffer) };
+}
+
+export interface DiskRequest {
+  readonly body: AsyncIterable<Uint8Array>;
+  readonly clusterCount: number;
+  readonly dataCount: number;
+  readonly zeroedCount: number;
+  /** Returns the descriptor of the channel, which the caller then closes. */
+  readonly takeChannel: () => number;
+  readonly requestBatch: () => void;
+}
+
+/** Reads the lists of clusters. The batches are read on demand. @throws WriterError WRITER_BAD_REQUEST */
+export async function decodeDisk(request: DiskRequest): Promise<Pick<NewDisk, 'data' | 'zeroed' | 'batches'>> {
+  const body = createReader(request.body);
+  const readList = async (count: number): Promise<Uint32Array> => {
+    if (!isCount(count, request.clusterCount))
+      throw badRequest(`a disk of ${request.clusterCount} clusters has no list of ${count}`);
+    return await body.fill(new Uint32Array(count));
+  };
+  const data = await readList(request.dataCount);
+  const zeroed = await readList(request.zeroedCount);
+  return { data, zeroed, batches: readBatches(body, request) };
+}
+
+async function* readBatches(body: Reader, { takeChannel, requestBatch }: DiskRequest): AsyncGenerator<FileRange[]> {
+  await using channel = new AsyncDisposableStack();
+  const channelFd = channel.adopt(takeChannel(), closeFile);
+  for (requestBatch(); await body.hasMore(); requestBatch()) {
+    const [fileCount = 0, rangeCount = 0] = await body.fill(new Float64Array(2));
+    if (!isCount(fileCount, MAX_FILES) || !isCount(rangeCount, MAX_RANGES))
+      throw badRequest(`a batch cannot have ${rangeCount} ranges in ${fileCount} files`);
+    const table = await body.fill(new Float64Array(rangeCount * FIELDS_PER_RANGE));
+    await using files = new AsyncDisposableStack();
+    const fds = Array.from({ length: fileCount }, () => files.adopt(receiveFile(channelFd), closeFile));
+    yield Array.from({ length: rangeCount }, (_, i) => rangeOf(table.subarray(i * FIELDS_PER_RANGE), fds));
+  }
+}
+
+function receiveFile(channelFd: number): number {
+  const fd = receiveDescriptor(channelFd);
+  if (fd === undefined) throw badRequest('a descriptor of the disk has not arrived');
+  return fd;
+}
+
+/** The table has places in `fds`. A number of a descriptor could name one of the writer's own files. */
+function rangeOf([file = -1, position = -1, length = -1]: Float64Array, fds: readonly number[]): FileRange {
+  const fd = fds[file];
+  if (fd === undefined) throw badRequest('a range names no file of its batch');
+  return { fd, position, length };
+}
+
+/** Runs on Node's pool, because the file system of a foreign file can hang. */
+const closeFile: (fd: number) => Promise<void> = promisify(close);
+
+function isCount(count: number, max: number): boolean {
+  return Number.isInteger(count) && count >= 0 && count <= max;
+}
+
+interface Reader {
+  hasMore(): Promise<boolean>;
+  fill<Target extends Uint32Array | Float64Array>(target: Target): Promise<Target>;
+}
+
+function createReader(bytes: AsyncIterable<Uint8Array>): Reader {
+  const parts = bytes[Symbol.asyncIterator]();
+  let rest: Uint8Array = new Uint8Array();
+  const hasMore = async (): Promise<boolean> => {
+    while (rest.length === 0) {
+      const next = await parts.next();
+      if (next.done) return false;
+      rest = next.value;
+    }
+    return true;
+  };
+  return {
+    hasMore,
+    async fill(numbers) {
+      const target = new Uint8Array(numbers.buffer);
+      for (let filled = 0; filled < target.length; ) {
+        if (!(await hasMore())) throw badRequest('the request for the disk ends too early');
+        const part = rest.subarray(0, target.length - filled);
+        target.set(part, filled);
+        filled += part.length;
+        rest = rest.subarray(part.length);
+      }
+      return numbers;
+    },
+  };
+}

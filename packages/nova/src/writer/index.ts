@@ -1,0 +1,6 @@
+/** The process `quarry writer`. It loads nothing that only the daemon needs. */
+export { createNovaApi } from '../nova-api.ts';
+export { refused } from './disk-writer.ts';
+export { readNovaConfig } from './nova-config.ts';
+export { openDiskWriter, type WriterDeps } from './open-disk-writer.ts';
+export { createWriterServer } from './writer-server.ts';

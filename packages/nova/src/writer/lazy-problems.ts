@@ -1,0 +1,73 @@
+/** Decides whether a base file can be a link to a lazy file on this host. Both the writer and the doctor use the result. */
+import { readFile, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { fromJson } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+import { ownDirectoryIn } from './instance-files.ts';
+import { findLazyMount, findReaderProblems } from './lazy-mount.ts';
+import type { NovaConfig } from './nova-config.ts';
+import type { HostProblem, LazyProblem } from './disk-writer.ts';
+import type { RunningNova } from './running-nova.ts';
+
+const DAY_SECONDS = 24 * 3600;
+const OTHERS_ENTER = 0o001;
+const ONLY_WHOLE = 'Guests start on whole base files here. Nothing needs a repair.';
+
+/** `root` has `/proc` and `/sys`. Never rejects because a file is missing. */
+export async function findLazyProblems(running: RunningNova, root = '/'): Promise<readonly LazyProblem[]> {
+  const nova = running.config();
+  const confinement = await findConfinement(running, root);
+  return [
+    ...(await findSettingProblems(nova)),
+    ...(await findMountProblems(running, root)),
+    ...(confinement ? [{ message: confinement, advice: ONLY_WHOLE, isPermanent: true, isOnlyForGuests: true }] : []),
+  ];
+}
+
+async function findSettingProblems({ usesRsync, instancesPath }: NovaConfig): Promise<readonly HostProblem[]> {
+  const problems: HostProblem[] = [];
+  if (usesRsync)
+    problems.push({
+      message: 'Nova copies base files with rsync, which skips links',
+      advice: 'Set remote_filesystem_transport=ssh in [libvirt].',
+    });
+  // Each nova-compute that uses the directory writes its name and the time in seconds to this file.
+  const times = await readFile(join(instancesPath, 'compute_nodes'), 'utf8')
+    .then((text) => Object.values(fromJson(v.record(v.string(), v.number()))(text)))
+    .catch(() => []); // Nova has not written the list yet, or is writing it
+  if (times.filter((time) => time > Math.max(...times) - DAY_SECONDS).length > 1)
+    problems.push({ message: `other hosts use ${instancesPath}`, advice: ONLY_WHOLE, isPermanent: true });
+  return problems;
+}
+
+async function findMountProblems(running: RunningNova, root: string): Promise<readonly HostProblem[]> {
+  const { baseDirectory } = running.config();
+  const mount = await findLazyMount(baseDirectory, root);
+  if (!mount) {
+    const advice =
+      'Run "systemctl enable --now quarry-fuse". It needs FUSE. The log is in "journalctl -u quarry-fuse".';
+    return [{ message: 'quarry-fuse.service does not run', advice }];
+  }
+  const directory = ownDirectoryIn(baseDirectory);
+  const found = await stat(directory).catch(() => undefined); // another check reports a missing directory
+  if (found && (found.mode & OTHERS_ENTER) === 0)
+    return [{ message: `QEMU cannot pass through ${directory}`, advice: `Run "chmod o+x ${directory}".` }];
+  return await findReaderProblems(running, mount);
+}
+
+/**
+ * AppArmor: libvirt resolves the link when it writes the profile of a guest, and QEMU opens the file later. If the
+ * complete file replaces the link in between, the guest does not start. No lock of Nova or libvirt covers that time.
+ * SELinux: it may keep `/dev/fuse` from systemd, so a restart of `quarry fuse` would end the reads of guests.
+ */
+async function findConfinement(running: RunningNova, root: string): Promise<string | undefined> {
+  // These files exist only on some hosts.
+  const read = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '');
+  const libvirt = running.config().process && (await running.findLibvirt());
+  const label = libvirt ? await read(join(libvirt, 'attr/current')) : '';
+  if (label.includes('(enforce)')) return 'AppArmor confines guests, and could deny them a file that becomes complete';
+  const mode = await read(join(root, 'sys/fs/selinux/enforce'));
+  // A container may hide the mode. The label of libvirt then shows that the host has SELinux.
+  const isEnforcing = mode === '' ? /^\w+_u:/.test(label) : mode.startsWith('1');
+  return isEnforcing ? 'SELinux is enforcing, and could end the reads of guests in an upgrade' : undefined;
+}

@@ -1,0 +1,178 @@
+import { lstat } from 'node:fs/promises';
+import { createBaseDirectory } from '@quarry/files/protocol';
+import { createKeyedSemaphore, createSemaphore, messageOf } from '@quarry/runtime';
+import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
+import type { NovaApi } from '../nova-api.ts';
+import { addBase, checkLink, replaceLink } from './change-bases.ts';
+import { changeName } from './change-name.ts';
+import { checkRaw } from './check-raw.ts';
+import { abandonLink, removeDeadLinks } from './dead-links.ts';
+import { OTHER_DOWNLOAD, removeDownloadLock } from './download-lock.ts';
+import { baseFilesOf, exists, findInstancesOn, findSuspects, ignoreMissing } from './instance-files.ts';
+import { instanceFilesOf, lazyNameAt, listBaseFiles, listInstances } from './instance-files.ts';
+import { readDiskInfo, removeUnfinished } from './instance-files.ts';
+import { mayFetchKernel } from './kernels.ts';
+import { findLazyProblems } from './lazy-problems.ts';
+import { findProblems, type NovaConfig } from './nova-config.ts';
+import { findLockHolder } from './nova-locks.ts';
+import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
+import type { PlaceDeps } from './place-download.ts';
+import { createPlacedBases } from './placed-bases.ts';
+import { LIMITED_VMDK, refused, refusedBySetting } from './disk-writer.ts';
+import type { BaseDownload, BaseOutlook, DiskOutlook, Download, BaseImageState, DiskWriter } from './disk-writer.ts';
+import { followNova } from './running-nova.ts';
+import { setAside } from './set-aside.ts';
+import { createUnusedDisks } from './unused-disks.ts';
+
+export interface WriterDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Nova's API. Its address and its certificate authorities must not come from the daemon. */
+  readonly api: Pick<NovaApi, 'show' | 'check'>;
+}
+
+export interface WriterProcess extends DiskWriter {
+  /** Deletes what a killed writer has left, and watches its unused files again. Call it first. */
+  recover(): Promise<void>;
+  close(): Promise<void>;
+}
+
+/** The writer for the paths in `nova`. The other settings apply until it has found the process of nova-compute. */
+export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): WriterProcess {
+  const { clock, logger } = base;
+  const running = followNova(nova);
+  const placed = createPlacedBases(nova, base);
+  const unused = createUnusedDisks(nova, base);
+  const deps = { nova, running, api, clock, logger, placed, unused };
+  /** Calls for one image share its unfinished name, and those for one instance the new name of its disk. */
+  const lock = createKeyedSemaphore(1);
+  /** A file gets the mode of a base file with its second name. `shareDirectory` must not come between the two. */
+  const changingModes = createSemaphore(1);
+  /** Ids of the images and instances for which a download is being replaced. */
+  const busy = new Set<string>();
+
+  return {
+    lookAtDisks: (download) => lookAtDisks(deps, download),
+
+    setAside: (instance, tokens, options = {}) =>
+      lock(instance, () => setAside({ nova, api }, { instance, tokens }, options), options),
+
+    lookAtBase: (download) => lookAtBase(deps, download, busy),
+
+    async place(placement, options = {}) {
+      const ids = placement.disk ? [placement.image, placement.disk.instance] : [placement.image];
+      if (ids.some((id) => busy.has(id))) throw refused(OTHER_DOWNLOAD);
+      for (const id of ids) busy.add(id);
+      try {
+        return await lock(placement.image, () => placeDownload(deps, placement, options), options);
+      } finally {
+        for (const id of ids) busy.delete(id);
+      }
+    },
+
+    lookAtBaseImage: (baseImage, options = {}) => lookAtBaseImage(deps, baseImage, options),
+    addBase: (file, options = {}) => lock(file.image, () => addBase(nova, clock, file, options), options),
+    replaceLink: (link, options) => lock(link.image, () => replaceLink(nova, clock, link), options),
+    checkLink: (link, options) => lock(link.image, () => checkLink(nova, clock, link), options),
+    abandonLink: (link, options) => lock(link.image, () => abandonLink(nova, logger, link), options),
+    removeDeadLinks: () => removeDeadLinks(nova, logger),
+    shareDirectory: (uid) => changingModes.run(() => createBaseDirectory(nova.baseDirectory, uid)),
+    changeName: (change) =>
+      change.action === 'link' ? changingModes.run(() => changeName(nova, change)) : changeName(nova, change),
+    findInstances: (image) => findInstancesOn(nova, baseFilesOf(nova, image).base, { countsUnreadable: false }),
+
+    checkApi: (options = {}) =>
+      api.check(options).catch((error: unknown) => {
+        throw refused(messageOf(error));
+      }),
+
+    async status() {
+      const { instancesPath, baseDirectory } = nova;
+      const config = await running.search();
+      const lazyProblems = await findLazyProblems(running);
+      const problems = await findProblems(config);
+      return { instancesPath, baseDirectory, host: config.host, problems, lazyProblems };
+    },
+
+    async recover() {
+      await removeUnfinished(nova);
+      for (const files of (await listBaseFiles(nova.baseDirectory).catch(ignoreMissing)) ?? [])
+        if ((await placed.settle(files)) !== undefined) placed.watch(files);
+      for (const instance of await listInstances(nova)) unused.watch(instance);
+    },
+
+    close: async () => void (await Promise.all([unused.close(), placed.close()])),
+  };
+}
+
+async function lookAtDisks({ nova, unused }: PlaceDeps, { snapshot, instance }: Download): Promise<DiskOutlook> {
+  // Nova does not download an image that it has.
+  if (await exists(baseFilesOf(nova, snapshot).base)) return { isSpawning: false, suspects: [] };
+  const suspects: string[] = [];
+  for (const suspect of await findSuspects(nova, instance))
+    if ((await unused.snapshotOf(suspect)) !== snapshot) suspects.push(suspect);
+  if (instance === undefined) return { isSpawning: false, suspects };
+  const files = instanceFilesOf(nova, instance);
+  const isSpawning = (await readDiskInfo(files)) !== undefined && !(await exists(files.disk));
+  return { isSpawning, obstacle: await findDiskObstacle(nova, instance), suspects };
+}
+
+async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: ReadonlySet<string>): Promise<BaseOutlook> {
+  const { nova, running, clock, placed } = deps;
+  const { image, request, instance, diskFormat } = download;
+  const known = { baseDirectory: nova.baseDirectory, host: running.config().host };
+  const files = baseFilesOf(nova, image);
+  if ((await placed.settle(files)) === request) return { ...known, stage: 'placed' };
+  if (await exists(files.base)) return { ...known, stage: 'cached' };
+  if (!busy.has(image)) await removeDownloadLock(files.part);
+  const holder = await findLockHolder(nova, files.base);
+  if (holder === undefined)
+    return { ...known, stage: 'unlocked', obstacle: (await findProblems(running.config()))[0]?.message };
+  const { host, limitsVmdk } = await running.learnFrom(holder);
+  const isLimited = diskFormat === 'vmdk' && limitsVmdk;
+  const downloadObstacle = await findDownloadObstacle(deps, files);
+  const obstacle = downloadObstacle ?? (isLimited ? LIMITED_VMDK : undefined);
+  const lazyProblems = await findLazyProblems(running);
+  return {
+    ...known,
+    stage: 'locked',
+    host,
+    obstacle,
+    isSettingObstacle: isLimited && downloadObstacle === undefined,
+    isDownloading: (await exists(files.part)) || (await exists(files.converted)),
+    mayBeKernel: obstacle === undefined && (await mayFetchKernel(nova, clock)),
+    isInstanceHere: instance !== undefined && (await exists(instanceFilesOf(nova, instance).directory)),
+    lazyObstacle: lazyProblems.find(({ isOnlyForGuests }) => !isOnlyForGuests)?.message,
+    guestObstacle: lazyProblems[0]?.message,
+  };
+}
+
+async function lookAtBaseImage(
+  deps: PlaceDeps,
+  { image, diskFormat }: Pick<BaseDownload, 'image' | 'diskFormat'>,
+  options: AbortOptions,
+): Promise<BaseImageState> {
+  const nova = deps.running.config();
+  const files = baseFilesOf(nova, image);
+  const name = await lazyNameAt(files.base);
+  if (name !== undefined) return { kind: 'lazy', name };
+  const found = await lstat(files.base).catch(ignoreMissing);
+  // Nova copies a base file from another host directly to its final name.
+  if ((await findLockHolder(nova, files.base)) !== undefined) {
+    if (!found && nova.limitsDownloads)
+      throw refusedBySetting(
+        'the download of its base image may wait for this one, because Nova has max_concurrent_disk_ops',
+      );
+    return { kind: 'locked' };
+  }
+  if (found) {
+    if (!found.isFile()) throw refused('its base image in _base is no regular file');
+    // Nova's rebase would change the format in the header of the disk, and with it the content.
+    await checkRaw(files.base, options);
+    return { kind: 'file', path: files.base };
+  }
+  if (diskFormat === 'vmdk' && nova.limitsVmdk) throw refusedBySetting(LIMITED_VMDK);
+  const obstacle = await findAdditionObstacle(deps, files);
+  if (obstacle !== undefined) throw refused(obstacle);
+  return { kind: 'missing' };
+}

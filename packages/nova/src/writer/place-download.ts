@@ -1,0 +1,84 @@
+import { link, rename, rm } from 'node:fs/promises';
+import { syncDirectory } from '@quarry/runtime';
+import { buildDisk, type DiskDeps } from './build-disk.ts';
+import { lockDownload, OTHER_DOWNLOAD } from './download-lock.ts';
+import { baseFilesOf, exists, instanceFilesOf, readDiskInfo } from './instance-files.ts';
+import type { BaseFiles, NovaPaths } from './instance-files.ts';
+import { refuseKernel } from './kernels.ts';
+import { findProblems, isInside } from './nova-config.ts';
+import { findLockHolder } from './nova-locks.ts';
+import type { PlacedBases } from './placed-bases.ts';
+import { refused, type Placement, type PlaceOptions, type Unconfirmed } from './disk-writer.ts';
+import type { RunningNova } from './running-nova.ts';
+import { takeFile } from './take-file.ts';
+
+export interface PlaceDeps extends DiskDeps {
+  readonly running: RunningNova;
+  readonly placed: PlacedBases;
+}
+
+/** See `DiskWriter.place`. The caller runs one call for an image or an instance at a time. */
+export async function placeDownload(
+  deps: PlaceDeps,
+  placement: Placement,
+  options: PlaceOptions,
+): Promise<Unconfirmed | undefined> {
+  const { nova, clock, placed, unused } = deps;
+  const { image, request, disk } = placement;
+  const { signal, onBuilt, onCloned } = options;
+  const files = baseFilesOf(nova, image);
+  const ofInstance = disk && instanceFilesOf(nova, disk.instance);
+  const holder = await findLockHolder(nova, files.base);
+  if (holder === undefined) throw refused('Nova does not wait for it any more');
+  const { host } = await deps.running.learnFrom(holder);
+  const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
+  if (obstacle !== undefined) throw refused(obstacle);
+  let unconfirmed: Unconfirmed | undefined;
+  try {
+    await takeFile(nova, clock, placement, { signal });
+    if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host }, { signal, onCloned });
+    signal?.throwIfAborted();
+    await using partLock = await lockDownload(files.part, clock);
+    await partLock.makeWriteOnly();
+    onBuilt?.();
+    await partLock.opened({ signal }, () => refuseKernel(files));
+    // The base file comes first: without the disk, Nova creates one with the same content itself.
+    await placed.mark(files, { request, holder }, () => rename(files.unfinished, files.part));
+    // Unlike `rename`, `link` never replaces a disk.
+    if (ofInstance && !unconfirmed) await link(ofInstance.unfinished, ofInstance.disk);
+  } finally {
+    await rm(files.unfinished, { force: true });
+    if (ofInstance) await rm(ofInstance.unfinished, { force: true });
+    placed.watch(files);
+    if (disk) unused.watch(disk.instance);
+  }
+  const directories = ofInstance ? [ofInstance.directory, nova.instancesPath] : [];
+  await Promise.all([nova.baseDirectory, ...directories].map(syncDirectory));
+  return unconfirmed;
+}
+
+/** Why no base file may be added for this image, as a clause. Undefined: it may. */
+export async function findAdditionObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
+  const { running, placed } = deps;
+  const [problem] = await findProblems(running.config());
+  if (problem) return problem.message;
+  return placed.wasRejected(files) ? 'Nova has not used the base file of an earlier attempt' : undefined;
+}
+
+/** Why Nova's download cannot be replaced, as a clause. Undefined: it can. */
+export async function findDownloadObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
+  for (const path of [files.part, files.converted, files.base]) if (await exists(path)) return OTHER_DOWNLOAD;
+  return await findAdditionObstacle(deps, files);
+}
+
+/** Why this instance cannot get a disk, as a clause. Undefined: it can. */
+export async function findDiskObstacle(nova: NovaPaths, instance: string): Promise<string | undefined> {
+  const files = instanceFilesOf(nova, instance);
+  const format = (await readDiskInfo(files))?.format;
+  if (format === undefined) return 'Nova is not creating a disk for this instance';
+  if (format !== 'qcow2') return `Nova creates the disk as ${format}`;
+  if (await exists(files.disk)) return 'the instance has a disk';
+  return (await isInside(files.directory, nova.instancesPath))
+    ? undefined
+    : 'the directory of the instance is elsewhere';
+}

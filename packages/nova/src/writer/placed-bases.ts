@@ -1,0 +1,110 @@
+/**
+ * Base files that are in place of Nova's download (`HASH.part`), until Nova renames or deletes them. If Nova is killed
+ * before that, the file must go: the next download would open it for writing, and it is the file of Quarry's cache.
+ *
+ * The writer may be away then, so the file is also read-only until Nova has renamed it.
+ *
+ * A mark beside the file survives the writer. It names the process that held Nova's lock, and the request of Nova.
+ */
+import { chmod, lstat, readFile, rm, writeFile } from 'node:fs/promises';
+import process from 'node:process';
+import type { Clock, Logger } from '@quarry/runtime';
+import { fromJson, tryJson } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+import { createRecentFailures } from '../recent-failures.ts';
+import { exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
+import type { BaseFiles, NovaPaths } from './instance-files.ts';
+import { findLockHolder } from './nova-locks.ts';
+import { waitWhile } from './wait-while.ts';
+
+/** `inode`: of the file or link. A power cut may leave an empty mark. */
+const markSchema = v.partial(v.object({ request: v.string(), holder: v.string(), inode: v.string() }));
+
+const CHECK_MS = 50;
+const READ_ONLY = 0o444;
+
+export interface PlacedBases {
+  /** Returns the request that Nova is still working on. If there is none, deletes what is left of it. */
+  settle(files: BaseFiles): Promise<string | undefined>;
+  /** Marks the file that has the unfinished name, and calls `put`, which renames it. */
+  mark(files: BaseFiles, mark: { request: string; holder: string }, put: () => Promise<void>): Promise<void>;
+  /** Deletes the mark when Nova has accepted the file, and also the file if Nova has ended before. */
+  watch(files: BaseFiles): void;
+  /** Whether Nova has recently not used this base file. It may have refused it, and would do so again. */
+  wasRejected(files: BaseFiles): boolean;
+  close(): Promise<void>;
+}
+
+export function createPlacedBases(
+  nova: NovaPaths,
+  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
+): PlacedBases {
+  const closing = new AbortController();
+  const watching = new Set<Promise<void>>();
+  const rejected = createRecentFailures(clock);
+  /** Marks are written, read and deleted one at a time. */
+  let last: Promise<unknown> = Promise.resolve();
+  const lock = <T>(work: () => Promise<T>): Promise<T> => (last = last.then(work, work)) as Promise<T>;
+
+  const settle = (files: BaseFiles): Promise<string | undefined> =>
+    lock(async () => {
+      const text = await readFile(files.mark, 'utf8').catch(ignoreMissing);
+      if (text === undefined) return undefined;
+      const { request, holder, inode } = fromJson(markSchema, files.mark)(text || '{}');
+      const isPlaced = async (): Promise<boolean> => inode !== undefined && inode === (await inodeOf(files.part));
+      if (holder === (await findLockHolder(nova, files.base)) && (await isPlaced())) return request;
+      if (await isPlaced()) await rm(files.part, { force: true });
+      else if (inode !== undefined && inode === (await inodeOf(files.base))) await setMode(files.base, FILE_MODE);
+      if (!(await exists(files.base))) {
+        rejected.add(files.base);
+        logger.warn('Nova has not accepted a base file', { path: files.base });
+      }
+      await rm(files.mark, { force: true });
+      return undefined;
+    });
+
+  const follow = async (files: BaseFiles): Promise<void> => {
+    const isPending = async (): Promise<boolean> => (await settle(files)) !== undefined;
+    await waitWhile(clock, isPending, { minPauseMs: CHECK_MS, signal: closing.signal });
+  };
+
+  return {
+    settle,
+    mark: (files, mark, put) =>
+      lock(async () => {
+        const text = JSON.stringify({ ...mark, inode: await inodeOf(files.unfinished) });
+        await writeFile(files.mark, text, { flush: true });
+        await setMode(files.unfinished, READ_ONLY);
+        await put();
+      }),
+    watch(files) {
+      const watched = follow(files)
+        .catch((error: unknown) => {
+          if (!closing.signal.aborted) logger.error('cannot delete an unused base file', { path: files.part, error });
+        })
+        .finally(() => watching.delete(watched));
+      watching.add(watched);
+    },
+    wasRejected: ({ base }) => rejected.has(base),
+    async close(): Promise<void> {
+      closing.abort(new Error('the writer stops'));
+      await Promise.all(watching);
+    },
+  };
+}
+
+/** Whether a base file is in place of the download of this request. Needs no writer, and changes nothing. */
+export async function isPlacedFor(files: BaseFiles, request: string): Promise<boolean> {
+  const mark = tryJson(markSchema, (await readFile(files.mark, 'utf8').catch(ignoreMissing)) ?? '');
+  return mark?.request === request && mark.inode !== undefined && mark.inode === (await inodeOf(files.part));
+}
+
+/** Leaves a lazy file and the file of another user as they are: Nova cannot write to those. */
+async function setMode(path: string, mode: number): Promise<void> {
+  const found = await lstat(path).catch(ignoreMissing);
+  if (found?.isFile() && found.uid === process.geteuid?.()) await chmod(path, mode).catch(ignoreMissing);
+}
+
+async function inodeOf(path: string): Promise<string | undefined> {
+  return (await lstat(path, { bigint: true }).catch(ignoreMissing))?.ino.toString();
+}

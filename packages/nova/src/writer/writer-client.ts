@@ -1,0 +1,208 @@
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { closeSync } from 'node:fs';
+import type { ClientRequest, IncomingMessage, OutgoingHttpHeaders } from 'node:http';
+import type { Socket } from 'node:net';
+import process from 'node:process';
+import { formatDuration, messageOf, unlessAborted, type Abortable, type AbortOptions } from '@quarry/runtime';
+import { detachSocket, sendMessage } from '@quarry/runtime/linux';
+import { CHANNEL_PROTOCOL, encodeBatch } from './disk-messages.ts';
+import { BUILT, CLONED, NEXT, WriterError, SILENCE_MS } from './disk-writer.ts';
+import type { NewDisk, PlaceOptions, DiskWriter, WriterErrorCode } from './disk-writer.ts';
+
+/** An `import` would load Node's own undici. */
+const http = process.getBuiltinModule('node:http');
+
+type Parts = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+/** `next` resolves when the writer has sent one more line `NEXT`, and rejects when the call has ended. */
+type Body = (next: () => Promise<void>) => Parts;
+
+interface Connection {
+  readonly socketPath: string;
+  readonly silenceMs: number;
+}
+
+/**
+ * Calls the process `quarry writer` through its unix socket. systemd starts it with the first request.
+ * If the bytes to write cannot be read, their error is thrown.
+ */
+export function createWriterClient(settings: { readonly socketPath: string; readonly silenceMs?: number }): DiskWriter {
+  const connection = { socketPath: settings.socketPath, silenceMs: settings.silenceMs ?? SILENCE_MS };
+  const call = async <Result>(
+    path: string,
+    fields: Readonly<Record<string, string | number | boolean | undefined>>,
+    { signal, onBuilt, onCloned }: PlaceOptions = {},
+    body: Body = () => [],
+  ): Promise<Result> => {
+    const query = new URLSearchParams();
+    for (const [name, value] of Object.entries(fields)) if (value !== undefined) query.set(name, String(value));
+    // The connection stays open after an early answer, or the answer could be lost with the rest of the body.
+    const head = { path: `${path}?${query.toString()}`, headers: { connection: 'keep-alive' } };
+    let unreadable: { readonly error: unknown } | undefined;
+    const exchange = async (request: ClientRequest, ending: Abortable): Promise<Result> => {
+      const turns = createTurns(ending);
+      send(request, body(turns.take), ending).catch((error: unknown) => {
+        if (!ending.signal.aborted) unreadable = { error };
+        request.destroy();
+      });
+      return await answerOf<Result>(request, { [BUILT]: onBuilt, [CLONED]: onCloned, [NEXT]: turns.give });
+    };
+    return await withRequest(connection, head, exchange, { signal }).catch((error: unknown) => {
+      throw unreadable && !signal?.aborted ? unreadable.error : error;
+    });
+  };
+  return {
+    lookAtDisks: (download, abortOptions) => call('/look-at-disks', { ...download }, abortOptions),
+    setAside: (instance, tokens, abortOptions) => call('/set-aside', { ...tokens, instance }, abortOptions),
+    lookAtBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
+    async place({ disk, tokens, ...placement }, options = {}) {
+      if (!disk) return await call('/place', placement, options);
+      const { data, zeroed, instance, baseImage } = disk;
+      using channel = await openChannel(connection, options);
+      const fields = { instance, baseImage, dataCount: data.length, zeroedCount: zeroed.length, channel: channel.name };
+      return await call('/place', { ...tokens, ...placement, ...fields }, options, (next) =>
+        bodyOf(disk, channel, next),
+      );
+    },
+    lookAtBaseImage: (baseImage, abortOptions) => call('/look-at-base-image', baseImage, abortOptions),
+    addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
+    replaceLink: (replacement, abortOptions) => call('/replace-link', { ...replacement }, abortOptions),
+    checkLink: (link, abortOptions) => call('/check-link', { ...link }, abortOptions),
+    abandonLink: (link, abortOptions) => call('/abandon-link', { ...link }, abortOptions),
+    removeDeadLinks: (abortOptions) => call('/remove-dead-links', {}, abortOptions),
+    shareDirectory: (uid, abortOptions) => call('/share-directory', { uid }, abortOptions),
+    changeName: ({ content = [], ...change }, options) => call('/change-name', change, options, () => content),
+    findInstances: (image, abortOptions) => call('/find-instances', { image }, abortOptions),
+    checkApi: (abortOptions) => call('/check-api', {}, abortOptions),
+    status: (abortOptions) => call('/status', {}, abortOptions),
+  };
+}
+
+/**
+ * Runs `exchange` with a request, and destroys that afterwards. The signal of `exchange` aborts then.
+ * @throws WriterError; the signal's reason
+ */
+async function withRequest<Result>(
+  { socketPath, silenceMs }: Connection,
+  { path, headers }: { readonly path: string; readonly headers: OutgoingHttpHeaders },
+  exchange: (request: ClientRequest, ending: Abortable) => Promise<Result>,
+  { signal }: AbortOptions,
+): Promise<Result> {
+  signal?.throwIfAborted();
+  const ended = new AbortController();
+  const options = { socketPath, method: 'POST', path, headers: { host: 'writer', ...headers }, agent: false };
+  const request = http.request(options);
+  request.on('error', () => {}); // `exchange` reports errors before the answer, and later ones do not matter
+  const stop = (): void => void request.destroy(signal?.reason);
+  signal?.addEventListener('abort', stop, { once: true });
+  // Nova waits only for calls with a signal. The others may wait for a writer that restarts.
+  const onSilence = (): void => void request.destroy(new Error(`it was silent for ${formatDuration(silenceMs)}`));
+  if (signal) request.setTimeout(silenceMs, onSilence);
+  try {
+    return await exchange(request, { signal: ended.signal });
+  } catch (cause) {
+    signal?.throwIfAborted();
+    throw cause instanceof WriterError ? cause : unreachable({ socketPath }, cause);
+  } finally {
+    signal?.removeEventListener('abort', stop);
+    ended.abort();
+    request.destroy();
+  }
+}
+
+function unreachable({ socketPath }: Pick<Connection, 'socketPath'>, cause: unknown): WriterError {
+  const message = `quarry writer does not answer at ${socketPath}: ${messageOf(cause)}`;
+  return new WriterError('WRITER_UNREACHABLE', message, { cause });
+}
+
+/** The connection that carries the descriptors of one disk. See `disk-messages.ts`. */
+interface Channel extends Disposable {
+  readonly name: string;
+  /** @throws Error after the disposal; WriterError WRITER_UNREACHABLE */
+  send(fd: number): void;
+}
+
+async function openChannel(connection: Connection, options: AbortOptions): Promise<Channel> {
+  const name = randomUUID();
+  const head = { path: `/${name}`, headers: { connection: 'upgrade', upgrade: CHANNEL_PROTOCOL } };
+  const upgrade = (request: ClientRequest): Promise<number> =>
+    new Promise<Socket>((resolve, reject) => {
+      request.on('upgrade', (_, socket) => resolve(socket)).on('error', reject);
+      request.on('response', () => reject(new Error('it has an older version. Restart quarry-writer.service')));
+      request.end();
+    }).then(detachSocket);
+  const socketFd = await withRequest(connection, head, upgrade, options);
+  let isOpen = true;
+  return {
+    name,
+    send(fd) {
+      // The number of a closed descriptor soon names another connection.
+      if (!isOpen) throw new Error('the request has ended');
+      try {
+        sendMessage(socketFd, { data: Buffer.alloc(1), fd });
+      } catch (cause) {
+        throw unreachable(connection, cause);
+      }
+    },
+    [Symbol.dispose]() {
+      isOpen = false;
+      closeSync(socketFd);
+    },
+  };
+}
+
+/** Requests the first batch at once, so that its fetch runs while the writer checks the base file. */
+async function* bodyOf(disk: NewDisk, channel: Channel, next: () => Promise<void>): AsyncGenerator<Uint8Array> {
+  for (const { buffer, byteOffset, byteLength } of [disk.data, disk.zeroed])
+    yield new Uint8Array(buffer, byteOffset, byteLength);
+  let isRequested = false;
+  for await (const ranges of disk.batches) {
+    const { fds, table } = encodeBatch(ranges);
+    if (!isRequested) await next();
+    for (const fd of fds) channel.send(fd);
+    yield table;
+    await next();
+    isRequested = true;
+  }
+}
+
+/** Counts the lines `NEXT` that the body has not used yet. */
+function createTurns(ending: Abortable): { readonly give: () => void; readonly take: () => Promise<void> } {
+  let count = 0;
+  let wake = (): void => {};
+  return {
+    give() {
+      count += 1;
+      wake();
+    },
+    async take() {
+      if (count === 0) await unlessAborted(new Promise<void>((resolve) => (wake = resolve)), ending);
+      count -= 1;
+    },
+  };
+}
+
+/** Sends the bytes until the call ends. Rejects if they cannot be read. */
+async function send(request: ClientRequest, bytes: Parts, ending: Abortable): Promise<void> {
+  for await (const part of bytes) await unlessAborted(new Promise((resolve) => request.write(part, resolve)), ending);
+  request.end();
+}
+
+/** Calls the listener of each line before the last one, which has the result. */
+async function answerOf<Result>(
+  request: ClientRequest,
+  listeners: Readonly<Record<string, (() => void) | undefined>>,
+): Promise<Result> {
+  const [response] = (await once(request, 'response')) as [IncomingMessage];
+  let text = '';
+  for await (const part of response.setEncoding('utf8')) {
+    text += String(part);
+    for (let line; (line = /^ *(\w+)\n/.exec(text)); text = text.slice(line[0].length)) listeners[line[1] ?? '']?.();
+  }
+  const { result, error } = JSON.parse(text) as {
+    readonly result: Result;
+    readonly error?: { readonly code: WriterErrorCode; readonly message: string };
+  };
+  if (error) throw new WriterError(error.code, error.message);
+  return result;
+}

@@ -1,0 +1,124 @@
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
+import process from 'node:process';
+import { errorCode, messageOf, type Logger } from '@quarry/runtime';
+import { detachSocket } from '@quarry/runtime/linux';
+import { tokensIn } from '../nova-api.ts';
+import { CHANNEL_PROTOCOL, decodeDisk } from './disk-messages.ts';
+import { badRequest, BUILT, CLONED, NEXT, WriterError, SILENCE_MS } from './disk-writer.ts';
+import type { BaseFile, NewDisk, PlaceOptions, DiskWriter } from './disk-writer.ts';
+import { countClusters } from './write-disk.ts';
+
+/** An `import` would load Node's own undici. */
+const http = process.getBuiltinModule('node:http');
+
+/** The query of a request. */
+type Fields = Readonly<Record<string, string>>;
+type Call = (writer: DiskWriter, fields: Fields, exchange: Exchange, options: PlaceOptions) => Promise<unknown>;
+
+/** See `DiskRequest`. */
+interface Exchange {
+  readonly body: IncomingMessage;
+  readonly takeChannel: (name: string) => number;
+  readonly requestBatch: () => void;
+}
+
+/** Requests by path, such as `/add-base?image=…`. The answer is one line of JSON; `/place` sends other lines first. */
+const calls: Readonly<Record<string, Call>> = {
+  '/look-at-disks': (writer, { snapshot = '', instance }) => writer.lookAtDisks({ snapshot, instance }),
+  '/set-aside': (writer, { instance = '', ...tokens }, _, options) => writer.setAside(instance, tokens, options),
+  '/look-at-base': (writer, { image = '', request = '', instance, diskFormat }) =>
+    writer.lookAtBase({ image, request, instance, diskFormat }),
+  '/place': async (writer, fields, exchange, options) => {
+    const download = { request: fields.request ?? '', tokens: tokensIn(fields) };
+    return await writer.place({ ...baseFileOf(fields), ...download, disk: await diskOf(fields, exchange) }, options);
+  },
+  '/look-at-base-image': (writer, { image = '', diskFormat }, _, options) =>
+    writer.lookAtBaseImage({ image, diskFormat }, options),
+  '/add-base': (writer, fields, _, options) => writer.addBase(baseFileOf(fields), options),
+  '/replace-link': (writer, fields) => writer.replaceLink({ ...baseFileOf(fields), lazyName: fields.lazyName ?? '' }),
+  '/check-link': (writer, { image = '', lazyName = '', mayRemove }) =>
+    writer.checkLink({ image, lazyName, mayRemove: mayRemove === 'true' }),
+  '/abandon-link': (writer, { image = '', lazyName = '', isReplaceable }) =>
+    writer.abandonLink({ image, lazyName, isReplaceable: isReplaceable === 'true' }),
+  '/remove-dead-links': (writer) => writer.removeDeadLinks(),
+  '/share-directory': (writer, { uid }) => writer.shareDirectory(Number(uid)),
+  '/change-name': (writer, { action = '', name = '', newName }, { body: content }) =>
+    writer.changeName({ action, name, newName, content }),
+  '/find-instances': (writer, { image = '' }) => writer.findInstances(image),
+  '/check-api': (writer, _fields, _exchange, options) => writer.checkApi(options),
+  '/status': (writer) => writer.status(),
+};
+
+function baseFileOf({ image = '', name = '', isLazy, rawBytes }: Fields): BaseFile {
+  return { image, name, isLazy: isLazy === 'true', rawBytes: Number(rawBytes) };
+}
+
+async function diskOf(fields: Fields, exchange: Exchange): Promise<NewDisk | undefined> {
+  const { instance, baseImage, rawBytes, dataCount, zeroedCount, channel = '' } = fields;
+  if (instance === undefined) return undefined;
+  const content = await decodeDisk({
+    ...exchange,
+    clusterCount: countClusters(Number(rawBytes)),
+    dataCount: Number(dataCount),
+    zeroedCount: Number(zeroedCount),
+    takeChannel: () => exchange.takeChannel(channel),
+  });
+  return { instance, baseImage, ...content };
+}
+
+/** Keeps each channel until a request takes it, or until the daemon closes it. */
+function createChannels() {
+  const sockets = new Map<string, Socket>();
+  return {
+    accept: ({ url = '' }: IncomingMessage, socket: Socket): void => {
+      sockets.get(url)?.destroy();
+      sockets.set(url, socket);
+      socket.on('error', () => {}); // the request that needs this channel fails
+      socket.on('close', () => sockets.get(url) === socket && sockets.delete(url));
+      socket.on('end', () => socket.destroy()).resume();
+      socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: ${CHANNEL_PROTOCOL}\r\n\r\n`);
+    },
+    take: (name: string): number => {
+      const socket = sockets.get(`/${name}`);
+      if (!socket || socket.destroyed) throw badRequest('the request has no channel for the descriptors of its disk');
+      return detachSocket(socket);
+    },
+  };
+}
+
+/** Answers the daemon. A request ends when its connection closes. */
+export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeatMs: number = SILENCE_MS / 6): Server {
+  const channels = createChannels();
+  const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
+    const left = new AbortController();
+    response.on('close', () => left.abort(new WriterError('WRITER_UNREACHABLE', 'the daemon closed the connection')));
+    response.setTimeout(heartbeatMs, () => {
+      if (!response.headersSent) response.writeProcessing();
+      else if (!response.writableEnded) response.write(' '); // JSON may begin with spaces
+    });
+    const [path = '', query = ''] = (request.url ?? '').split('?');
+    const sending = (line: string) => (): void => void response.write(`${line}\n`);
+    const options = { signal: left.signal, onBuilt: sending(BUILT), onCloned: sending(CLONED) };
+    const exchange = { body: request, takeChannel: channels.take, requestBatch: sending(NEXT) };
+    try {
+      const call = Object.hasOwn(calls, path) ? calls[path] : undefined;
+      if (!call) throw badRequest(`there is no request ${path}`);
+      const result = await call(writer, Object.fromEntries(new URLSearchParams(query)), exchange, options);
+      response.end(`${JSON.stringify({ result })}\n`);
+    } catch (error) {
+      const code = codeOf(error);
+      if ((code === 'WRITER_FAILED' || code === 'WRITER_DISK_FULL') && !left.signal.aborted)
+        logger.error('a request failed', { path, error });
+      response.end(`${JSON.stringify({ error: { code, message: messageOf(error) } })}\n`);
+    }
+  };
+  // No timeout: the time to receive a disk depends on the network.
+  const server = http.createServer({ requestTimeout: 0 }, (request, response) => void answer(request, response));
+  return server.on('upgrade', channels.accept);
+}
+
+function codeOf(error: unknown): WriterError['code'] {
+  if (error instanceof WriterError) return error.code;
+  return errorCode(error) === 'ENOSPC' ? 'WRITER_DISK_FULL' : 'WRITER_FAILED';
+}

@@ -1,0 +1,467 @@
+// The writer's own server and client on a socket, with real files.
+import { execFileSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
+import type { Server } from 'node:http';
+import { hostname } from 'node:os';
+import { basename, dirname, join } from 'node:path';
+import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { describeWith } from '../../../test/setup/describe-with.ts';
+import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
+import type { NovaInstance } from '../src/nova-api.ts';
+import { NovaError } from '../src/nova-error.ts';
+import { createWriterClient } from '../src/writer/writer-client.ts';
+import { lockPathOf, withNovaLock } from '../src/writer/nova-locks.ts';
+import { openDiskWriter } from '../src/writer/open-disk-writer.ts';
+import type { WriterProcess } from '../src/writer/open-disk-writer.ts';
+import type { NewDisk, DiskWriter } from '../src/writer/disk-writer.ts';
+import { createWriterServer } from '../src/writer/writer-server.ts';
+import {
+  createNovaHost,
+  batchesOf,
+  flatDiskOf,
+  instance,
+  baseImage,
+  placementOf,
+  writerDeps,
+  qcow2Of,
+  request,
+  snapshot,
+  unshelving,
+} from './support/nova-host.ts';
+import type { NovaHost } from './support/nova-host.ts';
+
+const download = { snapshot, instance };
+const raw = Buffer.alloc(3 * 2 ** 20, 'the disk of an instance ');
+
+let host: NovaHost;
+let server: Server;
+let worker: WriterProcess;
+let writer: DiskWriter;
+let part: string;
+let showInstance: () => Promise<NovaInstance | undefined>;
+
+async function open(overrides: Partial<NovaHost['nova']> = {}, clock = systemClock): Promise<void> {
+  if (server) await closeServer(server);
+  await worker?.close();
+  worker = openDiskWriter(
+    { ...host.nova, ...overrides },
+    { clock, logger: silentLogger, api: { ...writerDeps.api, show: () => showInstance() } },
+  );
+  await worker.recover();
+  server = createWriterServer(worker, silentLogger);
+  const socketPath = join(host.nova.instancesPath, 'socket');
+  await rm(socketPath, { force: true });
+  await listenOn(server, socketPath);
+  writer = createWriterClient({ socketPath });
+}
+
+beforeEach(async () => {
+  host = await createNovaHost();
+  part = `${host.base(snapshot)}.part`;
+  showInstance = async () => unshelving;
+  await open();
+});
+afterEach(async () => {
+  await closeServer(server);
+  await worker.close();
+  await host.remove();
+});
+
+type Batches = ReturnType<typeof batchesOf>;
+const NONE = new Uint32Array();
+const noBatches = (): Batches => batchesOf(new Uint8Array());
+
+const placeWith = async (
+  changes: Partial<NewDisk>,
+  bytes: Buffer = raw,
+  onBuilt = () => host.download(),
+): ReturnType<DiskWriter['place']> => {
+  const placement = { ...(await placementOf(host.nova, bytes)), disk: { ...flatDiskOf(bytes), ...changes } };
+  return await writer.place(placement, { onBuilt: () => void onBuilt() });
+};
+const place = async (): Promise<void> => void (await placeWith({}));
+const lookAtBase = () => writer.lookAtBase({ image: snapshot, request });
+const lockSnapshot = async (): Promise<void> => void (await host.lock(snapshot));
+
+/** After Nova has asked for the image again, nothing of a failed preparation is left. */
+const expectNothingLeft = (): Promise<void> =>
+  expect.poll(() => lookAtBase().then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
+
+const qemuImg = (...words: string[]): string => execFileSync('qemu-img', words, { encoding: 'utf8' });
+
+/** Starts the writer again, and lets the time pass in which Nova may rebase the disk. */
+async function passRebase(): Promise<void> {
+  const clock = createVirtualClock();
+  await open({}, clock);
+  const findMarks = async () => (await host.files()).filter((path) => path.includes('disk.quarry'));
+  await expect.poll(() => clock.advance(600_000).then(findMarks)).toEqual([]);
+}
+
+describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => {
+  beforeEach(lockSnapshot);
+
+  test('depends on what Nova is doing', async () => {
+    expect(await writer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
+    await expect(place()).rejects.toThrow('not creating a disk');
+    await host.spawn();
+    expect(await writer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
+    expect(await lookAtBase()).toMatchObject({ host: hostname() });
+    await writeFile(part, 'a download of Nova');
+    await expect(place()).rejects.toThrow('the file of another download of it exists');
+    await rename(part, host.base(snapshot));
+    expect(await writer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
+    await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
+  });
+
+  test.for(['raw', 'flat', 'rbd', 'lvm'])('is refused with images_type %s', async (imagesType) => {
+    await open({ imagesType });
+    await host.spawn();
+    const obstacle = `images_type is ${imagesType}`;
+    expect(await lookAtBase()).toMatchObject({ obstacle });
+    await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED', message: obstacle });
+    await expect(writer.lookAtBaseImage({ image: baseImage })).rejects.toThrow(obstacle);
+    expect((await writer.status()).problems.map(({ message }) => message)).toEqual([obstacle]);
+  });
+
+  test('is refused if Nova itself has chosen another format, whatever its configuration says', async () => {
+    await host.spawn('raw');
+    expect(await writer.lookAtDisks(download)).toMatchObject({ obstacle: 'Nova creates the disk as raw' });
+    await expect(place()).rejects.toThrow('as raw');
+  });
+
+  test('is refused if the directory of the instance is a link to another place', async () => {
+    const elsewhere = `${host.nova.instancesPath}-elsewhere`;
+    await host.spawn();
+    await rename(dirname(host.disk), elsewhere);
+    await symlink(elsewhere, dirname(host.disk));
+    onTestFinished(() => rm(elsewhere, { recursive: true }));
+    await expect(place()).rejects.toThrow('is elsewhere');
+  });
+
+  test('is refused if Nova has had two paths for it', async () => {
+    await host.spawn();
+    await writeFile(`${host.disk}.info`, JSON.stringify({ [host.disk]: 'qcow2', [`/old/${instance}/disk`]: 'qcow2' }));
+    await expect(place()).rejects.toThrow('not creating a disk');
+  });
+
+  test('waits for a base image that Nova is writing, unless that may wait for this download', async () => {
+    const unlock = await host.lock(baseImage);
+    expect(await writer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
+    await open({ limitsDownloads: true });
+    await expect(writer.lookAtBaseImage({ image: baseImage })).rejects.toThrow('may wait for this one');
+    await writeFile(host.base(baseImage), raw);
+    expect(await writer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
+    await unlock();
+    expect(await writer.lookAtBaseImage({ image: baseImage })).toMatchObject({ kind: 'file' });
+  });
+
+  test('is not even examined for an id that is no UUID', async () => {
+    await host.spawn();
+    const bad = { code: 'WRITER_BAD_REQUEST' };
+    for (const id of ['..', '../../etc', '', `${instance}/..`, `${instance}\n`, `${instance}\0`, '%2e%2e', '_base']) {
+      for (const name of ['snapshot', 'instance'])
+        await expect(writer.lookAtDisks({ ...download, [name]: id })).rejects.toMatchObject(bad);
+      for (const name of ['instance', 'baseImage']) await expect(placeWith({ [name]: id })).rejects.toMatchObject(bad);
+      await expect(writer.lookAtBaseImage({ image: id })).rejects.toMatchObject(bad);
+      await expect(writer.checkLink({ image: id, lazyName: '', mayRemove: true })).rejects.toMatchObject(bad);
+      await expect(writer.setAside(id, {})).rejects.toMatchObject(bad);
+    }
+    await expectNothingLeft();
+  });
+});
+
+describeWith(['qemu-utils', 'python3'], 'a disk', () => {
+  beforeEach(() => host.spawn().then(lockSnapshot));
+
+  test('has the mode of other disks, and Nova finds the true snapshot in place of its download', async () => {
+    await place();
+    expect((await readFile(part)).equals(raw)).toBe(true);
+    expect((await stat(host.disk)).mode & 0o777).toBe((await stat(`${host.disk}.info`)).mode & 0o644);
+    await open();
+    expect(await lookAtBase()).toMatchObject({ stage: 'placed' });
+    expect((await writer.lookAtDisks(download)).suspects).toEqual([]);
+  });
+
+  test('does not wait for other disks that stall', async () => {
+    const resumed = Promise.withResolvers<void>();
+    const placeNumber = async (number: number, pause?: Promise<void>): Promise<void> => {
+      const [image, id] = [`${snapshot.slice(0, -2)}${number}`, `${instance.slice(0, -2)}${number}`];
+      const path = join(host.nova.instancesPath, id, 'disk');
+      await mkdir(dirname(path));
+      await writeFile(`${path}.info`, JSON.stringify({ [path]: 'qcow2' }));
+      await host.lock(image);
+      const own = Buffer.alloc(2 ** 19, `the disk of instance ${number} `);
+      async function* batches(): Batches {
+        let parts = 0;
+        for await (const each of batchesOf(own)) {
+          if ((parts += 1) === 2) await pause;
+          yield each;
+        }
+      }
+      const disk = { ...flatDiskOf(own), instance: id, batches: batches() };
+      const onBuilt = (): void => void writeFile(`${host.base(image)}.part`, '');
+      await writer.place({ ...(await placementOf(host.nova, own, `${number}.taken`)), image, disk }, { onBuilt });
+      expect((await readFile(path)).equals(qcow2Of(own))).toBe(true);
+    };
+    const stalled = Array.from({ length: 5 }, (_, i) => placeNumber(10 + i, resumed.promise));
+    await Promise.all(Array.from({ length: 3 }, (_, i) => placeNumber(20 + i)));
+    resumed.resolve();
+    await Promise.all(stalled);
+  });
+
+  test('is not written over one that Nova has created in the meantime', async () => {
+    const onBuilt = (): Promise<void> => writeFile(host.disk, 'of Nova').then(() => host.download());
+    await expect(placeWith({}, raw, onBuilt)).rejects.toThrow('EEXIST');
+    expect(await readFile(host.disk, 'utf8')).toBe('of Nova');
+  });
+
+  test('is refused if another download begins meanwhile, and that download is left alone', async () => {
+    async function* batches(): Batches {
+      yield* batchesOf(raw);
+      await writeFile(part, 'of Nova');
+    }
+    await expect(placeWith({ batches: batches() })).rejects.toThrow('another download');
+    await lookAtBase();
+    expect(await readFile(part, 'utf8')).toBe('of Nova');
+  });
+
+  test('is not there if its data ends early, and the error of the data is the one that is thrown', async () => {
+    const short = raw.subarray(0, 4 * 65536);
+    async function* batches(): Batches {
+      yield* batchesOf(short);
+      throw new Error('no peer has the rest');
+    }
+    await expect(placeWith({ batches: batches() })).rejects.toThrow('no peer has the rest');
+    await expectNothingLeft();
+    await expect(placeWith({ batches: batchesOf(short) })).rejects.toThrow('ends too early');
+    await expectNothingLeft();
+  });
+
+  test.for([
+    ['clusters in another order', Uint32Array.of(1, 0), 2 * 65536],
+    ['a cluster twice', Uint32Array.of(1, 1), 2 * 65536],
+    ['a cluster outside of the disk', Uint32Array.of(48), 65536],
+    ['more clusters than the disk has', new Uint32Array(49), 0],
+    ['too much data', Uint32Array.of(0), 65537],
+    ['a range that ends within a cluster', Uint32Array.of(0), 65535],
+  ] as const)('is not made from a request with %s', async ([, data, bytes]) => {
+    const placing = placeWith({ data, batches: batchesOf(raw.subarray(0, bytes)) });
+    await expect(placing).rejects.toMatchObject({ code: 'WRITER_BAD_REQUEST' });
+    await expectNothingLeft();
+  });
+
+  test('is not placed on a base image that Nova has deleted meanwhile', async () => {
+    await expect(placeWith({ baseImage })).rejects.toThrow('has deleted its base image');
+    await expectNothingLeft();
+  });
+
+  test('is not placed if its sync fails', async () => {
+    await using handle = await openFile(host.nova.instancesPath);
+    using sync = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'sync');
+    async function* batches(): Batches {
+      yield* batchesOf(raw);
+      sync.mockRejectedValueOnce(new Error('EIO'));
+    }
+    await expect(placeWith({ batches: batches() })).rejects.toThrow('EIO');
+    await expectNothingLeft();
+  });
+
+  test('is not placed if Nova does not open its download, which is then of no use to Nova', async () => {
+    const clock = createVirtualClock();
+    await open({}, clock);
+    let failure: unknown;
+    placeWith({}, raw, async () => {}).catch((error: unknown) => (failure = error));
+    await expect.poll(() => clock.advance(30_000).then(() => failure)).toMatchObject({ code: 'WRITER_NO_DOWNLOAD' });
+    expect((await stat(part)).mode & 0o777).toBe(0o200);
+    await expectNothingLeft();
+  });
+
+  const startingWith = (text: string, at = 0): Buffer => Buffer.from(raw).fill(text, at, at + text.length, 'latin1');
+  const descriptor = '# x\nversion=1\nCID=fffffffe\ncreateType="monolithicFlat"\nRW 128 FLAT "/etc/passwd" 0\n';
+  test.for([
+    ['has no whole sectors', raw.subarray(1), 'a disk cannot have'],
+    ['contains another qcow2 file', qcow2Of(raw), 'format qcow2'],
+    ['contains a VMDK descriptor', startingWith(descriptor), 'format vmdk'],
+    ['contains an ISO image', startingWith('CD001', 32_769), 'format iso'],
+    [
+      'contains a format that only qemu-img knows',
+      startingWith('#!/bin/sh\n#V2.0 Format\nmodprobe cloop file=$0 && mount -r -t iso9660 /dev/cloop $1\n'),
+      'cloop|block.size',
+    ],
+  ] as const)('is not made of a snapshot that %s', async ([, bytes, reason]) => {
+    await expect(placeWith({}, bytes)).rejects.toThrow(new RegExp(reason));
+    await expectNothingLeft();
+  });
+
+  test("names its backing file by Nova's path, and loses it although the writer has another one", async () => {
+    await writeFile(`${host.disk}.info`, JSON.stringify({ [`/in/container/${instance}/disk`]: 'qcow2' }));
+    await writeFile(host.base(baseImage), raw);
+    await placeWith({ baseImage, data: NONE, batches: noBatches() });
+    await worker.close();
+    const backing = `backing file: /in/container/_base/${basename(host.base(baseImage))}\n`;
+    expect(qemuImg('info', host.disk)).toContain(backing);
+    await rename(part, host.base(snapshot));
+    await passRebase();
+    expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+  });
+
+  test('is not placed with a base file that the daemon can still write', async () => {
+    const clock = createVirtualClock();
+    await open({}, clock);
+    const placement = await placementOf(host.nova, raw);
+    await using _kept = await openFile(join(host.nova.baseDirectory, 'quarry', placement.name), 'r+');
+    let failure: unknown;
+    writer.place(placement).catch((error: unknown) => (failure = error));
+    const refusal = { message: expect.stringContaining('still open for writing') };
+    await expect.poll(() => clock.advance(30_000).then(() => failure)).toMatchObject(refusal);
+    await expectNothingLeft();
+  });
+
+  test('stays when Nova has written to it in place, whatever happens to the snapshot', async () => {
+    await place();
+    await writeFile(host.disk, 'QFI', { flag: 'r+' });
+    await rm(part);
+    await open();
+    await expect.poll(() => host.files()).toEqual([`${instance}/disk`, `${instance}/disk.info`, 'socket']);
+  });
+
+  test('goes when Nova has given up, and the snapshot gets the ordinary download from then on', async () => {
+    await place();
+    await rm(part);
+    await expectNothingLeft();
+    expect(await lookAtBase()).toMatchObject({ obstacle: expect.stringContaining('earlier attempt') });
+  });
+
+  test('stays once Nova has accepted the snapshot, because Nova would start an empty one', async () => {
+    await place();
+    await rename(part, host.base(snapshot));
+    await expect.poll(() => existsSync(`${host.disk}.quarry-unused`)).toBe(false);
+    await rm(host.base(snapshot));
+    await open();
+    await worker.close();
+    expect(existsSync(host.disk)).toBe(true);
+  });
+
+  test.for([false, true])(
+    'keeps the backing file that its user has named only if Nova rebases it: %s',
+    async (isRebased) => {
+      await writeFile(host.base(baseImage), raw);
+      await placeWith({ baseImage, data: NONE, batches: noBatches() });
+      await worker.close();
+      await rename(part, host.base(snapshot));
+      execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as with preallocate_images = space
+      qemuImg('resize', '-q', host.disk, '1G');
+      if (isRebased) qemuImg('rebase', '-b', host.base(baseImage), '-F', 'raw', host.disk);
+      await passRebase();
+      expect(qemuImg('info', host.disk).includes('backing file')).toBe(isRebased);
+      expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+    },
+  );
+});
+
+describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon names', () => {
+  beforeEach(() => Promise.all([host.spawn(), lockSnapshot(), writeFile(host.base(baseImage), raw)]));
+  const expectRefusal = async (batches = noBatches()): Promise<void> => {
+    await expect(placeWith({ baseImage, data: NONE, batches })).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
+    expect(await host.files()).toEqual([`_base/${basename(host.base(baseImage))}`, `${instance}/disk.info`, 'socket']);
+  };
+
+  test.for([
+    ['a new instance', { vmState: 'building' }],
+    ['a rebuild or an evacuation', { vmState: 'active', taskState: 'rebuild_spawning' }],
+    ['an unshelve that has failed', { taskState: undefined }],
+    ['an unshelve from another snapshot', { image: baseImage }],
+    ['an unshelve on another host', { hostId: 'ab'.repeat(28) }],
+    ['an unshelve without a host', { hostId: '' }],
+    ['a smaller flavor', { flavorGiB: 1 / 1024 }],
+    ['no such instance', undefined],
+  ] as const)('is refused if Nova shows %s', async ([, changes]) => {
+    showInstance = async () => changes && { ...unshelving, ...changes };
+    await expectRefusal();
+  });
+
+  test('is refused if the daemon delays its request until the unshelve has ended', async () => {
+    async function* batches(): Batches {
+      yield [];
+      await expect.poll(() => existsSync(`${host.disk}.quarry`)).toBe(true);
+      showInstance = async () => ({ ...unshelving, vmState: 'active' });
+    }
+    await expectRefusal(batches());
+  });
+
+  test.for([
+    [401, 'token'],
+    [503, 'busy'],
+    [500, 'other'],
+  ] as const)('is left to Nova, which gets the base file, if its API answers %i', async ([status, kind]) => {
+    showInstance = () => Promise.reject(new NovaError('NOVA_API_REFUSED', 'no answer', { details: { status } }));
+    expect(await placeWith({ baseImage, data: NONE, batches: noBatches() })).toEqual({ kind, reason: 'no answer' });
+    expect((await host.files()).filter((path) => path.startsWith(instance))).toEqual([`${instance}/disk.info`]);
+    expect((await readFile(part)).equals(raw)).toBe(true);
+  });
+});
+
+describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
+  const expectToStay = async (): Promise<void> => {
+    await expect(writer.setAside(instance, {})).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
+    expect(existsSync(host.disk)).toBe(true);
+  };
+  beforeEach(async () => {
+    await host.spawn();
+    await writeFile(host.disk, 'old');
+  });
+
+  test('is reported for other snapshots only if Nova has never started it', async () => {
+    expect((await writer.lookAtDisks({ snapshot })).suspects).toEqual([instance]);
+    await writeFile(join(dirname(host.disk), 'console.log'), '');
+    expect((await writer.lookAtDisks({ snapshot })).suspects).toEqual([]);
+    expect((await writer.lookAtDisks(download)).suspects).toEqual([instance]);
+  });
+
+  test('keeps its data under another name, as each earlier one does', async () => {
+    await lockSnapshot();
+    await writer.setAside(instance, {});
+    expect(await writer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
+    await writeFile(host.disk, 'newer');
+    showInstance = async () => ({ ...unshelving, taskState: undefined });
+    await Promise.all([writer.setAside(instance, {}), writer.setAside(instance, {})]);
+    expect(await readFile(`${host.disk}.quarry-stale`, 'utf8')).toBe('old');
+    expect(await readFile(`${host.disk}.quarry-stale-2`, 'utf8')).toBe('newer');
+  });
+
+  test('stays unless Nova waits for the snapshot, also while the writer itself has that lock', async () => {
+    await expectToStay();
+    await withNovaLock(host.nova, host.base(snapshot), expectToStay);
+  });
+
+  test('stays if Nova has made it after an earlier download of the snapshot', async () => {
+    await lockSnapshot();
+    const { birthtimeMs } = await stat(lockPathOf(host.nova, host.base(snapshot)));
+    const makeDisk = async (): Promise<number> => {
+      await rm(host.disk);
+      await writeFile(host.disk, 'of this unshelve');
+      return (await stat(host.disk)).birthtimeMs;
+    };
+    await expect.poll(makeDisk).toBeGreaterThan(birthtimeMs);
+    await expectToStay();
+  });
+
+  test.for(['active', 'stopped', 'shelved', 'error', undefined])(
+    'stays if Nova reports the state %s',
+    async (state) => {
+      await lockSnapshot();
+      showInstance = async () => (state === undefined ? undefined : { ...unshelving, vmState: state });
+      await expectToStay();
+    },
+  );
+
+  test.for(['has changed the disk', 'has finished the download'])('stays if Nova %s meanwhile', async (what) => {
+    await lockSnapshot();
+    showInstance = () =>
+      appendFile(what.endsWith('disk') ? host.disk : host.base(snapshot), 'new').then(() => unshelving);
+    await expectToStay();
+  });
+});

@@ -1,0 +1,25 @@
+// Preloaded into `quarry writer`. Kills it before one of its last steps for a disk, which QUARRY_LAST_STEP names.
+import fs from 'node:fs/promises';
+import { syncBuiltinESMExports } from 'node:module';
+
+type Call = (...args: readonly unknown[]) => unknown;
+
+const functions = fs as unknown as Record<string, Call>;
+let isNamed = false;
+const steps: Readonly<Record<string, (name: string, target: string) => boolean>> = {
+  'name the disk': (name, target) => name === 'link' && target.endsWith('/disk'),
+  'replace the download': (name, target) => name === 'rename' && target.endsWith('.part'),
+  answer: () => isNamed,
+};
+const isLast = steps[process.env.QUARRY_LAST_STEP ?? ''];
+
+for (const name of ['link', 'rename', 'rm']) {
+  const usual = functions[name];
+  functions[name] = async (...args) => {
+    const target = String(args[1]);
+    if (isLast?.(name, target)) process.kill(process.pid, 'SIGKILL');
+    await usual?.(...args);
+    isNamed ||= name === 'link' && target.endsWith('/disk');
+  };
+}
+syncBuiltinESMExports();
