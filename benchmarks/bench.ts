@@ -30,7 +30,7 @@ export interface Report {
   /** A table, for people. */
   readonly text: string;
   /** For the line of JSON. */
-  readonly figures: object;
+  readonly stats: object;
   /** False: what was looked for was found, and the command ends with exit code 1. */
   readonly isGood?: boolean;
 }
@@ -130,7 +130,7 @@ export function median(values: readonly number[]): number {
 
 /** Figures of contestants as a report. */
 export function reportOf(measurements: Measurements): Report {
-  return { text: tableOf(measurements), figures: measurements };
+  return { text: tableOf(measurements), stats: measurements };
 }
 
 /** Of several parts as one. */

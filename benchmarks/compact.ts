@@ -47,7 +47,7 @@ export const compact: Bench = {
       ['index', formatBytes(indexBytes)],
       ['peak memory, without the worker', formatBytes(peakBytes)],
     ];
-    const figures = { runs: 1, count, duplicateBytes, freedBytes, readBytes, indexBytes, peakBytes };
-    return { text: alignColumns(rows).join('\n'), figures };
+    const stats = { runs: 1, count, duplicateBytes, freedBytes, readBytes, indexBytes, peakBytes };
+    return { text: alignColumns(rows).join('\n'), stats };
   },
 };

@@ -1,7 +1,7 @@
 // Runs one ingest or rebuild, and prints a Sample. The first argument is an ImageOrder as JSON.
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { basename, dirname, join } from 'node:path';
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import type { Signer } from '@quarry/content';
 import { createCompute, ingestImage, openSparse, writeCachedImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
@@ -35,7 +35,7 @@ async function ingest({ packs: cache, images: catalog }: DiskCache, path: string
   const deps = { cache, catalog, signer: createSigner(), clock: systemClock, logger: silentLogger, compute };
   const pool = compute.blocks.openPool();
   const source = { ...(await openSparse(origin, image, { pool })), pool, imageBytes: image.imageBytes };
-  await ingestImage(deps, { ...source, ref: image.ref, domain: publicDomain });
+  await ingestImage(deps, { ...source, ref: image.ref, dedupScope: publicScope });
   await origin.close();
 }
 

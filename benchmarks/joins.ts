@@ -53,7 +53,7 @@ export const joins: Bench = {
       const cost = `The seeder used ${seederCpuSeconds.toFixed(1)} s of CPU time.`;
       return {
         text: `${HOSTS} hosts joined in ${seconds.toFixed(1)} s. ${cost}`,
-        figures: { seconds, seederCpuSeconds },
+        stats: { seconds, seederCpuSeconds },
       };
     } finally {
       await lifecycle.close();

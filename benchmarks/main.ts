@@ -149,10 +149,10 @@ async function main(): Promise<number> {
         signal: stop.signal,
         notify,
       });
-      const figures = { bench: name, commit: commit(), node: process.version, sizeBytes, runs, ...report.figures };
+      const stats = { bench: name, commit: commit(), node: process.version, sizeBytes, runs, ...report.stats };
       console.log(`${name}\n\n${report.text}\n`);
-      console.log(`${JSON.stringify(figures)}\n`);
-      reports.push(figures);
+      console.log(`${JSON.stringify(stats)}\n`);
+      reports.push(stats);
       isGood &&= report.isGood ?? true;
     }
   } catch (error) {

@@ -35,15 +35,15 @@ export const memory: Bench = {
       const after = await cpuSeconds();
       const memories = await Promise.all(pids.map(memoryOf));
       const medianOf = (values: readonly number[]): number => Math.round(10 * median(values)) / 10;
-      const figures = {
+      const stats = {
         pssMiB: medianOf(memories.map(({ pssMiB }) => pssMiB)),
         rssMiB: medianOf(memories.map(({ rssMiB }) => rssMiB)),
         privateMiB: medianOf(memories.map(({ privateMiB }) => privateMiB)),
         cpuPercent: medianOf(after.map((seconds, i) => (100_000 * (seconds - (before[i] ?? 0))) / COUNTED_MS)),
       };
-      const { pssMiB, rssMiB, privateMiB, cpuPercent } = figures;
+      const { pssMiB, rssMiB, privateMiB, cpuPercent } = stats;
       const text = `An idle node has ${pssMiB} MiB of memory with shared pages divided (${rssMiB} MiB resident, ${privateMiB} MiB private), and uses ${cpuPercent} % of a core.`;
-      return { text, figures };
+      return { text, stats };
     } finally {
       await cluster.stop();
     }

@@ -77,9 +77,9 @@ async function shelve(
   await knows(host, ids);
 }
 
-interface Figures {
+interface Stats {
   readonly offered: number;
-  readonly cut: number;
+  readonly chunked: number;
   /** The longest queue of the seeder. */
   readonly maxQueued: number;
   readonly glanceBytes: number;
@@ -91,7 +91,7 @@ interface Figures {
   readonly usedCores: number;
 }
 
-async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): Promise<Figures> {
+async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): Promise<Stats> {
   const { count: offerCount = DEFAULT_OFFERS, sizeBytes, signal } = options;
   const polling = { clock: systemClock, signal };
   const sentBefore = glance.sentBytes();
@@ -112,10 +112,10 @@ async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): P
   const after = await member.process.usage();
   const seconds = (systemClock.now() - begunMs) / 1000;
   const cpuSeconds = after.cpuSeconds - before.cpuSeconds;
-  const { offered, cut } = await seeder.countSigned();
+  const { offered, chunked } = await seeder.countSigned();
   return {
     offered,
-    cut,
+    chunked,
     maxQueued,
     glanceBytes: glance.sentBytes() - sentBefore,
     seconds: rounded(seconds),
@@ -132,12 +132,12 @@ async function countImages({ client }: Member, signal: AbortSignal): Promise<Rec
   return { queued: count('queued'), seeded: count('seeded') };
 }
 
-function reportOf(figures: Figures, { count: offerCount = DEFAULT_OFFERS, sizeBytes }: BenchOptions): Report {
-  const { offered, cut, maxQueued, glanceBytes, seconds, peakRssMiB, cpuSecondsPerGb, usedCores } = figures;
+function reportOf(stats: Stats, { count: offerCount = DEFAULT_OFFERS, sizeBytes }: BenchOptions): Report {
+  const { offered, chunked, maxQueued, glanceBytes, seconds, peakRssMiB, cpuSecondsPerGb, usedCores } = stats;
   const text = [
     `${offerCount} offers of ${formatBytes(sizeBytes)}, of which up to ${maxQueued} were in the queue at once`,
     '',
-    `signed as offered / cut   ${offered} / ${cut}`,
+    `signed as offered / cut   ${offered} / ${chunked}`,
     `read from Glance          ${formatBytes(glanceBytes)}, records included`,
     `time                      ${seconds.toFixed(1)} s`,
     `peak RSS of the seeder    ${peakRssMiB} MiB (limit: ${MAX_RSS_MIB} MiB)`,
@@ -145,5 +145,5 @@ function reportOf(figures: Figures, { count: offerCount = DEFAULT_OFFERS, sizeBy
     `CPU time / wall time      ${usedCores.toFixed(2)} (${availableParallelism()} cores, shared with the hosts)`,
   ].join('\n');
   const isGood = offered === offerCount && peakRssMiB <= MAX_RSS_MIB;
-  return { text, figures: { runs: 1, offerCount, ...figures }, isGood };
+  return { text, stats: { runs: 1, offerCount, ...stats }, isGood };
 }

@@ -48,14 +48,14 @@ export const storms: Bench = {
       const name = args.slice(1).join(' ');
       const found = await simulate(args, options);
       const { nodes, boundSeconds, ratio, originAmplification, finished, expectedToFinish, realSeconds } = found;
-      const figures = [nodes, boundSeconds.toFixed(2), ratio.toFixed(3), originAmplification.toFixed(4)];
-      lines.push(`| ${[name, ...figures, `${finished} of ${expectedToFinish}`, realSeconds.toFixed(0)].join(' | ')} |`);
+      const stats = [nodes, boundSeconds.toFixed(2), ratio.toFixed(3), originAmplification.toFixed(4)];
+      lines.push(`| ${[name, ...stats, `${finished} of ${expectedToFinish}`, realSeconds.toFixed(0)].join(' | ')} |`);
       options.notify(lines.at(-1) ?? '');
       results.push({ name, ...found });
       ratios[`${name}: makespan / T*`] = ratio;
       isGood &&= found.invariantsBroken === 0 && finished >= expectedToFinish;
     }
-    return { text: lines.join('\n'), figures: { results, ratios, notRun: [] }, isGood };
+    return { text: lines.join('\n'), stats: { results, ratios, notRun: [] }, isGood };
   },
 };
 

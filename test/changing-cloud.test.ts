@@ -14,9 +14,9 @@ import { createNovaApi } from '@quarry/nova/host';
 import { createGlanceOrigin, createKeystoneTokens } from '@quarry/origin';
 import { systemClock as clock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
-import { glanceId, glanceRecord } from '../packages/origin/test/support/glance-like.ts';
+import { glanceId, glanceMetadata } from '../packages/origin/test/support/glance-like.ts';
 import { describeWith } from './setup/describe-with.ts';
-import { API_NAME, makeAuthority, startTlsFront, type Authority } from './setup/tls-front.ts';
+import { API_NAME, createCa, startTlsFront, type Authority } from './setup/tls-front.ts';
 
 const ID = glanceId(1);
 /** Large enough for a connection of its own. */
@@ -25,7 +25,7 @@ const TOKEN = { issued_at: '2027-01-01T00:00:00Z', expires_at: '2027-01-01T01:00
 
 /** One answer fits Glance, Keystone and Nova. No connection is kept, so each call meets the present proxy. */
 const api = createServer((request, response) => {
-  const record = { ...glanceRecord(ID, BYTES), token: TOKEN, version: { id: 'v2.1' } };
+  const record = { ...glanceMetadata(ID, BYTES), token: TOKEN, version: { id: 'v2.1' } };
   const body = request.url?.endsWith('/file') ? BYTES : Buffer.from(JSON.stringify(record));
   const headers = { connection: 'close', 'content-length': body.length, 'x-subject-token': 'token' };
   request.resume().once('end', () => response.writeHead(request.method === 'POST' ? 201 : 200, headers).end(body));
@@ -67,8 +67,8 @@ describeWith(['openssl'], 'the clients of OpenStack', () => {
   let root: string;
   let plainUrl: string;
   beforeAll(async () => {
-    old = makeAuthority('old');
-    next = makeAuthority('next');
+    old = createCa('old');
+    next = createCa('next');
     root = mkdtempSync(join(tmpdir(), 'quarry-changing-'));
     await once(api.listen(0, '127.0.0.1'), 'listening');
     plainUrl = `http://127.0.0.1:${(api.address() as AddressInfo).port}`;

@@ -4,7 +4,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { fullName, helpText } from '../packages/daemon/src/cli/command-help.ts';
 import { createProgram } from '../packages/daemon/src/program/run-cli.ts';
-import { configKeys } from '../packages/daemon/src/catalogue.ts';
+import { configKeys } from '../packages/daemon/src/catalogs.ts';
 import { openRepository } from '../tools/site/links.ts';
 
 const { files, read } = openRepository(resolve(import.meta.dirname, '..'));

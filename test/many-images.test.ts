@@ -1,6 +1,6 @@
 // Counts the work that one image causes in a real cache, among few other images and among many.
 import { randomBytes } from 'node:crypto';
-import { createManifestBuilder, createPackDescriptor, domain, fixed64k, imageRef, limits } from '@quarry/content';
+import { createManifestBuilder, createPackDescriptor, dedupScope, fixed64k, imageRef, limits } from '@quarry/content';
 import { sampleRecord } from '@quarry/content/conformance';
 import { removeImage } from '@quarry/image';
 import { silentLogger as logger, systemClock as clock } from '@quarry/runtime';
@@ -15,7 +15,7 @@ import { openCacheDirectory } from '../packages/cache/src/cache-directory.ts';
 import { cacheSettings } from '../packages/cache/src/cache-settings.ts';
 import { temporaryCache } from '../packages/cache/test/temporary-cache.ts';
 
-const project = domain('project:one');
+const project = dedupScope('project:one');
 const commonDigest = randomBytes(limits.digestBytes);
 
 function countingReads(database: Database, counts: { indexBytes: number }): Database {
@@ -56,7 +56,7 @@ async function openCountingCache() {
   /** Adds a snapshot whose chunks the seeder has let go. All have one chunk in common. */
   const add = async (ref: string): Promise<void> => {
     const salt = randomBytes(limits.saltBytes);
-    const descriptor = createPackDescriptor({ domain: project, digests: commonDigest, lengths: [1], salt });
+    const descriptor = createPackDescriptor({ dedupScope: project, digests: commonDigest, lengths: [1], salt });
     const pack = await parts.lifecycle.enter(descriptor);
     parts.lifecycle.leave(pack);
     await parts.index.settled();
@@ -67,7 +67,7 @@ async function openCountingCache() {
         return presence;
       },
     });
-    const builder = createManifestBuilder({ domain: project, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: project, chunker: fixed64k });
     builder.addChunk(descriptor.id, 0, 1);
     const manifest = builder.build();
     await catalog.putManifest(manifest);

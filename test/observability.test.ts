@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { metricCatalogue } from '../packages/daemon/src/catalogue.ts';
+import { metricCatalog } from '../packages/daemon/src/catalogs.ts';
 import type { MetricSpec } from '../packages/daemon/src/metrics/core-metrics.ts';
 import { readQuery } from './promql/read-query.ts';
 
@@ -41,7 +41,7 @@ const ofPrometheus: Readonly<Record<string, MetricSpec>> = {
 };
 
 function specOf(metric: string): MetricSpec & { readonly isBucket?: boolean } {
-  const known: Readonly<Record<string, MetricSpec>> = { ...metricCatalogue, ...ofPrometheus };
+  const known: Readonly<Record<string, MetricSpec>> = { ...metricCatalog, ...ofPrometheus };
   if (known[metric]) return known[metric];
   const [, name = '', part] = /^(.*)_(bucket|sum|count)$/.exec(metric) ?? [];
   const histogram = known[name];

@@ -5,7 +5,7 @@ import { CodedError, createVirtualClock } from '@quarry/runtime';
 import { getDescription } from 'valibot';
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { metricDocs, settingCatalogue } from '../packages/daemon/src/catalogue.ts';
+import { metricDocs, settingCatalog } from '../packages/daemon/src/catalogs.ts';
 import { allCommands } from '../packages/daemon/src/cli/command-help.ts';
 import { exitCodeFor, exitCodes } from '../packages/daemon/src/cli/exit-codes.ts';
 import { configDocs } from '../packages/daemon/src/features/config/config-docs.ts';
@@ -21,7 +21,7 @@ const root = join(import.meta.dirname, '..');
 
 test.for([
   ['commands', commandsPage],
-  ['settings', () => configDocs(settingCatalogue)],
+  ['settings', () => configDocs(settingCatalog)],
   ['metrics', metricDocs],
   ['alerts', alertsPage],
   ['errors', errorsPage],
@@ -143,7 +143,7 @@ function scenariosPage(): string {
   );
   return `# Scenario keys
 
-[The load harness](../simulator-and-storm.md) has two examples. An unknown key is an error.
+[The load harness](../load-harness.md) has two examples. An unknown key is an error.
 
 | value | written as | meaning |
 |---|---|---|

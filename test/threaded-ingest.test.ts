@@ -2,7 +2,7 @@
 import { mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
@@ -39,7 +39,7 @@ test.for([
   const write = vi.spyOn(compute, 'write');
   const node = { ...createTestNode(), cache: disk.packs, compute };
   const image = Buffer.concat([noise(9 * MIB, 1), Buffer.alloc(MIB), noise(MIB, 1), noise(7 * MIB + 123, 2)]);
-  const source = { ref: anyRef, domain: publicDomain, bytes: streamOf(image, lengths), imageBytes: image.length };
+  const source = { ref: anyRef, dedupScope: publicScope, bytes: streamOf(image, lengths), imageBytes: image.length };
   const { manifest } = await ingestImage(node, source);
   expect(write).toHaveBeenCalled();
   expect((await readImage(node, manifest)).equals(image)).toBe(true);

@@ -64,9 +64,9 @@ async function sharesOf(host: TestHost, work: () => Promise<unknown>): Promise<n
 /** Receives the four segments of `large` at once. */
 async function receiveLarge(from: Parameters<TestHost['receive']>[0]): Promise<void> {
   await receiver.cache.discard([large.descriptor.id]);
-  await until(() => sender.transfer.figures().servedStreams === 0);
+  await until(() => sender.transfer.stats().servedStreams === 0);
   let hasFour = false;
-  gate.isOpen = () => (hasFour ||= sender.transfer.figures().servedStreams === 4);
+  gate.isOpen = () => (hasFour ||= sender.transfer.stats().servedStreams === 4);
   const streams = await Promise.all(FOUR.map((segment) => receiver.receive(from, large, { segment })));
   for (const { done } of streams) expect(await done).toMatchObject({ outcome: 'complete' });
   gate.isOpen = () => true;
@@ -136,7 +136,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     });
     expect(Math.max(...shares)).toBeLessThanOrEqual(0.4);
     expect(await receiver.chunksOf(large)).toEqual(range(0, 32));
-    expect(sender.transfer.figures().sentBytes).toBe(receiver.transfer.figures().peers.get(sender.peer)?.receivedBytes);
+    expect(sender.transfer.stats().sentBytes).toBe(receiver.transfer.stats().peers.get(sender.peer)?.receivedBytes);
   });
 
   test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('%s limits all threads together', async (name) => {
@@ -171,7 +171,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     const oldest = await rawClient(sender, own);
     oldest.socket.write(encodeRequest({ pack: large.descriptor.id, mask: Uint8Array.of(1) }));
     await oldest.read(4 + CHUNK_BYTES);
-    await until(() => sender.transfer.figures().servedStreams === 0);
+    await until(() => sender.transfer.stats().servedStreams === 0);
     const clients = await Promise.all(range(0, 12).map(() => rawClient(sender, own)));
     expect(await oldest.read(1)).toHaveLength(0);
 
@@ -202,7 +202,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
       socket.write(records(pack, [8 * segment]));
       rests.push(() => socket.write(records(pack, range(8 * segment + 1, 8 * segment + 8))));
     });
-    await until(() => receiver.transfer.figures().servedStreams === 0);
+    await until(() => receiver.transfer.stats().servedStreams === 0);
     const streams = await Promise.all(FOUR.map((segment) => receiver.receive(source, pack, { segment })));
     await until(() => streams.every((stream) => stream.receivedBytes() > 0));
     await workers[2]?.terminate();

@@ -4,7 +4,7 @@ import { limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import { daemonEnvironment, daemonFlags, runToEnd } from '@quarry/storm';
 import type { Bench } from '../bench.ts';
-import type { StepFigures } from './steps.ts';
+import type { StepStats } from './steps.ts';
 
 export const chunks: Bench = {
   about: 'memory for the lists of chunks of one large image, without its data',
@@ -16,7 +16,7 @@ export const chunks: Bench = {
     const command = [...node, join(import.meta.dirname, 'steps.ts'), directory, String(chunkCount)];
     const variables = Object.entries(daemonEnvironment).map(([name, value]) => `${name}=${value}`);
     const { stdout } = await runToEnd(command, { signal, prefix: ['env', ...variables] });
-    const steps = JSON.parse(stdout) as readonly StepFigures[];
+    const steps = JSON.parse(stdout) as readonly StepStats[];
     const rows = [
       [`${chunkCount} chunks`, 'CPU s', 'peak', 'live objects'],
       ...steps.map(({ name, cpuSeconds, peakBytes, liveBytes }) => [
@@ -29,6 +29,6 @@ export const chunks: Bench = {
     const lines = rows.map(
       ([name = '', ...cells]) => name.padEnd(24) + cells.map((cell) => cell.padStart(14)).join(''),
     );
-    return { text: lines.join('\n'), figures: { runs: 1, chunkCount, steps } };
+    return { text: lines.join('\n'), stats: { runs: 1, chunkCount, steps } };
   },
 };

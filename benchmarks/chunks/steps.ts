@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createManifestBuilder, domain, fixed64k, limits } from '@quarry/content';
+import { createManifestBuilder, dedupScope, fixed64k, limits } from '@quarry/content';
 import type { Manifest, PackStage, PackCache } from '@quarry/content';
 import { createCompute } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
@@ -11,7 +11,7 @@ import { digestOfContent } from '../../packages/download/src/images/digest-of-co
 import { ChunkPacker } from '../../packages/image/src/ingest/chunk-packer.ts';
 import { reorderChunks } from '../../packages/seeder/src/raw-images/reorder-chunks.ts';
 
-export interface StepFigures {
+export interface StepStats {
   readonly name: string;
   readonly cpuSeconds: number;
   /** Anonymous memory of the process. Mapped files of the index do not count, because the kernel can drop them. */
@@ -25,8 +25,8 @@ const CHUNK_BYTES = limits.fixedChunkBytes;
 const RUN_CHUNKS = 64;
 const TABLE_ENTRIES = CHUNK_BYTES / 8;
 const SAMPLE_MS = 20;
-const project = domain('project:one');
-const steps: StepFigures[] = [];
+const project = dedupScope('project:one');
+const steps: StepStats[] = [];
 
 async function measure<T>(name: string, work: () => Promise<T>): Promise<T> {
   let peakBytes = 0;
@@ -52,7 +52,7 @@ async function ingest(packs: PackCache, chunkCount: number): Promise<Manifest> {
   const cache = { ...packs, stagePack: async () => stage };
   const digests = async ({ length }: readonly Uint8Array[]) => randomBytes(length * limits.digestBytes);
   const compute = { ...createCompute({ maxThreads: 0 }), digests };
-  const packer = new ChunkPacker({ cache, compute }, { domain: project, seed: randomBytes(limits.digestBytes) });
+  const packer = new ChunkPacker({ cache, compute }, { dedupScope: project, seed: randomBytes(limits.digestBytes) });
   const run = Array.from({ length: RUN_CHUNKS }, () => new Uint8Array(CHUNK_BYTES));
   await measure('cut and cache', async () => {
     for (let added = 0; added < chunkCount; added += RUN_CHUNKS) {
@@ -63,7 +63,7 @@ async function ingest(packs: PackCache, chunkCount: number): Promise<Manifest> {
     }
   });
   return await measure('build the manifest', async () => {
-    const builder = createManifestBuilder({ domain: project, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: project, chunker: fixed64k });
     await packer.finish(builder);
     return builder.build();
   });

@@ -24,7 +24,7 @@ export const night: Bench = {
   async run(options) {
     const { directory, sizeBytes, only, signal } = options;
     const why = whyNot();
-    if (why !== undefined) return { text: `not run: ${why}`, figures: { notRun: [{ name: 'night', why }] } };
+    if (why !== undefined) return { text: `not run: ${why}`, stats: { notRun: [{ name: 'night', why }] } };
     const command = await bundled(directory, signal);
     const base = baseDisk(BASE_PART * sizeBytes);
     const disk = changedDisk(base, sizeBytes);
@@ -41,7 +41,7 @@ export const night: Bench = {
     const changedRuns = countRuns(disk);
     const tables = Object.entries(nights).map(([fileSystem, steps]) => tableOf(fileSystem, steps));
     const heading = `${formatBytes(sizeBytes)} changed in ${changedRuns} runs. Sizes are in MiB.`;
-    return { text: [heading, ...tables].join('\n\n'), figures: { runs: 1, changedRuns, nights } };
+    return { text: [heading, ...tables].join('\n\n'), stats: { runs: 1, changedRuns, nights } };
   },
 };
 

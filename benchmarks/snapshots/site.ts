@@ -54,7 +54,7 @@ export async function startSite(
     ...origin,
     ...watch,
     '--drain=0s',
-    '--shelved-copies=1', // so that the seeder reads the snapshots into its own cache
+    '--shelved-replicas=1', // so that the seeder reads the snapshots into its own cache
     `--listen=/ip4/127.0.0.1/tcp/${await findFreePort()}`,
   ];
   let seeder = await start('seeder', seederWords);

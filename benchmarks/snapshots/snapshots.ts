@@ -21,7 +21,7 @@ interface Costs {
   readonly deleteMs: number;
 }
 
-interface Figures {
+interface Stats {
   readonly count: number;
   readonly records: number;
   readonly few: Costs;
@@ -95,8 +95,8 @@ async function measureCosts(site: Site, glance: TinyImages, { runs }: BenchOptio
   return { signMs: median(signing) / ROUND_SNAPSHOTS, deleteMs: median(deleting) / ROUND_SNAPSHOTS };
 }
 
-function reportOf(figures: Figures): Report {
-  const { count, records, few, many, peakRssMiB, restartSeconds } = figures;
+function reportOf(stats: Stats): Report {
+  const { count, records, few, many, peakRssMiB, restartSeconds } = stats;
   const ratioOf = (cost: keyof Costs): number => many[cost] / few[cost];
   const compare = (cost: keyof Costs): string =>
     `${few[cost].toFixed(0)} → ${many[cost].toFixed(0)} CPU ms, ratio ${ratioOf(cost).toFixed(2)} (limit: ${LIMITS.ratio})`;
@@ -109,5 +109,5 @@ function reportOf(figures: Figures): Report {
     `restart        ${restartSeconds.toFixed(1)} CPU s (limit: ${LIMITS.restartSeconds} s)`,
   ].join('\n');
   const isFlat = Math.max(ratioOf('signMs'), ratioOf('deleteMs')) <= LIMITS.ratio;
-  return { text, figures, isGood: isFlat && peakRssMiB < LIMITS.rssMiB && restartSeconds <= LIMITS.restartSeconds };
+  return { text, stats, isGood: isFlat && peakRssMiB < LIMITS.rssMiB && restartSeconds <= LIMITS.restartSeconds };
 }

@@ -39,7 +39,7 @@ export const tracker: Bench = {
       counts.messages = 0;
       await Promise.all(hosts.map((host) => host.download(packsOf(sizeBytes))));
       const [after, ms] = [await request<{ cpuMs: number; rssBytes: number }>({}), systemClock.now() - beganMs];
-      const figures = {
+      const stats = {
         seconds: ms / 1000,
         timeOverBound: ms / 1000 / ((counts.segments * SEGMENT_BYTES) / HOSTS / LINK_BYTES_PER_SECOND),
         messagesPerSecond: Math.round((counts.messages * 1000) / ms),
@@ -48,11 +48,11 @@ export const tracker: Bench = {
         lostSessions: counts.lostSessions,
       };
       const text = [
-        `${HOSTS} hosts took ${figures.seconds.toFixed(1)} s, ${figures.timeOverBound.toFixed(2)} times the bound.`,
-        `The tracker sent and received ${figures.messagesPerSecond} messages per second.`,
-        `It used ${figures.trackerCores.toFixed(2)} cores and ${figures.trackerRssMiB} MiB, and lost ${figures.lostSessions} sessions.`,
+        `${HOSTS} hosts took ${stats.seconds.toFixed(1)} s, ${stats.timeOverBound.toFixed(2)} times the bound.`,
+        `The tracker sent and received ${stats.messagesPerSecond} messages per second.`,
+        `It used ${stats.trackerCores.toFixed(2)} cores and ${stats.trackerRssMiB} MiB, and lost ${stats.lostSessions} sessions.`,
       ].join('\n');
-      return { text, figures, isGood: figures.lostSessions === 0 };
+      return { text, stats, isGood: stats.lostSessions === 0 };
     } finally {
       child.on('error', () => {}).kill();
       await Promise.all(hosts.map((host) => host.close()));

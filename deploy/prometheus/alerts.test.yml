@@ -38,7 +38,7 @@ tests:
           values: "0+2x30",
         }
       - { series: 'quarry_fetch_missing_bytes{job="quarry",instance="b"}', values: "9000-10x30" }
-      - { series: 'quarry_received_plain_bytes_total{job="quarry",instance="b"}', values: "0+6000000000x30" }
+      - { series: 'quarry_received_uncompressed_bytes_total{job="quarry",instance="b"}', values: "0+6000000000x30" }
       - { series: 'quarry_unavailable_segments{job="quarry",instance="b"}', values: "5 0 8 0 7 0x25" }
       - { series: 'quarry_bad_pieces_total{job="quarry",instance="b"}', values: "0x30" }
       - { series: 'quarry_banned_peers{job="quarry",instance="b"}', values: "1x30" }
@@ -104,7 +104,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
-          - { labels: '{alertname="QuarryCopiesLeaveStore"}', value: 1 }
+          - { labels: '{alertname="QuarryReadAmplificationHigh"}', value: 1 }
 
   - name: the seeder is gone
     interval: 1m
@@ -128,7 +128,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
-          - { labels: '{alertname="QuarryUploadsFail"}', value: 1 }
+          - { labels: '{alertname="QuarryUploadsFailing"}', value: 1 }
 
   - name: a node does not answer
     interval: 1m
@@ -146,8 +146,8 @@ tests:
     input_series:
       - { series: 'quarry_host_absent{job="quarry",instance="a",host="c1"}', values: "1x10 stale" }
       - { series: 'quarry_host_absent{job="quarry",instance="b",host="c1"}', values: "1x10 stale" }
-      - { series: 'quarry_host_passing{job="quarry",instance="a",host="c2",reason="cache"}', values: "1x10 stale" }
-      - { series: 'quarry_host_passing{job="quarry",instance="b",host="c2",reason="cache"}', values: "1x10 stale" }
+      - { series: 'quarry_host_passthrough{job="quarry",instance="a",host="c2",reason="cache"}', values: "1x10 stale" }
+      - { series: 'quarry_host_passthrough{job="quarry",instance="b",host="c2",reason="cache"}', values: "1x10 stale" }
       - { series: 'quarry_host_absent{job="quarry",instance="a",host="c3"}', values: "_x4 1 1 stale" }
       - { series: 'quarry_host_absent{job="quarry",instance="a",host="c4"}', values: "1 stale 1 stale 1 stale 1 stale" }
     promql_expr_test:
@@ -155,7 +155,7 @@ tests:
         eval_time: 6m
         exp_samples:
           - { labels: '{alertname="QuarryHostAbsent",host="c1"}', value: 1 }
-          - { labels: '{alertname="QuarryHostOnlyPasses",host="c2"}', value: 1 }
+          - { labels: '{alertname="QuarryHostInPassthrough",host="c2"}', value: 1 }
           - { labels: '{alertname="QuarryHostAbsent",host="c4"}', value: 1 }
       - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
         eval_time: 13m
@@ -183,7 +183,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
-          - { labels: '{alertname="QuarrySeveralTrackers"}', value: 1 }
+          - { labels: '{alertname="QuarryMultipleTrackers"}', value: 1 }
 
   - name: half of the images come from Glance
     interval: 1m
@@ -205,7 +205,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
-          - { labels: '{alertname="QuarryDownloadsCut"}', value: 1 }
+          - { labels: '{alertname="QuarryDownloadsInterrupted"}', value: 1 }
 
   - name: a tenth of the fetches fails
     interval: 1m
@@ -218,7 +218,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
-          - { labels: '{alertname="QuarryFetchesFail"}', value: 1 }
+          - { labels: '{alertname="QuarryFetchesFailing"}', value: 1 }
 
   - name: a fetch gets no byte
     interval: 1m
@@ -228,7 +228,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - { labels: '{alertname="QuarryFetchStands"}', value: 1 }
+          - { labels: '{alertname="QuarryFetchStalled"}', value: 1 }
 
   - name: nobody has what a node needs
     interval: 1m
@@ -284,20 +284,20 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - { labels: '{alertname="QuarryDataDoesNotMove",instance="a"}', value: 1 }
+          - { labels: '{alertname="QuarryPeerTransfersFailing",instance="a"}', value: 1 }
 
   - name: one seeder holds its watch, one cannot list, and one fails now and then
     interval: 1m
     input_series:
       - { series: 'quarry_watch_suspended_deletions{job="quarry",instance="a"}', values: "9x40" }
-      - { series: 'quarry_watch_passes_total{job="quarry",instance="b",result="failed"}', values: "0+1x40" }
-      - { series: 'quarry_watch_passes_total{job="quarry",instance="c",result="failed"}', values: "0+1x40" }
-      - { series: 'quarry_watch_passes_total{job="quarry",instance="c",result="ok"}', values: "0+1x40" }
+      - { series: 'quarry_watch_polls_total{job="quarry",instance="b",result="failed"}', values: "0+1x40" }
+      - { series: 'quarry_watch_polls_total{job="quarry",instance="c",result="failed"}', values: "0+1x40" }
+      - { series: 'quarry_watch_polls_total{job="quarry",instance="c",result="ok"}', values: "0+1x40" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 40m
         exp_samples:
-          - { labels: '{alertname="QuarryWatchStands"}', value: 2 }
+          - { labels: '{alertname="QuarryWatchStalled"}', value: 2 }
 
   - name: a peer sends wrong bytes
     interval: 1m
@@ -307,7 +307,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - { labels: '{alertname="QuarryWrongBytes"}', value: 1 }
+          - { labels: '{alertname="QuarryCorruptChunks"}', value: 1 }
 
   - name: a peer is banned
     interval: 1m
@@ -369,7 +369,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
-          - { labels: '{alertname="QuarryEventLoopLate"}', value: 1 }
+          - { labels: '{alertname="QuarryEventLoopLag"}', value: 1 }
 
   - name: file descriptors run out
     interval: 1m
@@ -380,7 +380,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
-          - { labels: '{alertname="QuarryFileDescriptorsShort"}', value: 1 }
+          - { labels: '{alertname="QuarryFileDescriptorsLow"}', value: 1 }
 
   - name: a daemon restarts again and again
     interval: 1m
@@ -402,7 +402,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h
         exp_samples:
-          - { labels: '{alertname="QuarryVersionsDiffer"}', value: 1 }
+          - { labels: '{alertname="QuarryVersionMismatch"}', value: 1 }
 
   - name: a guest has had an I/O error, and another one has only seen a restart of quarry-fuse
     interval: 1m
@@ -413,23 +413,26 @@ tests:
       - expr: count by (alertname, reader) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples:
-          - { labels: '{alertname="QuarryGuestReadsFail",reader="instance 1"}', value: 1 }
+          - { labels: '{alertname="QuarryGuestReadsFailing",reader="instance 1"}', value: 1 }
 
   - name: copies run in the evening, a host reboots, and in the morning only snapshots that are not ready remain
     interval: 5m
     input_series:
       - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x150 5x100" }
       - {
-          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copying"}',
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="replicating"}',
           values: "200x40 0x210",
         }
       - {
-          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="hosts-away"}',
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="hosts-offline"}',
           values: "0x60 40x3 0x186",
         }
-      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="no-room"}', values: "5x251" }
+      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="no-capacity"}', values: "5x251" }
       - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="old"}', values: "2700x251" }
-      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copies-off"}', values: "50x251" }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="replication-off"}',
+          values: "50x251",
+        }
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[20h])
         eval_time: 20h
@@ -440,12 +443,18 @@ tests:
     input_series:
       - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x30" }
       - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="b"}', values: "300x30" }
-      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="no-room"}', values: "0x5 10x24" }
       - {
-          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copy-failed"}',
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="no-capacity"}',
           values: "0x5 10x24",
         }
-      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="b",reason="no-room"}', values: "0x5 20x24" }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="replication-failed"}',
+          values: "0x5 10x24",
+        }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="b",reason="no-capacity"}',
+          values: "0x5 20x24",
+        }
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[80m])
         eval_time: 80m
@@ -460,11 +469,11 @@ tests:
     input_series:
       - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x50 stale 300x60" }
       - {
-          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copying"}',
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="replicating"}',
           values: "100x50 stale 0 100x59",
         }
       - {
-          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="hosts-away"}',
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="hosts-offline"}',
           values: "0x50 stale 100 0x59",
         }
     promql_expr_test:
@@ -474,4 +483,4 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 9h
         exp_samples:
-          - { labels: '{alertname="QuarrySnapshotsStayUnready"}', value: 1 }
+          - { labels: '{alertname="QuarrySnapshotsStuckUnready"}', value: 1 }

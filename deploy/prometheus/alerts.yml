@@ -15,10 +15,10 @@ groups:
           runbook_url: docs/troubleshooting.md#too-much-leaves-the-store
           runbook: |
             1. Run `quarry status` on the seeder and on some nodes. All must show the same limit for Glance.
-            2. If quarry_is_tracker is 1 on several hosts, the cluster is split. See QuarrySeveralTrackers.
+            2. If quarry_is_tracker is 1 on several hosts, the cluster is split. See QuarryMultipleTrackers.
             3. To stop it now, run `quarry limits --origin-rate 1MB/s` on the seeder, or on each node if there is no seeder.
 
-      - alert: QuarryCopiesLeaveStore
+      - alert: QuarryReadAmplificationHigh
         expr: |
           sum by (job) (rate(quarry_tracker_origin_streams_total[15m]))
             / (sum by (job) (rate(quarry_tracker_origin_streams_total[15m])) - sum by (job) (rate(quarry_tracker_repeated_origin_streams_total[15m])))
@@ -33,7 +33,7 @@ groups:
             1. `quarry status` on the tracker lists the hosts that it does not use as sources, and why.
             2. If quarry_received_streams_total{outcome="failed"} grows, nodes cannot reach each other, or they restart. Open TCP 4747 and 4748 between all hosts, and see QuarryNodeDown.
             3. If quarry_disk_wait_seconds_total grows, the disks of nodes are slow or full.
-            4. If a node sends wrong data, see QuarryWrongBytes.
+            4. If a node sends wrong data, see QuarryCorruptChunks.
 
       - alert: QuarrySeederDown
         expr: |
@@ -50,7 +50,7 @@ groups:
             2. Run `quarry doctor` there and on one node.
             3. If the host is lost, install a seeder on another host, with the backup of cluster.key.
 
-      - alert: QuarryUploadsFail
+      - alert: QuarryUploadsFailing
         expr: sum by (job) (increase(quarry_gateway_uploads_total{status=~"5.."}[15m])) > 0
         labels: { severity: page }
         annotations:
@@ -66,7 +66,7 @@ groups:
       - alert: QuarrySnapshotsNotReady
         expr: |
           max by (job) (sum by (job, instance) (
-            last_over_time(quarry_shelved_unready_snapshots{reason=~"no-room|no-host|no-group|read-before|seeder-refused|copy-failed"}[15m])
+            last_over_time(quarry_shelved_unready_snapshots{reason=~"no-capacity|no-host|no-group|already-read|seeder-refused|replication-failed"}[15m])
           )) > 0.05 * max by (job) (max_over_time(quarry_shelved_recent_snapshots[1d]))
         for: 1h
         labels: { severity: ticket }
@@ -76,12 +76,12 @@ groups:
           runbook_url: docs/troubleshooting.md#snapshots-are-not-ready
           runbook: |
             1. Run `quarry shelved` on a seeder. It lists the snapshots, and the remedy for each reason.
-            2. For no-room, raise cache.maxBytes on the compute hosts. quarry_shelved_missing_cache_bytes is what they lack in all.
+            2. For no-capacity, raise cache.maxBytes on the compute hosts. quarry_shelved_missing_cache_bytes is what they lack in all.
 
-      - alert: QuarrySnapshotsStayUnready
+      - alert: QuarrySnapshotsStuckUnready
         expr: |
           max by (job) (sum by (job, instance) (
-            last_over_time(quarry_shelved_unready_snapshots{reason=~"copying|hosts-away"}[15m])
+            last_over_time(quarry_shelved_unready_snapshots{reason=~"replicating|hosts-offline"}[15m])
           )) > 0.05 * max by (job) (max_over_time(quarry_shelved_recent_snapshots[1d]))
         for: 8h
         labels: { severity: ticket }
@@ -90,8 +90,8 @@ groups:
           description: "{{ $value }} unshelves would read from the store."
           runbook_url: docs/troubleshooting.md#snapshots-are-not-ready
           runbook: |
-            1. Run `quarry shelved` on a seeder. For hosts-away, see QuarryHostAbsent.
-            2. For copying, `quarry pin` shows the progress. `quarry watch` shows whether the seeder is paused, or waits for watch.hours.
+            1. Run `quarry shelved` on a seeder. For hosts-offline, see QuarryHostAbsent.
+            2. For replicating, `quarry pin` shows the progress. `quarry watch` shows whether the seeder is paused, or waits for watch.hours.
             3. After the installation, the seeder reads the snapshots that no host has. That can take days. To speed it up, raise watch.bytesPerSecond.
 
   - name: quarry-nodes
@@ -118,12 +118,12 @@ groups:
           description: Quarry on this host is stopped, has failed, or cannot reach a seeder. The host gets no images from the cluster.
           runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
           runbook: |
-            1. Run `quarry status` on the host. If many hosts are absent, check the last change of their settings, and see QuarrySeveralTrackers.
+            1. Run `quarry status` on the host. If many hosts are absent, check the last change of their settings, and see QuarryMultipleTrackers.
             2. If the host will not return, run `quarry hosts remove HOST` on a seeder.
             3. If the host was reinstalled, run `quarry hosts approve HOST` on a seeder. That ends its old certificate.
 
-      - alert: QuarryHostOnlyPasses
-        expr: max by (job, host) (max_over_time(quarry_host_passing[2m])) > 0
+      - alert: QuarryHostInPassthrough
+        expr: max by (job, host) (max_over_time(quarry_host_passthrough[2m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
@@ -132,7 +132,7 @@ groups:
           runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
           runbook: |
             1. Run `quarry status` on the host. It shows the cause.
-            2. If quarry_host_passing has the reason `cache`, repair the disk of node.dataDirectory.
+            2. If quarry_host_passthrough has the reason `cache`, repair the disk of node.dataDirectory.
             3. If the reason is `gateway`, check gateway.glance, and search the log of quarry-node for crashes.
 
       - alert: QuarryNodeWithoutPeers
@@ -147,7 +147,7 @@ groups:
             1. Run `quarry doctor` on the host. It checks the ports, the key and the addresses of other hosts.
             2. Open TCP 4747 and 4748 between all hosts, in both directions.
 
-      - alert: QuarrySeveralTrackers
+      - alert: QuarryMultipleTrackers
         expr: sum by (job) (quarry_is_tracker) > 1
         for: 15m
         labels: { severity: ticket }
@@ -171,12 +171,12 @@ groups:
           description: "{{ $value | humanize }} images came from Glance within 15 minutes."
           runbook_url: docs/troubleshooting.md#nova-gets-its-images-from-glance
           runbook: |
-            1. The label `reason` of quarry_gateway_troubles_total{served="passed"} names the cause.
+            1. The label `reason` of quarry_gateway_read_problems_total{served="passed"} names the cause.
             2. SWARM_NOT_SIGNED: no seeder has signed the image. `quarry status` on the node shows why.
             3. no-hash: Glance has no os_hash_value for these images.
             4. Other SWARM_... or IMAGE_...: no reachable host has the image. See QuarryNodeWithoutPeers and QuarrySegmentsMissing.
 
-      - alert: QuarryDownloadsCut
+      - alert: QuarryDownloadsInterrupted
         expr: sum by (job, instance) (increase(quarry_fetches_total{via="gateway",result="failed"}[15m])) > 0
         labels: { severity: page }
         annotations:
@@ -184,11 +184,11 @@ groups:
           description: "{{ $value | humanize }} within 15 minutes. Nova does not repeat a download: the instance is in the state ERROR."
           runbook_url: docs/troubleshooting.md#nova-logs-corrupt-image-download
           runbook: |
-            1. The log has a line "image served" with `"served":"cut"`, the image, the request id of Nova and the `reason`.
+            1. The log has a line "image served" with `"served":"interrupted"`, the image, the request id of Nova and the `reason`.
             2. IMAGE_STALLED: neither Quarry nor Glance sent data. GATEWAY_CONTENT_MISMATCH: the data does not match the hash in Glance.
             3. Repair the cause, then run `openstack server unshelve` or `rebuild`.
 
-      - alert: QuarryFetchesFail
+      - alert: QuarryFetchesFailing
         expr: |
           sum by (job) (increase(quarry_fetches_total{via=~"gateway|file|base|lazy|unshelve",result="failed"}[15m]))
             > 0.05 * sum by (job) (increase(quarry_fetches_total{via=~"gateway|file|base|lazy|unshelve"}[15m]))
@@ -202,7 +202,7 @@ groups:
             1. The console lists the failed downloads of all hosts.
             2. Run `quarry explain IMAGE@HOST` for one of them. It shows the error.
 
-      - alert: QuarryGuestReadsFail
+      - alert: QuarryGuestReadsFailing
         expr: quarry_lazy_failed_reader > 0
         for: 1m
         labels: { severity: page }
@@ -215,7 +215,7 @@ groups:
             2. Start what is missing: `quarry-fuse`, `quarry-node` or a seeder.
             3. Hard-reboot the instance, so that it checks its file systems. That ends this alert.
 
-      - alert: QuarryFetchStands
+      - alert: QuarryFetchStalled
         expr: quarry_fetch_missing_bytes > 0 and changes(quarry_fetch_missing_bytes[5m]) == 0
         for: 5m
         labels: { severity: ticket }
@@ -270,7 +270,7 @@ groups:
 
   - name: quarry-health
     rules:
-      - alert: QuarryDataDoesNotMove
+      - alert: QuarryPeerTransfersFailing
         expr: quarry_data_problem > 0
         for: 5m
         labels: { severity: ticket }
@@ -283,11 +283,11 @@ groups:
             2. receives-nothing, sends-nothing: large packets are lost. Compare the MTU of the hosts and the switches.
             3. Otherwise open TCP 4747 and 4748 between all hosts, in both directions.
 
-      - alert: QuarryWatchStands
+      - alert: QuarryWatchStalled
         expr: |
           quarry_watch_suspended_deletions > 0
-            or (increase(quarry_watch_passes_total{result="failed"}[15m]) > 0
-              unless on (job, instance) increase(quarry_watch_passes_total{result="ok"}[15m]) > 0)
+            or (increase(quarry_watch_polls_total{result="failed"}[15m]) > 0
+              unless on (job, instance) increase(quarry_watch_polls_total{result="ok"}[15m]) > 0)
         for: 15m
         labels: { severity: ticket }
         annotations:
@@ -298,7 +298,7 @@ groups:
             1. `quarry watch` on the seeder shows the error, or the number of suspended deletions.
             2. If these images were really deleted, run `quarry watch confirm`.
 
-      - alert: QuarryWrongBytes
+      - alert: QuarryCorruptChunks
         expr: increase(quarry_bad_pieces_total[1h]) > 0
         labels: { severity: page }
         annotations:
@@ -319,7 +319,7 @@ groups:
           runbook_url: docs/troubleshooting.md#a-host-is-banned
           runbook: |
             1. Run `quarry ban` on this node. It lists banned hosts with time and reason. `quarry audit` shows whether an operator did it.
-            2. For wrong data see QuarryWrongBytes. For invalid messages compare the versions (quarry_info).
+            2. For wrong data see QuarryCorruptChunks. For invalid messages compare the versions (quarry_info).
             3. When the host is repaired, run `quarry ban HOST --remove --cluster` on a seeder.
 
       - alert: QuarryCacheOverBudget
@@ -372,7 +372,7 @@ groups:
             2. With a wrong clock, a host can keep a public image that was deleted soon after its publication.
             3. If all hosts have this alert, the clock of Prometheus is wrong.
 
-      - alert: QuarryEventLoopLate
+      - alert: QuarryEventLoopLag
         expr: quarry_event_loop_lag_seconds > 2
         for: 5m
         labels: { severity: ticket }
@@ -384,7 +384,7 @@ groups:
             1. The host has no free processor time, or it swaps. Run `quarry doctor`.
             2. If the processors are idle, report a bug and attach the log.
 
-      - alert: QuarryFileDescriptorsShort
+      - alert: QuarryFileDescriptorsLow
         expr: process_open_fds{job=~".*quarry.*"} > 0.8 * process_max_fds{job=~".*quarry.*"}
         for: 5m
         labels: { severity: ticket }
@@ -406,7 +406,7 @@ groups:
             1. Read the last lines of the log before each start.
             2. `coredumpctl` and `dmesg` show whether memory ran out.
 
-      - alert: QuarryVersionsDiffer
+      - alert: QuarryVersionMismatch
         expr: count by (job) (count by (job, version) (quarry_info)) > 1
         for: 6h
         labels: { severity: ticket }

@@ -10,11 +10,11 @@ const EVERY_MS = 600_000;
 export function madeShelved(): ShelvedSummary {
   const forecasts = [
     ...Array.from({ length: 340 }, () => forecastOf()),
-    ...Array.from({ length: 48 }, () => forecastOf({ reason: 'no-room', missingCacheBytes: 25 * GIB })),
-    ...Array.from({ length: 12 }, () => forecastOf({ reason: 'copying' })),
+    ...Array.from({ length: 48 }, () => forecastOf({ reason: 'no-capacity', missingCacheBytes: 25 * GIB })),
+    ...Array.from({ length: 12 }, () => forecastOf({ reason: 'replicating' })),
     ...Array.from({ length: 100 }, () => forecastOf({ reason: 'old' }, { isRecent: false })),
   ];
-  return summarizeReadiness({ ...readinessOf(forecasts), unaskedReads: { bytes: 310 * GIB, bytesPerSecond: 5e7 } });
+  return summarizeReadiness({ ...readinessOf(forecasts), backgroundReads: { bytes: 310 * GIB, bytesPerSecond: 5e7 } });
 }
 
 /** Four nights. The hosts are full in the last one, and the seeder was down for three hours in the first. */

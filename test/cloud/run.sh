@@ -22,7 +22,7 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
               compare shelves and unshelves with those of Nova alone. MIB: what the guest has changed (128,2048)
               The rows "prepared" show the first unshelve of a host, and "lacking" one without the base image.
               QUARRY_TIMING_WAYS='prepared again whole at-once' has a later one, one without FUSE, and one right after its shelve
-  --copy-timings[=MIB,...]
+  --replica-timings[=MIB,...]
               measure a host's first unshelve where the weigher finds its copy. It implies --xfs
   --volume-timings
               measure the unshelve of an instance that boots from a volume
@@ -123,11 +123,11 @@ while [ $# -gt 0 ]; do
       exit ;;
     --short) selected+=("${SHORT[@]}") ;;
     --timings) selected+=(timings) ;;
-    --copy-timings) selected+=(copy-timings) instances=xfs ;;
-    --timings=* | --copy-timings=*)
+    --replica-timings) selected+=(replica-timings) instances=xfs ;;
+    --timings=* | --replica-timings=*)
       export TIMING_SIZES=${1#*=}
       [[ $TIMING_SIZES =~ ^[0-9]+(,[0-9]+)*$ ]] || refuse "--timings takes sizes in MiB, such as 128,2048."
-      if [[ $1 == --copy* ]]; then selected+=(copy-timings) instances=xfs; else selected+=(timings); fi ;;
+      if [[ $1 == --copy* ]]; then selected+=(replica-timings) instances=xfs; else selected+=(timings); fi ;;
     --volume-timings) selected+=(volume-timings) ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;
@@ -196,4 +196,4 @@ for name in "${selected[@]}"; do
   if step "$name" "$limit" run_scenario "$name"; then passed=$((passed + 1)); fi
   sed -n 's/^TIMING /         /p' "$CLOUD/logs/$name.log"
 done
-[ -z "$json" ] || figures_as_json "${selected[@]}" > "$json"
+[ -z "$json" ] || results_as_json "${selected[@]}" > "$json"

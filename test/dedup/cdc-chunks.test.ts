@@ -78,7 +78,7 @@ describe('the independent cdc-64k', () => {
     expect((await uniqueBytes([plain], inserted, 'fixed-64k')).bytes).toBeGreaterThan(0.95 * bytes.length);
   });
 
-  test('each path may have its own cutter', async () => {
+  test('each path may have its own chunker', async () => {
     const plain = await fileOf('own', digests(0, 8192));
     const found = await uniqueBytes([plain], plain, (path) => (path === plain ? 'cdc-64k' : 'fixed-64k'));
     expect(found).toEqual({ bytes: 0, chunks: 0 });

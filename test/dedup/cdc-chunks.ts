@@ -1,4 +1,4 @@
-// The cutter `cdc-64k`, written from packages/content/FORMAT.md and from nothing else.
+// The chunker `cdc-64k`, written from packages/content/FORMAT.md and from nothing else.
 import { blake3OfBlock } from './blake3-block.ts';
 import { blocksOf } from './fixed-chunks.ts';
 

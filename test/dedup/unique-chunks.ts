@@ -1,7 +1,7 @@
 // Counts the bytes that a host must download for an image if it has some other images. It shares no code with Quarry,
-// and so no bugs: it uses SHA-256 and its own cutters, and no packs or manifests.
+// and so no bugs: it uses SHA-256 and its own chunkers, and no packs or manifests.
 //
-//     node test/dedup/unique-chunks.ts [--cutter fixed-64k|cdc-64k] [--held FILE]... WANTED
+//     node test/dedup/unique-chunks.ts [--chunker fixed-64k|cdc-64k] [--held FILE]... WANTED
 //
 // prints one line of JSON. Each chunk of the wanted file counts once, unless it is all zeros or a held file has it.
 import { createHash } from 'node:crypto';
@@ -9,9 +9,9 @@ import { parseArgs } from 'node:util';
 import { cdcChunks } from './cdc-chunks.ts';
 import { type Chunks, fixedChunks } from './fixed-chunks.ts';
 
-export type CutterName = 'fixed-64k' | 'cdc-64k';
+export type ChunkerName = 'fixed-64k' | 'cdc-64k';
 
-const cutters: Readonly<Record<CutterName, Chunks>> = { 'fixed-64k': fixedChunks, 'cdc-64k': cdcChunks };
+const chunkers: Readonly<Record<ChunkerName, Chunks>> = { 'fixed-64k': fixedChunks, 'cdc-64k': cdcChunks };
 
 export interface UniqueBytes {
   /** What has to be fetched. */
@@ -20,16 +20,16 @@ export interface UniqueBytes {
 }
 
 /**
- * `wanted`: one file or several. `cutter`: one for all files, or the one for each path. Files that are cut differently
+ * `wanted`: one file or several. `chunker`: one for all files, or the one for each path. Files that are cut differently
  * have next to nothing in common.
  */
 export async function uniqueBytes(
   held: readonly string[],
   wanted: string | readonly string[],
-  cutter: CutterName | ((path: string) => CutterName),
+  chunker: ChunkerName | ((path: string) => ChunkerName),
 ): Promise<UniqueBytes> {
   const chunksOf = (path: string): AsyncIterable<Buffer> =>
-    cutters[typeof cutter === 'string' ? cutter : cutter(path)](path);
+    chunkers[typeof chunker === 'string' ? chunker : chunker(path)](path);
   const known = new Set<string>();
   for (const path of held) {
     for await (const chunk of chunksOf(path)) if (!isZero(chunk)) known.add(nameOf(chunk));
@@ -63,19 +63,19 @@ if (import.meta.main) {
   const { values, positionals } = parseArgs({
     options: {
       held: { type: 'string', multiple: true, default: [] },
-      cutter: { type: 'string', default: 'fixed-64k' },
+      chunker: { type: 'string', default: 'fixed-64k' },
     },
     allowPositionals: true,
   });
   const [wanted, ...others] = positionals;
-  const { held, cutter } = values;
-  if (wanted === undefined || others.length > 0 || !isCutterName(cutter)) {
-    console.error('Usage: node test/dedup/unique-chunks.ts [--cutter fixed-64k|cdc-64k] [--held FILE]... WANTED');
+  const { held, chunker } = values;
+  if (wanted === undefined || others.length > 0 || !isChunkerName(chunker)) {
+    console.error('Usage: node test/dedup/unique-chunks.ts [--chunker fixed-64k|cdc-64k] [--held FILE]... WANTED');
     process.exit(2);
   }
-  console.log(JSON.stringify({ wanted, held, cutter, ...(await uniqueBytes(held, wanted, cutter)) }));
+  console.log(JSON.stringify({ wanted, held, chunker, ...(await uniqueBytes(held, wanted, chunker)) }));
 }
 
-function isCutterName(name: string): name is CutterName {
-  return Object.hasOwn(cutters, name);
+function isChunkerName(name: string): name is ChunkerName {
+  return Object.hasOwn(chunkers, name);
 }

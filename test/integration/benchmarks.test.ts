@@ -41,7 +41,7 @@ describe('npm run bench', () => {
     const { status, stdout, stderr, left } = run(name, '--size', '4MiB', '--only', only, '--json', json);
     expect({ status, stderr }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error') });
     expect(stdout).toContain(`${name} random disk`);
-    const report = JSON.parse(readFileSync(json, 'utf8')) as Figures;
+    const report = JSON.parse(readFileSync(json, 'utf8')) as Stats;
     expect(jsonLine(stdout)).toEqual(report);
     checkForm(report, name);
     expect(Object.keys(report.ratios)).toEqual(contents);
@@ -55,7 +55,7 @@ describe('npm run bench', () => {
     const { status, stdout, stderr, left } = run('offers', '--count', '5', '--size', '4MiB');
     expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
     const report = jsonLine(stdout);
-    expect(report).toMatchObject({ bench: 'offers', offerCount: 5, offered: 5, cut: 0 });
+    expect(report).toMatchObject({ bench: 'offers', offerCount: 5, offered: 5, chunked: 0 });
     expect(report).toHaveProperty(
       'glanceBytes',
       expect.toSatisfy((bytes: number) => bytes > 0 && bytes < 2 ** 20),
@@ -118,7 +118,7 @@ describe('npm run bench', () => {
   });
 });
 
-interface Figures {
+interface Stats {
   readonly results: readonly Record<string, unknown>[];
   readonly ratios: Readonly<Record<string, number>>;
   readonly notRun: readonly { readonly name: string; readonly why: string }[];
@@ -131,20 +131,20 @@ function run(name: string, ...args: string[]): ReturnType<typeof bench> & { read
   return { ...ran, left: readdirSync(work) };
 }
 
-function jsonLine(stdout: string): Figures {
+function jsonLine(stdout: string): Stats {
   const lines = stdout.split('\n').filter((line) => line.startsWith('{'));
   expect(lines).toHaveLength(1);
-  return JSON.parse(lines[0] ?? '') as Figures;
+  return JSON.parse(lines[0] ?? '') as Stats;
 }
 
-function checkForm(report: Figures, name: string): void {
+function checkForm(report: Stats, name: string): void {
   expect(report).toMatchObject({ bench: name, runs: 1, node: process.version, commit: expect.any(String) });
   expect(report.results.length).toBeGreaterThan(0);
   expect(new Set(report.results.map((result) => result['name'])).size).toBe(report.results.length);
-  for (const { name: row, ...figures } of report.results) {
+  for (const { name: row, ...stats } of report.results) {
     expect(row).toEqual(expect.any(String));
-    expect(figures['mbPerSecond'] ?? figures['perSecond'] ?? figures['seconds']).toBeGreaterThan(0);
-    if (figures['mbPerSecond'] !== undefined) expect(figures['receiverCpuSecondsPerGb']).toBeGreaterThanOrEqual(0);
+    expect(stats['mbPerSecond'] ?? stats['perSecond'] ?? stats['seconds']).toBeGreaterThan(0);
+    if (stats['mbPerSecond'] !== undefined) expect(stats['receiverCpuSecondsPerGb']).toBeGreaterThanOrEqual(0);
   }
   for (const value of Object.values(report.ratios)) expect(value).toBeGreaterThan(0);
   expect(report.notRun).toEqual(expect.any(Array));

@@ -12,7 +12,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { approveHosts, listHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
-import { stormReport } from '../../packages/storm/src/watch/storm-report.ts';
+import { loadTestReport } from '../../packages/storm/src/watch/load-test-report.ts';
 import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
 import { made as madeResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
 import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
@@ -353,7 +353,7 @@ describeWithChromium('the console', () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-report-'));
     onTestFinished(() => rm(directory, { recursive: true }));
     const file = join(directory, 'report.html');
-    await writeFile(file, await buildReport(stormReport({ ...result, about: hostile }, Infinity, recordings)));
+    await writeFile(file, await buildReport(loadTestReport({ ...result, about: hostile }, Infinity, recordings)));
     await open({ url: pathToFileURL(file).href }, async (page) => {
       const verdict = await page.locator('.verdict').innerText();
       for (const text of ['The store was the bottleneck', 'Slowest host: h0', hostile]) expect(verdict).toContain(text);

@@ -3,7 +3,7 @@ import { generateKeyPairSync, sign } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import type { Signer } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
@@ -34,29 +34,29 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
   afterAll(() => cluster?.stop());
 
   test.for([
-    { held: ['base.qcow2'], wanted: 'light.qcow2', cutter: 'fixed-64k' },
-    { held: ['base.qcow2', 'app.qcow2'], wanted: 'app2.qcow2', cutter: 'fixed-64k' },
-    { held: ['base.raw'], wanted: 'app2.qcow2', cutter: 'fixed-64k' },
-    { held: ['base.c.qcow2'], wanted: 'app.c.qcow2', cutter: 'cdc-64k' },
+    { held: ['base.qcow2'], wanted: 'light.qcow2', chunker: 'fixed-64k' },
+    { held: ['base.qcow2', 'app.qcow2'], wanted: 'app2.qcow2', chunker: 'fixed-64k' },
+    { held: ['base.raw'], wanted: 'app2.qcow2', chunker: 'fixed-64k' },
+    { held: ['base.c.qcow2'], wanted: 'app.c.qcow2', chunker: 'cdc-64k' },
   ] as const)('an ingest of $wanted adds to $held what the script counts, to the byte', async (choice) => {
-    const { held, wanted, cutter } = choice;
-    const expected = await uniqueBytes(held.map(pathOf), pathOf(wanted), cutter);
+    const { held, wanted, chunker } = choice;
+    const expected = await uniqueBytes(held.map(pathOf), pathOf(wanted), chunker);
     const report = await ingestAll([...held, wanted].map(pathOf));
-    expect(report.cutter).toBe(cutter);
+    expect(report.chunker).toBe(chunker);
     expect(expected.bytes).toBeGreaterThan(0);
     expect(report.newBytes).toBe(expected.bytes);
   });
 
   test.for([
-    { held: 'base.raw', wanted: 'app.qcow2', cutter: 'fixed-64k' },
-    { held: 'base.c.qcow2', wanted: 'app.c.qcow2', cutter: 'cdc-64k' },
+    { held: 'base.raw', wanted: 'app.qcow2', chunker: 'fixed-64k' },
+    { held: 'base.c.qcow2', wanted: 'app.c.qcow2', chunker: 'cdc-64k' },
   ] as const)('a node that holds $held fetches of $wanted at most 2 % more than the script counts', async (choice) => {
-    const { held, wanted, cutter } = choice;
+    const { held, wanted, chunker } = choice;
     const node = await cluster.startNode(wanted, ['--bootstrap', seeder.address]);
     const destination = join(node.directory, 'fetched');
     await fetchImage(node.client, { image: held, destination: join(node.directory, 'held') });
     const { bytesBySource } = await fetchImage(node.client, { image: wanted, destination });
-    const expected = await uniqueBytes([pathOf(held)], pathOf(wanted), cutter);
+    const expected = await uniqueBytes([pathOf(held)], pathOf(wanted), chunker);
     const fetched = bytesBySource.peer + bytesBySource.seeder + bytesBySource.origin;
     expect(fetched).toBeLessThanOrEqual((1 + TOLERANCE) * expected.bytes);
     // The first fetch has taken whole segments, which can contain chunks of the second image.
@@ -80,7 +80,7 @@ async function ingestAll(paths: readonly string[]): Promise<IngestReport> {
   try {
     for (const path of paths) {
       const { size: imageBytes } = await stat(path);
-      const source = { ref: imageRef(path), domain: publicDomain, bytes: createReadStream(path), imageBytes };
+      const source = { ref: imageRef(path), dedupScope: publicScope, bytes: createReadStream(path), imageBytes };
       ({ report } = await ingestImage(deps, source));
     }
   } finally {

@@ -115,7 +115,7 @@ describeIf(missingForFuse, 'the records of downloads', () => {
     const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
     const ofSecond = bytesOf(await expectSameBytesEverywhere(second));
     // A stream that the tracker replaces may have sent chunks that also come from its successor.
-    const sentBy = (member: Member) => readMetric(member, 'quarry_sent_plain_bytes_total');
+    const sentBy = (member: Member) => readMetric(member, 'quarry_sent_uncompressed_bytes_total');
     expect(ofFirst).toMatchObject({ peer: 0, origin: 0 });
     expect(ofSecond.peer).toBeGreaterThan(0);
     expect(ofSecond.peer).toBeLessThanOrEqual(await sentBy(first));
@@ -127,7 +127,7 @@ describeIf(missingForFuse, 'the records of downloads', () => {
   });
 
   test('a host without a seeder reports the bytes that Glance has sent', async () => {
-    const alone = await startGatewayNode(cluster, 'alone', glance.url);
+    const alone = await startGatewayNode(cluster, 'isolated', glance.url);
     onTestFinished(() => alone.kill());
     await download(alone, 'gateway', unsigned);
     const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: unsigned.bytes.length };

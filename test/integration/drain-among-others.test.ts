@@ -25,7 +25,7 @@ test('names an image whose only other copy is on a host that is drained too', as
   const restartSeeder = async (whileOff?: () => Promise<void>): Promise<void> => {
     await site.seeder.kill('SIGTERM');
     await whileOff?.();
-    await site.seeder.start(['--shelved-copies', '0']);
+    await site.seeder.start(['--shelved-replicas', '0']);
     await Promise.all([c1, c2].map((host) => awaitReturn(site, host)));
   };
   await restartSeeder();

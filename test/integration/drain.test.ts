@@ -56,7 +56,7 @@ test('the drained host sends its only copy to a host with room, and deletes it a
 test('the drain waits for a snapshot that the host has only just uploaded', async () => {
   const late = await site.upload(leaving);
   const { code, out } = await drain(leaving, '--json');
-  expect({ code, ...(JSON.parse(out) as DrainSummary) }).toMatchObject({ code: 0, stayingCopies: [] });
+  expect({ code, ...(JSON.parse(out) as DrainSummary) }).toMatchObject({ code: 0, stayingReplicas: [] });
   expect(await hasPinned(roomy, late)).toBe(true);
 });
 

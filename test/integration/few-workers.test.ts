@@ -59,7 +59,7 @@ describeWithGlance('a Glance with two workers', () => {
     const awaited = publicImages.find(({ id }) => id !== slow);
     const answer = await fetch(`${node.url}/v2/images/${awaited?.id}/file`);
     expect(awaited?.bytes.equals(await answer.bytes())).toBe(true);
-    await expect.poll(() => seeder.countSigned()).toEqual({ offered: 0, adopted: 0, cut: 1 });
+    await expect.poll(() => seeder.countSigned()).toEqual({ offered: 0, adopted: 0, chunked: 1 });
 
     await seeder.kill();
     await commands;

@@ -26,7 +26,7 @@ async function expectOn(node: GatewayNode, id: string, bytes: Buffer | undefined
 /** The bytes of images that a seeder has read from Glance, or has sent. */
 async function storeBytesOf(seeder: Seeder): Promise<number> {
   const { client } = seeder.member();
-  const sent = /^quarry_sent_plain_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1];
+  const sent = /^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1];
   return (await client.call(showWatch, { stage: undefined, limit: 0 })).readBytes + Number(sent ?? 0);
 }
 

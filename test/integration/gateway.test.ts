@@ -144,7 +144,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     }
     const own = gateway.served.filter(({ served }) => served === 'quarry');
     expect(own.length).toBe(10); // the rest is Glance's to answer
-    expect(gateway.served.filter(({ served }) => served === 'cut')).toEqual([]);
+    expect(gateway.served.filter(({ served }) => served === 'interrupted')).toEqual([]);
   });
 
   test('no token gets into the log or the audit', () => {
@@ -157,7 +157,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     const clock = { ...systemClock, sleep: async (ms: number) => void slept.push(ms) };
     const upstream = createUpstream({ clock: systemClock }, { url: cloud.glance.url });
     const headers = ['X-Auth-Token', cloud.alice.token, 'X-Service-Token', cloud.nova.token];
-    await tokenExpires({ clock, upstream, numbers: gatewayDefaults }, headers, new AbortController());
+    await tokenExpires({ clock, upstream, tuning: gatewayDefaults }, headers, new AbortController());
     upstream.close();
     expect(slept[0]).toBe(gatewayDefaults.reserveAfterMs);
     expect(slept[1]).toBeGreaterThan(0);
@@ -191,9 +191,11 @@ describeWithOpenStack('the gateway before a real Glance', () => {
 
   test('where the store has lost the end of an image, the download is cut, and not padded', async () => {
     const alice = cloud.as(cloud.alice);
-    const { id } = await alice.createImage({ name: 'cut', diskFormat: 'raw', bytes });
+    const { id } = await alice.createImage({ name: 'interrupted', diskFormat: 'raw', bytes });
     await truncate(join(cloud.glance.imagesDir, id), 100_000);
-    const impatient = await startGateway(cloud.glance.url, { download: { originStallMs: 3000, cutMs: 20_000 } });
+    const impatient = await startGateway(cloud.glance.url, {
+      download: { originStallMs: 3000, idleTimeoutMs: 20_000 },
+    });
     try {
       const answer = await requestRaw(
         impatient.port,
@@ -203,7 +205,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
       expect(answer).toMatch(/^HTTP\/1.1 200 OK\r\n/);
       expect(answer).toContain(`Content-Length: ${bytes.length}\r\n`);
       expect(body.equals(bytes.subarray(0, 100_000))).toBe(true);
-      expect(impatient.served).toMatchObject([{ served: 'cut', sentBytes: 100_000 }]);
+      expect(impatient.served).toMatchObject([{ served: 'interrupted', sentBytes: 100_000 }]);
       expect(impatient.images.taken).toEqual([]);
     } finally {
       await impatient.close();

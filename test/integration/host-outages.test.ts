@@ -4,7 +4,7 @@ import { silentLogger } from '@quarry/runtime';
 import { summaryPaths } from '@quarry/summaries';
 import type { ClusterSummary, Overview } from '@quarry/summaries';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { CACHE_TOPIC, createWarnings, PASSING_TOPIC } from '../../packages/daemon/src/common/warnings.ts';
+import { CACHE_TOPIC, createWarnings, PASSTHROUGH_TOPIC } from '../../packages/daemon/src/common/warnings.ts';
 import { startDaemon } from '../../packages/daemon/src/compose.ts';
 import { showHealth, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
@@ -49,7 +49,11 @@ async function expectOnBoth(peer: string, view: object): Promise<void> {
 
 const WELL = { checks: [], state: 'ok' };
 const ABSENT = { kind: 'absent-node', checks: ['absent', 'absent'], state: 'silent', metric: 'quarry_host_absent' };
-const PASSING = { checks: ['passing-hosts', 'passing-hosts'], state: 'passing', metric: 'quarry_host_passing' };
+const PASSING = {
+  checks: ['passthrough-hosts', 'passthrough-hosts'],
+  state: 'passthrough',
+  metric: 'quarry_host_passthrough',
+};
 
 test('a node that is frozen, crashed or stopped is named until it returns or is retired', async () => {
   let node = await startNode();
@@ -93,7 +97,7 @@ test('a node that only passes requests on shows that itself, and is named until 
     healthz: await (await fetch(`http://${metricsListen}/healthz`, { headers: { connection: 'close' } })).text(),
   });
   try {
-    for (const [kind, topic] of Object.entries({ gateway: PASSING_TOPIC, cache: CACHE_TOPIC })) {
+    for (const [kind, topic] of Object.entries({ gateway: PASSTHROUGH_TOPIC, cache: CACHE_TOPIC })) {
       warnings.set(topic, 'the cause');
       await expectOnBoth(node.nodeId, { ...PASSING, kind });
       expect(await ownView()).toEqual({ hasFinding: true, healthz: expect.stringContaining('only passes') });

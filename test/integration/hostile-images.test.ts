@@ -2,7 +2,7 @@
 import {
   decodeManifest,
   deriveImageSecret,
-  domain,
+  dedupScope,
   encodeImageKey,
   encodeManifest,
   imageLocator,
@@ -125,7 +125,7 @@ test.for([
   const [, image, project] = row;
   const host = await world.hostile.join(world.seeder);
   const { manifest: stolen } = await read(host, secret);
-  const manifest = decodeManifest(encodeManifest({ ...stolen, domain: domain(project) }));
+  const manifest = decodeManifest(encodeManifest({ ...stolen, dedupScope: dedupScope(project) }));
   const { served, repeat } = await offer(host, world.seeder, image, manifest);
   await until(async () => (await repeat()).state === 'signed');
   expect(served.manifests).toBe(1);
@@ -140,7 +140,7 @@ test('hosts that offer the true chunks again and again, and send none, do not se
   const blocks = range(32).map((at) => image.bytes.subarray(at * CHUNK_BYTES, (at + 1) * CHUNK_BYTES));
   const hosts = await Promise.all(range(5).map(() => world.hostile.join(world.seeder)));
   const offers = hosts.map(async (host) => {
-    const manifest = pretendBlocks(host, image, blocks, { domain: domain('project:a') });
+    const manifest = pretendBlocks(host, image, blocks, { dedupScope: dedupScope('project:a') });
     const { served, repeat } = await offer(host, world.seeder, image, manifest);
     await until(async () => (await repeat()).state === 'signed');
     return served.manifests;

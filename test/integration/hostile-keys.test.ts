@@ -62,9 +62,9 @@ test('a host that has the first image gets the common blocks of the second from 
 test('a seeder that gets an offer of guessed blocks asks for the right guess as for the wrong one', async () => {
   const host = await world.hostile.join(world.seeder);
   const known = await packsOf(host, shared);
-  const { domain } = known[0] as PackDescriptor;
+  const { dedupScope } = known[0] as PackDescriptor;
   const guesses = [randomBytes(CHUNK), blockOf(secret, 20), blockOf(shared, 20)];
-  await offer(host, world.seeder, uploaded, pretendBlocks(host, uploaded, guesses, { domain, known }));
+  await offer(host, world.seeder, uploaded, pretendBlocks(host, uploaded, guesses, { dedupScope, known }));
   await until(async () => host.dataRequests.length > 0);
   // The seeder copies only the third block, from the image that the host may read.
   expect(host.dataRequests.slice(0, 1).map(({ mask }) => chunksOfMask(mask))).toEqual([[0, 1]]);

@@ -30,7 +30,7 @@ test('private bytes reach only approved hosts of the right group, and leave a re
   const groups = new Map<NamedHost, string>();
   const hostsOf = (group: string | undefined) => hosts.filter((host) => group && groups.get(host) === group);
   const snapshots: Snapshot[] = [];
-  let secondCopies = 0;
+  let secondReplicas = 0;
 
   const actions: Record<keyof typeof STEPS, (host: NamedHost) => Promise<unknown>> = {
     join: async () => hosts.push(await site.add(`host-${hosts.length}`, { flags: ['--zone', 'far'] })),
@@ -46,7 +46,7 @@ test('private bytes reach only approved hosts of the right group, and leave a re
       if (others.length === 0) return;
       await until(async () => (await Promise.all(others.map((other) => hasPinned(other, id)))).includes(true));
       expect(await findOnDisks(id, others)).toHaveLength(1);
-      secondCopies += 1;
+      secondReplicas += 1;
     },
     async drain(host) {
       await runOn(host, 'drain', '--no-wait');
@@ -73,5 +73,5 @@ test('private bytes reach only approved hosts of the right group, and leave a re
       expect(await findOnDisks(id, forbidden), history.join(', ')).toEqual([]);
     }
   }
-  expect(secondCopies, history.join(', ')).toBeGreaterThan(1);
+  expect(secondReplicas, history.join(', ')).toBeGreaterThan(1);
 });

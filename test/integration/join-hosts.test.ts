@@ -6,8 +6,8 @@ import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtim
 import { encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
-import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
-import type { Place, StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
+import type { Place, TestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import { runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
@@ -31,7 +31,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
   const lifecycle = createLifecycle();
   const { signal } = lifecycle;
   let directory: string;
-  let network: StormNetwork;
+  let network: TestNetwork;
   let seeder: RunningProcess;
   let token: string;
 
@@ -53,7 +53,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     await mkdir(join(directory, 'images'));
     await writeFile(join(directory, 'images', 'disk.raw'), createSeededRandom(6).bytes(3e6));
     const storm = stormOf({ zones: [2], mbit: 1000, originMbit: 1000 });
-    network = await createStormNetwork({ clock: systemClock, lifecycle }, { storm, signal });
+    network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal });
     seeder = await start(network.origin, 'seed', join(directory, 'images'));
     token = (await run(seeder, 'join', '--show')).replace('quarry join ', '');
   });

@@ -89,7 +89,7 @@ test.runIf(HOSTS > 0)(
     await Promise.all([...hosts].map(async ([node, host]) => boot(node, await host.open(node, image.id), disk)));
 
     const sentBytes = Number(
-      /^quarry_sent_plain_bytes_total (\d+)$/m.exec(await seeder.member().client.call(showMetrics))?.[1],
+      /^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(await seeder.member().client.call(showMetrics))?.[1],
     );
     const copies = sentBytes / rangesOf('data').reduce((sum, { length }) => sum + length, 0);
     process.stdout.write(`${HOSTS} hosts: the seeder has sent ${copies.toFixed(3)} copies\n`);

@@ -7,7 +7,7 @@ import { findRawImage, openImageFile } from '@quarry/download';
 import { generateClusterKey } from '@quarry/network';
 import { createLifecycle, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { metricCatalogue } from '../../packages/daemon/src/catalogue.ts';
+import { metricCatalog } from '../../packages/daemon/src/catalogs.ts';
 import { createWarnings } from '../../packages/daemon/src/common/warnings.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import { openCluster } from '../../packages/daemon/src/node/open-cluster.ts';
@@ -32,7 +32,7 @@ async function createCores() {
     const base = { ...system, config, role } as const;
     const disk = await openDisk(base, {}, lifecycle);
     const operator = await openOperatorState({ ...base, ...disk.credentials, self: disk.self }, lifecycle);
-    const cluster = await openCluster({ base, disk, operator, metricSpecs: metricCatalogue }, lifecycle);
+    const cluster = await openCluster({ base, disk, operator, metricSpecs: metricCatalog }, lifecycle);
     const images = await openImages({ base, disk, operator, cluster }, lifecycle);
     await cluster.swarm.start();
     return { ...base, ...disk, ...cluster, ...images, close: () => lifecycle.close() };
@@ -46,7 +46,7 @@ test('a host finishes a deleted raw image after a restart of the seeder, and no 
   let seeder = await open('seeder');
   await publish(seeder, 1, 'image');
   const rawImage = await publish(seeder, 1, 'rawImage');
-  const image = { ...sourceKey(1), domain: rawImage.record.domain };
+  const image = { ...sourceKey(1), dedupScope: rawImage.record.dedupScope };
   let host = await openNode('host');
   const giveToken = (to: typeof host): typeof host => {
     seeder.swarm.handle({ mayDownload: async () => true });

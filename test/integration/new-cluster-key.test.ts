@@ -43,7 +43,7 @@ async function readMetric({ client }: Member, name: string): Promise<number> {
   return Number(lines.find((line) => line.startsWith(`${name} `))?.split(' ')[1] ?? 0);
 }
 
-async function hasBothCopies(host: Member): Promise<boolean> {
+async function hasBothReplicas(host: Member): Promise<boolean> {
   const pins = await readMetric(host, 'quarry_pins{owner="shelve"}');
   return pins === 2 && (await readMetric(host, 'quarry_incomplete_pins{owner="shelve"}')) === 0;
 }
@@ -57,7 +57,7 @@ async function forgeRawImages({ keyFile }: Cluster, seeder: Seeder, images: read
   const signer = { ...own, authority: await loadClusterKey(keyFile) };
   for (const image of images) {
     const [record] = (await disk.images.findRecords(imageRef(image))) as [ImageRecord];
-    const rawImage = { ref: rawImageRef(record.ref), rawImageOf: imageKeyOf(record), domain: record.domain };
+    const rawImage = { ref: rawImageRef(record.ref), rawImageOf: imageKeyOf(record), dedupScope: record.dedupScope };
     await disk.images.removeRecords(rawImage.ref);
     const deps = { ...node, cache: disk.packs, catalog: disk.images, signer };
     await ingestImage(deps, { ...rawImage, bytes: streamOf(newDisk()) });
@@ -146,7 +146,7 @@ describeWithOpenStack('after a new cluster key', () => {
       format: 'raw',
       instance: randomUUID(),
     });
-    await until(() => hasBothCopies(keeping));
+    await until(() => hasBothReplicas(keeping));
     let compute = await startHost('compute', [...old.joining, ...site.preparing]);
     const victim = randomUUID();
     await novaOn(compute).spawnDisk({ instance: victim, image: forged });
@@ -165,7 +165,7 @@ describeWithOpenStack('after a new cluster key', () => {
     compute = await startHost('compute', [...seeder.joining, ...site.preparing]);
     await hasSigned(keeping, [snapshot]);
     await until(() => seeder.hasRawImage(raw));
-    await until(() => hasBothCopies(keeping));
+    await until(() => hasBothReplicas(keeping));
 
     const disk = await novaOn(compute).unshelveDisk({ instance, snapshot, base, diskBytes: DISK_BYTES });
     await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, at('snapshot')]);
@@ -193,6 +193,6 @@ describeWithOpenStack('after a new cluster key', () => {
     const countReads = (image: string): number => readsOfImageData(log, image).length;
     expect([base, ofProject, forged, forgedOfProject].map(countReads)).toEqual([1, 1, 1, 1]);
     expect([snapshot, rewritten, raw, images.retired].map(countReads)).toEqual([0, 0, 0, 0]);
-    expect(await seeder.countSigned()).toMatchObject({ offered: 3, cut: 3 });
+    expect(await seeder.countSigned()).toMatchObject({ offered: 3, chunked: 3 });
   });
 });

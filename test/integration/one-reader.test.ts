@@ -100,10 +100,10 @@ describeWithGlance('an unread image that three hosts want at once', () => {
     const listing = seeders.map((seeder) => seeder.member().client.call(listNow));
     await Promise.all([downloadOnAll(nodes, image), ...listing]);
     const countSigned = () => Promise.all(seeders.map((seeder) => seeder.countSigned()));
-    await until(async () => (await countSigned()).every(({ cut, adopted }) => cut + adopted > 0));
+    await until(async () => (await countSigned()).every(({ chunked, adopted }) => chunked + adopted > 0));
     expect((await countSigned()).toSorted((a, b) => a.adopted - b.adopted)).toEqual([
-      { offered: 0, adopted: 0, cut: 1 },
-      { offered: 0, adopted: 1, cut: 0 },
+      { offered: 0, adopted: 0, chunked: 1 },
+      { offered: 0, adopted: 1, chunked: 0 },
     ]);
     await expectOneRead(image.id);
 

@@ -55,6 +55,6 @@ describeWithOpenStack('Quarry is not told from Glance', () => {
       (await node.client.call(showMetrics)).matchAll(served).map(([, how, n]) => [how, Number(n)]),
     );
     expect(counts.get('quarry')).toBeGreaterThan(15);
-    expect(counts.get('cut') ?? 0).toBe(0);
+    expect(counts.get('interrupted') ?? 0).toBe(0);
   });
 });

@@ -50,7 +50,7 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
     { image: 'base' },
     { image: 'base' },
   ]);
-  expect((await get<ClusterSummary>(summaryPaths.cluster)).members.filter(({ figures }) => figures)).toHaveLength(3);
+  expect((await get<ClusterSummary>(summaryPaths.cluster)).members.filter(({ stats }) => stats)).toHaveLength(3);
   const ofNode = await (await open('a'))<Overview>(summaryPaths.overview);
   expect(ofNode).toMatchObject({ hosts: [{}], onlyThisHost: expect.stringContaining('quarry console') });
 

@@ -22,7 +22,7 @@ const quarry = (member: Member, ...words: string[]): ReturnType<typeof runQuarry
 const presentBytes = async (member: Member): Promise<number> =>
   (await member.client.call(showStatus)).cache.presentBytes;
 const sentBytes = async (): Promise<number> =>
-  Number(/^quarry_sent_plain_bytes_total (\d+)/m.exec(await seeder.client.call(showMetrics))?.[1] ?? Number.NaN);
+  Number(/^quarry_sent_uncompressed_bytes_total (\d+)/m.exec(await seeder.client.call(showMetrics))?.[1] ?? Number.NaN);
 
 beforeAll(async () => {
   cluster = await createCluster();

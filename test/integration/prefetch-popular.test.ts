@@ -79,7 +79,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   };
   const sentBytes = (): Promise<number[]> =>
     Promise.all(
-      [seeder.member(), ...Object.values(hosts)].map((one) => readMetric(one, 'quarry_sent_plain_bytes_total')),
+      [seeder.member(), ...Object.values(hosts)].map((one) => readMetric(one, 'quarry_sent_uncompressed_bytes_total')),
     );
   const listPins = async () => {
     const { pins } = await seeder.member().client.call(showPins);

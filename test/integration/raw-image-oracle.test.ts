@@ -6,7 +6,7 @@ import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promise
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { domain, fixed64k, imageRef, publicDomain } from '@quarry/content';
+import { dedupScope, fixed64k, imageRef, publicScope } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import { readCachedImage, writeCachedImage } from '@quarry/image';
@@ -196,8 +196,8 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
   /** If a seeder without qemu-img makes a raw image, that has the disk of qemu-img, and nearly no new data. */
   async function checkFromTables(name: string, file: Buffer): Promise<{ isFixed: boolean; hasRawImage: boolean }> {
     vi.stubEnv('PATH', '');
-    const owner = below(2) ? publicDomain : domain('project:a');
-    const seeded = await withoutQemu.seed(name, file, { format: 'qcow2', domain: owner });
+    const owner = below(2) ? publicScope : dedupScope('project:a');
+    const seeded = await withoutQemu.seed(name, file, { format: 'qcow2', dedupScope: owner });
     const before = withoutQemu.cache.usage().presentBytes;
     await vi.waitUntil(() => !withoutQemu.maker().isMaking(imageRef(name)), { timeout: 60_000, interval: 1 });
     vi.unstubAllEnvs();
@@ -212,7 +212,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     }
     seeded.release();
     if (withoutQemu.cache.usage().cachedBytes > 64 * MIB) await withoutQemu.cache.evict(0);
-    return { isFixed: seeded.manifest.cutter.name === fixed64k.name, hasRawImage: rawImage !== undefined };
+    return { isFixed: seeded.manifest.chunker.name === fixed64k.name, hasRawImage: rawImage !== undefined };
   }
 
   test('each file that QEMU has written without compression gets its raw image from its tables', async () => {

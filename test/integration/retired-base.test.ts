@@ -73,7 +73,7 @@ describeWithOpenStack('a retired base image', () => {
     const after = await shelve();
     expect(await readMetric(home, 'quarry_cache_stored_bytes')).toBeLessThan(2 * CHANGED_MIB * MIB);
     await site.unshelve(after, DISK_MIB * MIB);
-    expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, cut: 0 });
+    expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, chunked: 0 });
     expect(await readMetric(site.node, 'quarry_unshelve_disks_total{result="prepared"}')).toBe(2);
     const reads = (await readFile(glance.logFile, 'utf8')).matchAll(/"GET \S+\/(\S+)\/file \S+" 20[06]/g);
     expect(Array.from(reads, ([, id]) => id)).toEqual([base]);

@@ -129,7 +129,7 @@ describeWithGlance('quarry scan of Glance', () => {
       (await uniqueBytes([], paths, 'fixed-64k')).bytes;
     const within = await Promise.all([[base], ...[red, ...blue].map((path) => [base, path])].map(countUnique));
     const [publicBytes = 0, withRed = 0, ...withBlue] = within;
-    expect(Object.fromEntries(report.domains.map((found) => [found.domain, found.uniqueBytes]))).toEqual({
+    expect(Object.fromEntries(report.scopes.map((found) => [found.dedupScope, found.uniqueBytes]))).toEqual({
       public: publicBytes,
       'project:red': withRed - publicBytes,
       'project:blue': withBlue.reduce((sum, bytes) => sum + bytes - publicBytes, 0),
@@ -140,6 +140,6 @@ describeWithGlance('quarry scan of Glance', () => {
 
   test('as a directory of files has one domain', async () => {
     const report = await scan(glance.imagesDir);
-    expect(report.domains).toMatchObject([{ domain: 'public', images: 4 }]);
+    expect(report.scopes).toMatchObject([{ dedupScope: 'public', images: 4 }]);
   });
 });

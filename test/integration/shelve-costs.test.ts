@@ -61,7 +61,7 @@ test.for([
   const onHost = await countHost();
   const onSeeder = await countSeeder();
 
-  expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, cut: 0 });
+  expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, chunked: 0 });
   expect.soft(onHost).toMatchObject({ sha512: 0, mainHashed: 0 });
   expect.soft(onHost.hashed).toBeGreaterThanOrEqual(IMAGE_BYTES);
   expect.soft(onHost.hashed).toBeLessThan(IMAGE_BYTES + OVERHEAD_BYTES);

@@ -74,7 +74,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     // A second copy could reach the other host before its unshelve. `shelved-pins.test.ts` tests that copy.
-    const flags = ['--shelved-copies', '1', ...(seederOptions.flags ?? [])];
+    const flags = ['--shelved-replicas', '1', ...(seederOptions.flags ?? [])];
     const seeder = await startGlanceSeeder(cluster, cloud.glance.url, {
       token: cloud.nova.token,
       ...seederOptions,
@@ -141,7 +141,7 @@ describeWithOpenStack('a shelved snapshot', () => {
       expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
       expect(await readsOfGlance(id), visibility).toBe(0);
     }
-    expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, cut: 0 });
+    expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, chunked: 0 });
   });
 
   test('takes the space of the changes, outlives a public base image, and shares nothing with a private one', async () => {

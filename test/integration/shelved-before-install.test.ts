@@ -2,19 +2,19 @@
 import { expect, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startCopySite } from './support/copy-site.ts';
+import { startReplicaSite } from './support/replica-site.ts';
 import { until } from './support/until.ts';
 
 describeWithGlance('snapshots from the time before Quarry', () => {
   test('leave the store once in each format, and get prepared disks without a seeder', async () => {
-    const site = await startCopySite();
+    const site = await startReplicaSite();
     const base = await site.publish('community');
     const snapshots = [];
     for (const format of ['qcow2', 'compressed', 'raw'] as const)
       snapshots.push(await site.shelve('without Quarry', base, format));
     const seeder = await site.startSeeder('seeder', ['--watch', '1m']);
     const [first, second] = [await site.startHost('a', seeder.joining), await site.startHost('b', seeder.joining)];
-    for (const host of [first, second]) await until(async () => (await host.countWholeCopies()) === 3);
+    for (const host of [first, second]) await until(async () => (await host.countCompleteReplicas()) === 3);
     const { client } = seeder.member();
     await until(async () => (await client.call(showStatus)).readiness?.readySnapshots === 3);
     expect((await client.call(showStatus)).readiness).toMatchObject({ snapshots: 3, storeBytes: 0 });
@@ -28,16 +28,16 @@ describeWithGlance('snapshots from the time before Quarry', () => {
   });
 
   test('take the blocks of their base image from the file that Nova has made', async () => {
-    const site = await startCopySite();
+    const site = await startReplicaSite();
     const base = await site.publish('community');
     const snapshot = await site.shelve('without Quarry', base, 'qcow2');
     const seeder = await site.startSeeder('seeder', ['--watch', '1m']);
     const host = await site.startHost('host', seeder.joining);
     await host.addBaseFile(base);
-    await until(async () => (await host.countWholeCopies()) === 1);
+    await until(async () => (await host.countCompleteReplicas()) === 1);
     const { client } = seeder.member();
     await until(async () => (await client.call(showStatus)).readiness?.readySnapshots === 1);
-    const sentBytes = Number(/^quarry_sent_plain_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1]);
+    const sentBytes = Number(/^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1]);
     expect(sentBytes).toBeLessThan(base.bytes.length);
     await site.expectPrepared(host, snapshot);
   });

@@ -72,7 +72,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     await expectOn(other, image);
     const metrics = await seeder.client.call(showMetrics);
     expect(metrics).toMatch(/^quarry_shelved_ready_snapshots 1$/m);
-    expect(Number(/^quarry_sent_plain_bytes_total (\d+)$/m.exec(metrics)?.[1])).toBeLessThan(IMAGE_BYTES / 4);
+    expect(Number(/^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(metrics)?.[1])).toBeLessThan(IMAGE_BYTES / 4);
     expect(await sentByGlance(image.id)).toBe(0);
 
     await other.client.call(evictPacks, { maxBytes: 0 });

@@ -39,7 +39,7 @@ async function startCloud() {
 describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
   test('has a compressed snapshot as ready only while no host prepares disks', async () => {
     const { cluster, snapshot, url } = await startCloud();
-    const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m', '--shelved-copies', '1'] });
+    const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m', '--shelved-replicas', '1'] });
     const readiness = async () => (await statusOf(seeder.member())).readiness;
     await cluster.startNode('plain', seeder.joining);
     await until(async () => (await seeder.hasRawImage(snapshot.id)) && (await statusOf(seeder.member())).members === 2);
@@ -84,15 +84,15 @@ async function startFullCloud(ageDays: number) {
 
 test('a seeder is not healthy while the hosts lack room for a recent snapshot, and says how much', async () => {
   const { snapshot, seeder, node, runOn, hasReason } = await startFullCloud(0);
-  await until(() => hasReason('no-room'));
+  await until(() => hasReason('no-capacity'));
   const { out } = await runOn(seeder, 'status');
   expect(out).toMatch(/Add [\d.]+ MiB of cache/);
-  expect(out).toContain('warning: 1 recent shelved snapshot cannot become ready: 1 no-room');
+  expect(out).toContain('warning: 1 recent shelved snapshot cannot become ready: 1 no-capacity');
   expect((await runOn(seeder, 'doctor', '--quick')).out).toContain('WARNING shelved:');
 
-  expect((await runOn(seeder, 'shelved')).out).toMatch(/^web\\\w+\[2J-shelved .* no-room +8.00 MiB/m);
+  expect((await runOn(seeder, 'shelved')).out).toMatch(/^web\\\w+\[2J-shelved .* no-capacity +8.00 MiB/m);
   const { snapshots } = JSON.parse((await runOn(seeder, 'shelved', '--json')).out);
-  expect(snapshots).toMatchObject([{ image: snapshot.id, isRecent: true, unready: { reason: 'no-room' } }]);
+  expect(snapshots).toMatchObject([{ image: snapshot.id, isRecent: true, unready: { reason: 'no-capacity' } }]);
   expect((await runOn(node, 'shelved')).err).toContain('run this command on a seeder');
 });
 
@@ -127,17 +127,17 @@ test('a snapshot with a new owner gets new copies with one read of the store, an
   const body = randomBytes(DISK_BYTES);
   expect((await fetch(url, { method: 'PUT', headers, body })).status).toBe(204);
   glance.change(snapshot, { created_at: new Date().toISOString() });
-  const awaitCopies = async (): Promise<void> => {
+  const awaitReplicas = async (): Promise<void> => {
     await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
     const listStates = async () => (await seeder.member().client.call(showPins)).pins.map(({ state }) => state);
     await until(async () => (await listStates()).join() === 'complete,complete');
   };
-  await awaitCopies();
+  await awaitReplicas();
   expect(glance.readsOf(snapshot)).toBe(0);
 
   glance.change(snapshot, { owner: 'b', updated_at: new Date().toISOString() });
-  await until(async () => (await seeder.countSigned()).cut === 1);
-  await awaitCopies();
+  await until(async () => (await seeder.countSigned()).chunked === 1);
+  await awaitReplicas();
   expect(body.equals(Buffer.from(await (await fetch(url, { headers })).arrayBuffer()))).toBe(true);
   expect(glance.readsOf(snapshot)).toBe(1);
   glance.delete(snapshot);

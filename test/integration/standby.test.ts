@@ -68,15 +68,15 @@ test('wrong settings never replace the last good ones, also over a reboot, and t
   await host.restartStandby();
   await expectImage(host);
 
-  const passing = "only passes Nova's requests on to Glance, because its";
+  const passthrough = "only passes Nova's requests on to Glance, because its";
   expect(await host.run('status')).toMatchObject({
     code: 4,
-    err: expect.stringContaining(`${passing} node does not run`),
+    err: expect.stringContaining(`${passthrough} node does not run`),
   });
   const file = join(cluster.root, 'wrong.toml');
   await writeFile(file, '[cache]\nmaxBites = "1GiB"\n');
   const { code, out } = await host.run('doctor', '--json', '--config', file);
-  expect([code, out]).toEqual([2, expect.stringMatching(`${passing} settings are wrong.*maxBites`)]);
+  expect([code, out]).toEqual([2, expect.stringMatching(`${passthrough} settings are wrong.*maxBites`)]);
 });
 
 test('the standby follows a Glance that has really moved', async () => {

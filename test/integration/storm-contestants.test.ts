@@ -7,9 +7,9 @@ import { findCommand } from '@quarry/storm';
 import { afterEach, describe, expect, it } from 'vitest';
 import { createAria2 } from '../../packages/storm/src/contestants/aria2.ts';
 import { createDirect } from '../../packages/storm/src/contestants/direct.ts';
-import { startStormGlance } from '../../packages/storm/src/glance/storm-glance.ts';
-import { whyNoStormNetwork } from '../../packages/storm/src/network/namespaces.ts';
-import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import { startLoadTestGlance } from '../../packages/storm/src/glance/load-test-glance.ts';
+import { whyNoTestNetwork } from '../../packages/storm/src/network/namespaces.ts';
+import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 
 const storm = expandScenario(
@@ -29,7 +29,7 @@ images = "image"
   { seed: 1 },
 );
 const { signal } = new AbortController();
-const why = whyNoStormNetwork();
+const why = whyNoTestNetwork();
 const contestants = [createDirect(), createAria2()];
 const missing = contestants.map(({ needs }) => needs.find((command) => findCommand(command) === undefined));
 
@@ -55,7 +55,7 @@ describe('contestants', () => {
       await Promise.all([mkdir(own), mkdir(join(directory, 'received'))]);
       const options = { directory: join(directory, 'images'), seed: 1, signal } as const;
       const images = await makeSourceImages(storm, options);
-      const network = await createStormNetwork({ clock: systemClock, lifecycle }, { storm, signal });
+      const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal });
       const running = createLifecycle();
       lifecycle.onClose('what runs', () => running.close());
       const stage = {
@@ -69,7 +69,7 @@ describe('contestants', () => {
         note: () => {},
         progress: () => {},
       };
-      const attempt = await contestant.prepare({ ...stage, glance: await startStormGlance(stage) });
+      const attempt = await contestant.prepare({ ...stage, glance: await startLoadTestGlance(stage) });
       await network.shape({ signal });
       const file = (name: number): string => join(directory, 'received', String(name));
       const unshelves = [0, 1, 2, 2].map((host, n) =>

@@ -1,8 +1,8 @@
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 import { afterEach, expect, it } from 'vitest';
-import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
-import type { Place, StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
+import type { Place, TestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { canReach, sendWithoutEnd, transfer } from '../../packages/storm/test/network/probes.ts';
 import { MBIT, stormOf } from '../../packages/storm/test/network/storm-of.ts';
@@ -13,11 +13,11 @@ describeWithNetwork('a network of namespaces', () => {
   afterEach(async () => {
     for (const lifecycle of lifecycles.splice(0)) await lifecycle.close();
   });
-  const make = async (storm: SmallStorm): Promise<StormNetwork> => {
+  const make = async (storm: SmallStorm): Promise<TestNetwork> => {
     const lifecycle = createLifecycle();
     lifecycles.push(lifecycle);
     const options = { storm: stormOf(storm), signal: lifecycle.signal };
-    return await createStormNetwork({ clock: systemClock, lifecycle }, options);
+    return await createTestNetwork({ clock: systemClock, lifecycle }, options);
   };
 
   it('limits links, what a rack shares, and a host that is slowed down', async ({ signal }) => {
@@ -76,12 +76,12 @@ describeWithNetwork('a network of namespaces', () => {
     };
     const all = { inside: true, outside: true, across: true, back: true, store: true };
     expect(await reached()).toEqual(all);
-    await network.setCutOff([3, 0], true, { signal });
+    await network.setPartitioned([3, 0], true, { signal });
     expect(await reached()).toEqual({ ...all, across: false, back: false, store: false });
-    await network.setCutOff([0, 3], false, { signal });
+    await network.setPartitioned([0, 3], false, { signal });
     expect(await reached()).toEqual(all);
-    await network.setCutOff([0], true, { signal });
-    await network.setCutOff([3], true, { signal });
+    await network.setPartitioned([0], true, { signal });
+    await network.setPartitioned([3], true, { signal });
     expect(await reached()).toEqual({ outside: true, inside: false, across: false, back: false, store: false });
     await network.unshape({ signal });
     expect(await reached()).toEqual(all);
@@ -94,7 +94,7 @@ describeWithNetwork('a network of namespaces', () => {
       network.setLinkFactor(1, 0.5, { signal }),
       network.setLinkFactor(0, 0, { signal }),
       network.setLinkFactor(0, 1.5, { signal }),
-      network.setCutOff([0, 7], true, { signal }),
+      network.setPartitioned([0, 7], true, { signal }),
     ])
       await expect(attempt).rejects.toMatchObject({ code: 'STORM_BAD_ARGUMENT' });
   });

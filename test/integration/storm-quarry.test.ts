@@ -9,9 +9,9 @@ import type { Storm } from '@quarry/scenario';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import type { Attempt } from '../../packages/storm/src/contestant.ts';
 import { createQuarry } from '../../packages/storm/src/contestants/quarry.ts';
-import { startStormGlance } from '../../packages/storm/src/glance/storm-glance.ts';
-import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
-import type { StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import { startLoadTestGlance } from '../../packages/storm/src/glance/load-test-glance.ts';
+import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
+import type { TestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 import type { SourceImages } from '../../packages/storm/src/source-images.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
@@ -41,7 +41,7 @@ ${more}`;
 interface Played {
   readonly attempt: Attempt;
   readonly images: SourceImages;
-  readonly network: StormNetwork;
+  readonly network: TestNetwork;
   readonly directory: string;
   /** Unshelves on a host and says how many bytes are wrong. */
   unshelve(host: number, image?: number): Promise<number>;
@@ -53,7 +53,7 @@ describeWithNetwork('Quarry in a storm', () => {
 
   const prepare = async (storm: Storm, via?: 'file'): Promise<Played> => {
     const directory = await mkdtemp(join(root, 'q-'));
-    const network = await createStormNetwork({ clock: systemClock, lifecycle }, { storm, signal });
+    const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal });
     const images = await makeSourceImages(storm, { directory: join(directory, 'images'), seed: 1, signal });
     const stage = {
       storm,
@@ -67,7 +67,7 @@ describeWithNetwork('Quarry in a storm', () => {
       progress: () => {},
     };
     await mkdir(stage.directory);
-    const glance = await startStormGlance(stage);
+    const glance = await startLoadTestGlance(stage);
     const attempt = await createQuarry(bundle, via).prepare({ ...stage, glance });
     await network.shape({ signal });
     let files = 0;

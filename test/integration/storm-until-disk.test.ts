@@ -4,14 +4,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { stormCli } from '../../packages/storm/src/main.ts';
-import type { ContestantResult, StormResult } from '../../packages/storm/src/run/storm-result.ts';
+import { loadTestCli } from '../../packages/storm/src/main.ts';
+import type { ContestantResult, LoadTestResult } from '../../packages/storm/src/run/load-test-result.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
 
 async function runStorm(words: readonly string[]): Promise<{ readonly code: number; out: string; err: string }> {
   const written = { out: '', err: '' };
-  const code = await stormCli([...words, '--until', 'disk'], {
+  const code = await loadTestCli([...words, '--until', 'disk'], {
     out: { write: (text) => (written.out += text) },
     err: { write: (text) => (written.err += text) },
     clock: systemClock,
@@ -40,7 +40,7 @@ describeWithNetwork('the default storm, with a tenth of its instances', () => {
     const small = ['--hosts', '4', '--scale', '1/256', '--link', '1Gbit/s'];
     const { code, out, err } = await runStorm(['--scenario', file, ...small, '--against', 'direct', '--json']);
     expect(code, out + err).toBe(0);
-    const { played, contestants } = JSON.parse(out) as StormResult;
+    const { played, contestants } = JSON.parse(out) as LoadTestResult;
     const [quarry, direct] = contestants as readonly ContestantResult[];
     expect(played.join('\n')).toMatch(/30 different images.*30 snapshots.*ext4.*have shelved 30 snapshots/s);
     expect(err).toContain('quarry prepared 30 of 30 disks');

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import type { Member } from './support/cluster.ts';
-import { startCopySite } from './support/copy-site.ts';
+import { startReplicaSite } from './support/replica-site.ts';
 import { until } from './support/until.ts';
 
 /** The image data that a seeder has sent to nodes. */
@@ -13,7 +13,7 @@ async function countSentBytes({ client }: Member): Promise<number> {
 
 describeWithOpenStack('a shelved snapshot in each format', () => {
   test('gets a prepared disk on any host with one of two seeders, and on its own hosts with none', async () => {
-    const site = await startCopySite();
+    const site = await startReplicaSite();
     const first = await site.startSeeder('first');
     const second = await site.startSeeder('second', first.joining);
     const joining = [...first.joining, ...second.joining];
@@ -26,19 +26,19 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     const privateBase = await site.publish('shared');
     for (const seeder of [first, second]) await seeder.seed(base.id, { getsRawImage: true });
     await site.boot(shelving, base);
-    const awaitCopies = async (count: number): Promise<void> => {
-      for (const host of [shelving, keeping]) await until(async () => (await host.countWholeCopies()) === count);
+    const awaitReplicas = async (count: number): Promise<void> => {
+      for (const host of [shelving, keeping]) await until(async () => (await host.countCompleteReplicas()) === count);
     };
     const countSeederBytes = () => Promise.all([first, second].map((seeder) => countSentBytes(seeder.member())));
     const snapshots = [await site.shelve(shelving, base, 'qcow2')];
-    await awaitCopies(1);
+    await awaitReplicas(1);
     // Both hosts have the base image now. They make the raw image of a compressed snapshot from its file.
     const sentBefore = await countSeederBytes();
     for (const format of ['compressed', 'raw'] as const) snapshots.push(await site.shelve(shelving, base, format));
-    await awaitCopies(3);
+    await awaitReplicas(3);
     expect(await countSeederBytes()).toEqual(sentBefore);
     const ofPrivateBase = await site.shelve(shelving, privateBase, 'qcow2');
-    await awaitCopies(4);
+    await awaitReplicas(4);
 
     const other = await site.startHost('other', joining);
     await first.kill();

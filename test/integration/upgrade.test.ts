@@ -91,7 +91,7 @@ function upgradeSuite(): void {
     const { id } = await createGlanceClient(from.url).createImage({ name: 'web', diskFormat: 'raw', bytes, more });
     await knows(from, [id]);
     const listed = (await from.client.call(api.listImages, {})).find((one) => one.image === id);
-    expect(listed?.domain).toMatch(/^project:/);
+    expect(listed?.dedupScope).toMatch(/^project:/);
     const answer = await fetch(`${to.url}/v2/images/${id}/file`);
     expect(bytes.equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
     return readsOfImageData(await readAccessLog(glance), id).every(({ status }) => status >= 300);

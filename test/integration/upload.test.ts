@@ -95,7 +95,7 @@ describeWithGlance('an upload through the gateway', () => {
     const hash = createHash('sha512').update(whole).digest('hex');
     expect(record).toMatchObject({ status: 'active', size: sent, os_hash_algo: 'sha512', os_hash_value: hash });
     expect(images.published.get(id)?.bytes.equals(whole)).toBe(true);
-    expect(images.published.get(id)?.image.domain).toBe('project:unowned');
+    expect(images.published.get(id)?.image.dedupScope).toBe('project:unowned');
     const again = await put(url, id, 2 * MIB);
     expect([again.status, again.headers['x-openstack-request-id']]).toEqual([409, expect.stringMatching(/^req-/)]);
     expect((await client.getImage(id)).os_hash_value).toBe(hash);

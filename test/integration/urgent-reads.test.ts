@@ -56,7 +56,7 @@ test.each(['link', 'download limit', 'upload limit', 'quota'])(
     const all = [{ pack: pack.descriptor.id, chunks: fullChunkSet(CHUNKS) }];
     const fill = node.fetcher.fetch(all, { priority: 'background', signal });
     fill.catch(() => {}); // the end of the test aborts it
-    const receivedBytes = (): number => node.transfer.figures().receivedBytes;
+    const receivedBytes = (): number => node.transfer.stats().receivedBytes;
     const urgentChunks = 6;
     // The first chunks are at the end of a segment that has a background stream.
     for (const first of [16 - urgentChunks, 300]) {

@@ -149,7 +149,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     // Whether the images that the list lacks are deleted. A second 404 confirms the first.
     expect(second.others.toSorted()).toEqual([...gone, ...gone].map((id) => `/v2/images/${id}`).toSorted());
     expect(second.lists).toBe(2); // those that are hidden are a list of their own
-    const held = new Map((await seeder.client.call(listImages)).map((image) => [image.image, image.domain]));
+    const held = new Map((await seeder.client.call(listImages)).map((image) => [image.image, image.dedupScope]));
     expect(held.size).toBe(IMAGES);
     for (const id of gone) expect(held.has(id)).toBe(false);
     expect(held.get(another)).toBe(`project:${OWNER}`);

@@ -55,7 +55,7 @@ export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed
   const download = () =>
     fetch(`${host.endpoint()}/v2/images/${id}/file`, { headers: { 'x-auth-token': cloud.nova.token } });
 
-  const withRoom = async (neededMib: number, action: () => Promise<void>): Promise<void> => {
+  const withSpace = async (neededMib: number, action: () => Promise<void>): Promise<void> => {
     await runToEnd(['sync', '--file-system', cluster.root]);
     const { cachedBytes } = (await host.daemon().client.call(showStatus)).cache;
     const { bavail, bsize } = await statfs(cluster.root);
@@ -64,9 +64,9 @@ export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed
     await action();
     await rm(guests);
   };
-  const playWithRoom = async (neededMib: number, step: Step): Promise<void> => {
+  const playWithSpace = async (neededMib: number, step: Step): Promise<void> => {
     await (await download()).arrayBuffer();
-    await withRoom(neededMib, () => playStep(world, step, tally));
+    await withSpace(neededMib, () => playStep(world, step, tally));
   };
   const draws = createDraws(seed);
   const imageMib = 16 + draws.below(96);
@@ -79,15 +79,15 @@ export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed
   await playStep(world, { do: 'upload', owner: 'operator', host: 1, format: 'qcow2', content, claims }, tally);
   await playStep(world, { do: 'seed', image: 0 }, tally);
   // Nova downloads an image, and converts it beside the download.
-  await playWithRoom(2 * imageMib, { do: 'create', owner: 'alice', image: 0, flavorMib: DISK_MIB, host: 0 });
+  await playWithSpace(2 * imageMib, { do: 'create', owner: 'alice', image: 0, flavorMib: DISK_MIB, host: 0 });
   await playStep(world, { do: 'write', instance: 0, extent }, tally);
-  await playWithRoom(snapshotMib, { do: 'shelve', instance: 0 });
+  await playWithSpace(snapshotMib, { do: 'shelve', instance: 0 });
   await playStep(world, { do: 'seed', image: 1 }, tally);
-  await playWithRoom(2 * snapshotMib, { do: 'unshelve', instance: 0, host: 0, retryHost: 0 });
+  await playWithSpace(2 * snapshotMib, { do: 'unshelve', instance: 0, host: 0, retryHost: 0 });
 
   // The first download alone fits beside its chunks. It must give them up for the second one.
   await host.daemon().client.call(evictPacks, { maxBytes: 0 });
-  await withRoom(2 * UNUSED_MIB, async () => {
+  await withSpace(2 * UNUSED_MIB, async () => {
     const answers = [await download(), await download()];
     for (const [index, { body }] of [...answers.entries()].reverse()) {
       const path = join(cluster.root, `download-${index}`);

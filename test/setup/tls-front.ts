@@ -18,7 +18,7 @@ export interface Authority {
 }
 
 /** Makes an authority, and a server's certificate that it has signed. Needs `openssl`. */
-export function makeAuthority(name: string): Authority {
+export function createCa(name: string): Authority {
   const cwd = mkdtempSync(join(tmpdir(), 'quarry-authority-'));
   const newKey = 'req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256';
   const openssl = (words: string) => execFileSync('openssl', `${newKey} ${words}`.split(' '), { cwd, stdio: 'ignore' });

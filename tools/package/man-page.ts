@@ -1,7 +1,7 @@
 import { allCommands, fullName, helpText } from '../../packages/daemon/src/cli/command-help.ts';
 import { exitCodes } from '../../packages/daemon/src/cli/exit-codes.ts';
 import type { createProgram } from '../../packages/daemon/src/program/run-cli.ts';
-import { configKeys, settingOf } from '../../packages/daemon/src/catalogue.ts';
+import { configKeys, settingOf } from '../../packages/daemon/src/catalogs.ts';
 
 type Command = ReturnType<typeof createProgram>;
 type Option = Command['options'][number];

@@ -53,9 +53,9 @@ export const cacheDefaults: Readonly<Omit<CacheSettings, 'directory'>> = Object.
  * @throws TypeError for an unknown name or an invalid number
  */
 export function cacheSettings(options: CacheOptions): CacheSettings {
-  const { directory, spareIndex: _index, keepsDescriptors: _keeps, ...numbers } = options;
+  const { directory, spareIndex: _index, keepsDescriptors: _keeps, ...tuning } = options;
   if (typeof directory !== 'string' || directory === '') throw new TypeError('a cache needs a directory');
-  for (const [name, value] of Object.entries(numbers)) {
+  for (const [name, value] of Object.entries(tuning)) {
     if (!Object.hasOwn(cacheDefaults, name)) throw new TypeError(`a cache has no option ${name}`);
     if (typeof value !== 'number' || !(value >= 0)) throw new TypeError(`${name} must be 0 or more, not ${value}`);
   }

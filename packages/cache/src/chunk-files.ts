@@ -70,7 +70,7 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
     fill: (id, wanted, write, { signal } = {}) =>
       calls.run(signal, () =>
         using(known.get(id), wanted, async (target) => {
-          await parts.batcher.awaitRoom(signal);
+          await parts.batcher.awaitSpace(signal);
           await fill(parts, target, wanted.chunks, write);
         }),
       ),

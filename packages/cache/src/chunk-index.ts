@@ -1,5 +1,5 @@
 import { hasChunk, limits, idBytes } from '@quarry/content';
-import type { ChunkLocation, Domain, PackDescriptor, PackId } from '@quarry/content';
+import type { ChunkLocation, DedupScope, PackDescriptor, PackId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { crc32 } from 'node:zlib';
@@ -25,7 +25,7 @@ export interface ChunkIndex {
   find(
     digests: Uint8Array,
     options: {
-      readonly domains: readonly Domain[];
+      readonly scopes: readonly DedupScope[];
       readonly allowAbsent: boolean;
       readonly where?: ((pack: PackId) => boolean) | undefined;
       readonly signal?: AbortSignal | undefined;
@@ -39,7 +39,7 @@ export interface ChunkIndexDeps {
   readonly database: Database;
   readonly findByNumber: (number: number) => KnownPack | undefined;
   /** Number of packs of a domain. Without packs, the index is not read. */
-  readonly countIn: (domain: Domain) => number;
+  readonly countIn: (dedupScope: DedupScope) => number;
   /** Runs changes one after the other, because each reads, changes and writes an entry. */
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   readonly logger: Logger;
@@ -65,10 +65,10 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
     for (let first = 0; first < descriptor.chunkCount; first += BATCH) {
       const digests = digestRange(descriptor.digests, first, Math.min(BATCH, descriptor.chunkCount - first));
       await deps.exclusively(async () => {
-        const keys = chunkKeys(pack.domain, digests);
+        const keys = chunkKeys(pack.dedupScope, digests);
         const own = isAdded ? packLocations(pack, first, digests) : undefined;
         // If this is the only pack of its domain, there are no entries to read. Later packs wait for this update.
-        const isAlone = countIn(pack.domain) === 1 && findByNumber(pack.number) === pack;
+        const isAlone = countIn(pack.dedupScope) === 1 && findByNumber(pack.number) === pack;
         const entries = isAlone ? [] : await database.findMany(keys);
         const writes = keys.map((key, i) => ({ key, value: withOthers(entries[i], pack.number, own?.[i]) }));
         await database.write(writes, { isDurable: false });
@@ -103,15 +103,15 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
   };
 
   /** `requested`: indexes in `digests` and `found`. */
-  const findInDomain = async (
-    domain: Domain,
+  const findInScope = async (
+    dedupScope: DedupScope,
     digests: Uint8Array,
     requested: readonly number[],
     { present, absent }: Found,
     where: (pack: PackId) => boolean,
   ): Promise<void> => {
-    if (countIn(domain) === 0) return;
-    const entries = await database.findMany(chunkKeys(domain, gather(digests, requested)));
+    if (countIn(dedupScope) === 0) return;
+    const entries = await database.findMany(chunkKeys(dedupScope, gather(digests, requested)));
     for (const [i, entry] of entries.entries()) {
       if (entry === undefined) continue; // most chunks of an unknown image are new
       const at = requested[i] as number;
@@ -119,7 +119,8 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
       for (const location of unpackLocations(entry)) {
         const { chunk } = location;
         const pack = findByNumber(location.number);
-        if (!pack || pack.isRemoved || pack.isHidden || pack.domain !== domain || chunk >= pack.chunkCount) continue;
+        if (!pack || pack.isRemoved || pack.isHidden || pack.dedupScope !== dedupScope || chunk >= pack.chunkCount)
+          continue;
         const isPresent = hasChunk(pack.presence.present, chunk);
         if ((!isPresent && absent[at]) || !isLocationOf(location, pack.id, digest) || !where(pack.id)) continue;
         (isPresent ? present : absent)[at] = { pack: pack.id, chunk };
@@ -139,15 +140,15 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
       await update(pack, descriptor, false);
     },
     settled,
-    async find(digests, { domains, allowAbsent, where = () => true, signal }) {
+    async find(digests, { scopes, allowAbsent, where = () => true, signal }) {
       await settled();
       const count = digests.length / limits.digestBytes;
       const found: Found = { present: Array.from({ length: count }), absent: Array.from({ length: count }) };
       for (let first = 0; first < count; first += BATCH) {
         let requested = Array.from({ length: Math.min(BATCH, count - first) }, (_, i) => first + i);
-        for (const domain of domains) {
+        for (const dedupScope of scopes) {
           signal?.throwIfAborted();
-          if (requested.length > 0) await findInDomain(domain, digests, requested, found, where);
+          if (requested.length > 0) await findInScope(dedupScope, digests, requested, found, where);
           requested = requested.filter((at) => found.present[at] === undefined);
         }
       }

@@ -1,5 +1,5 @@
 import { digestOf, idBytes, packIdFrom } from '@quarry/content';
-import type { Domain, ImageRef, ManifestId, PackId } from '@quarry/content';
+import type { DedupScope, ImageRef, ManifestId, PackId } from '@quarry/content';
 
 // Keys and values of the index. The first byte of a key is its kind:
 //   C  chunk         domain (4 bytes of its digest), digest (its first 24)  →  locations
@@ -14,9 +14,9 @@ import type { Domain, ImageRef, ManifestId, PackId } from '@quarry/content';
 //   W  waiting       pack id, if some of its chunks are not in the index    →  nothing
 // Keys contain only 192 bits of a digest, which is enough against collisions and makes the index a fifth smaller.
 
-const DOMAIN_BYTES = 4;
+const SCOPE_BYTES = 4;
 const DIGEST_BYTES = 24;
-const KEY_BYTES = 1 + DOMAIN_BYTES + DIGEST_BYTES;
+const KEY_BYTES = 1 + SCOPE_BYTES + DIGEST_BYTES;
 
 const kind = (letter: string): number => letter.charCodeAt(0);
 
@@ -30,8 +30,8 @@ export const usesPrefix: Uint8Array = Uint8Array.of(kind('K'));
 export const usesChecksumKey: Uint8Array = Uint8Array.of(kind('K'));
 
 /** Returns keys for many chunks of a domain. `digests` contains 32 bytes for each. */
-export function chunkKeys(domain: Domain, digests: Uint8Array): Uint8Array[] {
-  const prefix = domainPrefix(domain);
+export function chunkKeys(dedupScope: DedupScope, digests: Uint8Array): Uint8Array[] {
+  const prefix = scopePrefix(dedupScope);
   const count = digests.length / 32;
   const block = new Uint8Array(count * KEY_BYTES);
   const keys: Uint8Array[] = [];
@@ -39,21 +39,21 @@ export function chunkKeys(domain: Domain, digests: Uint8Array): Uint8Array[] {
   for (let i = 0; i < count; i += 1) {
     const at = i * KEY_BYTES;
     block[at] = kind('C');
-    for (let j = 0; j < DOMAIN_BYTES; j += 1) block[at + 1 + j] = prefix[j] ?? 0;
-    for (let j = 0; j < DIGEST_BYTES; j += 1) block[at + 1 + DOMAIN_BYTES + j] = digests[i * 32 + j] ?? 0;
+    for (let j = 0; j < SCOPE_BYTES; j += 1) block[at + 1 + j] = prefix[j] ?? 0;
+    for (let j = 0; j < DIGEST_BYTES; j += 1) block[at + 1 + SCOPE_BYTES + j] = digests[i * 32 + j] ?? 0;
     keys.push(block.subarray(at, at + KEY_BYTES));
   }
   return keys;
 }
 
-const prefixes = new Map<Domain, Uint8Array>();
+const prefixes = new Map<DedupScope, Uint8Array>();
 
-function domainPrefix(domain: Domain): Uint8Array {
-  const known = prefixes.get(domain);
+function scopePrefix(dedupScope: DedupScope): Uint8Array {
+  const known = prefixes.get(dedupScope);
   if (known) return known;
-  const prefix = digestOf(Buffer.from(domain)).subarray(0, DOMAIN_BYTES);
+  const prefix = digestOf(Buffer.from(dedupScope)).subarray(0, SCOPE_BYTES);
   if (prefixes.size >= 1000) prefixes.clear(); // an entry is small, but there may be many projects
-  prefixes.set(domain, prefix);
+  prefixes.set(dedupScope, prefix);
   return prefix;
 }
 

@@ -88,16 +88,16 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
       const pack = known.find(id);
       return pack && packAccess(pack);
     },
-    findChunks: (digests, { domains, allowAbsent = false, where, signal }) =>
+    findChunks: (digests, { scopes, allowAbsent = false, where, signal }) =>
       calls.run(signal, async () => {
         if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');
-        return await index.find(digests, { domains, allowAbsent, where, signal });
+        return await index.find(digests, { scopes, allowAbsent, where, signal });
       }),
     writePiece: (piece, { signal } = {}) =>
       calls.run(signal, async () => {
         const pack = known.get(piece.descriptor.id);
         await lifecycle.using(pack, async () => {
-          await batcher.awaitRoom(signal);
+          await batcher.awaitSpace(signal);
           const added = await writer.write(pack, piece);
           known.touch(pack);
           if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece.piece, added);

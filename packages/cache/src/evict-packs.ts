@@ -1,5 +1,5 @@
 import { rm } from 'node:fs/promises';
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type { EvictionOptions, EvictionReport, PackId, PackCache } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
@@ -121,7 +121,7 @@ function findRemains(
 ): Remains {
   if (known.isLinked(pack) && !options.includesLinked) return 'linked chunks';
   const staysKnown = options.only
-    ? keepsDescriptors && options.keepsPublicDescriptors && pack.domain === publicDomain
+    ? keepsDescriptors && options.keepsPublicDescriptors && pack.dedupScope === publicScope
     : (keepsDescriptors || protections.keepsDescriptor(pack.id)) && !pack.presence.source;
   return staysKnown ? 'descriptor' : 'nothing';
 }

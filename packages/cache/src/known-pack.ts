@@ -1,11 +1,11 @@
-import type { Domain, PackId } from '@quarry/content';
+import type { DedupScope, PackId } from '@quarry/content';
 import type { PresentChunks } from './present-chunks.ts';
 
 /** A pack in memory. Its descriptor is read from disk when needed. */
 export class KnownPack {
   readonly id: PackId;
   readonly number: number;
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   /** One character for each byte. An array would take four times the memory. */
   readonly #secret: string | undefined;
   readonly chunkCount: number;
@@ -31,10 +31,10 @@ export class KnownPack {
   /** For each write under way, a function that asks it to end and waits for that. */
   writers?: Set<() => Promise<unknown>> | undefined;
 
-  constructor(fields: Pick<KnownPack, 'id' | 'number' | 'domain' | 'secret' | 'presence'>) {
+  constructor(fields: Pick<KnownPack, 'id' | 'number' | 'dedupScope' | 'secret' | 'presence'>) {
     this.id = fields.id;
     this.number = fields.number;
-    this.domain = fields.domain;
+    this.dedupScope = fields.dedupScope;
     this.#secret = fields.secret && Buffer.from(fields.secret).toString('latin1');
     this.chunkCount = fields.presence.present.chunkCount;
     this.presence = fields.presence;

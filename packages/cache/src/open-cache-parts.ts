@@ -95,7 +95,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const index = createChunkIndex({
     database,
     findByNumber: (number) => known.findByNumber(number),
-    countIn: (domain) => known.countIn(domain),
+    countIn: (dedupScope) => known.countIn(dedupScope),
     exclusively: (work) => indexing.run(work),
     logger,
   });

@@ -61,9 +61,9 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
     source && dirname(source.path) === images
       ? { ...source, path: join(basename(images), basename(source.path)) }
       : source;
-  const record: PackMarks['record'] = ({ id, number, domain, secret, chunkCount }, mark) => ({
+  const record: PackMarks['record'] = ({ id, number, dedupScope, secret, chunkCount }, mark) => ({
     key: packKey(id),
-    value: encodePackRecord({ number, domain, secret, chunkCount, ...mark, source: recordedSource(mark.source) }),
+    value: encodePackRecord({ number, dedupScope, secret, chunkCount, ...mark, source: recordedSource(mark.source) }),
   });
   const fileOf = ({ id, presence }: KnownPack): string => presence.source?.path ?? packFile(packs, id);
   const syncFiles = async (path: string, together: readonly KnownPack[]): Promise<void> => {

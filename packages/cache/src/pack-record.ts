@@ -3,19 +3,19 @@ import {
   ByteWriter,
   digestEquals,
   digestOf,
-  domain as checkedDomain,
+  dedupScope as checkedScope,
   limits,
   NOWHERE,
-  publicDomain,
+  publicScope,
 } from '@quarry/content';
-import type { Domain } from '@quarry/content';
+import type { DedupScope } from '@quarry/content';
 import type { PackSource } from './pack-source.ts';
 
 /** The durable state of a pack. Chunks are added after their data is on disk. */
 export interface PackRecord {
   /** Names the pack in the chunk index, with 4 bytes instead of 32. Unique while the cache is open. */
   readonly number: number;
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   /** From the descriptor. Undefined if and only if the domain is public. */
   readonly secret: Uint8Array | undefined;
   readonly chunkCount: number;
@@ -43,12 +43,12 @@ const CHECK_BYTES = 8;
  */
 export function encodePackRecord(record: PackRecord): Uint8Array {
   const { secret, source } = record;
-  if ((secret === undefined) !== (record.domain === publicDomain))
+  if ((secret === undefined) !== (record.dedupScope === publicScope))
     throw new TypeError('a pack has a secret if and only if it is private');
   const writer = new ByteWriter(128 + record.bits.length);
   writer.u8(source ? IMAGE_FILE : NO_SOURCE);
   writer.varint(record.number);
-  writer.text(record.domain);
+  writer.text(record.dedupScope);
   if (secret) writer.raw(secret);
   writer.u16(record.chunkCount);
   writer.varint(record.presentBytes);
@@ -74,9 +74,9 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   const kind = fields.u8();
   if (kind !== NO_SOURCE && kind !== IMAGE_FILE) throw fields.malformed(`has the unknown kind ${kind}`);
   const number = fields.varint();
-  const domainText = fields.text();
-  const domain = fields.checked(() => checkedDomain(domainText));
-  const secret = domain === publicDomain ? undefined : fields.copy(limits.digestBytes);
+  const scopeText = fields.text();
+  const dedupScope = fields.checked(() => checkedScope(scopeText));
+  const secret = dedupScope === publicScope ? undefined : fields.copy(limits.digestBytes);
   const chunkCount = fields.u16();
   if (chunkCount < 1 || chunkCount > limits.maxChunksPerPack) throw fields.malformed(`declares ${chunkCount} chunks`);
   const presentBytes = fields.varint();
@@ -84,7 +84,7 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   const bits = new Uint8Array(fields.view((chunkCount + 7) >> 3));
   const source = kind === NO_SOURCE ? undefined : readSource(fields, chunkCount);
   fields.end();
-  return { number, domain, secret, chunkCount, presentBytes, dataEnd, bits, source };
+  return { number, dedupScope, secret, chunkCount, presentBytes, dataEnd, bits, source };
 }
 
 function writeSource(writer: ByteWriter, { path, state, runs, placedBytes }: PackSource): void {

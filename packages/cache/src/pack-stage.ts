@@ -99,7 +99,7 @@ async function openStage(
         if (end) throw new TypeError(`this stage was ${end} before it was finished`);
         end = 'finished';
         try {
-          await parts.batcher.awaitRoom(signal);
+          await parts.batcher.awaitSpace(signal);
         } catch (error) {
           await remove();
           throw error;

@@ -1,4 +1,4 @@
-import type { Domain, PackId } from '@quarry/content';
+import type { DedupScope, PackId } from '@quarry/content';
 import { CacheError } from './errors.ts';
 import { KnownPack } from './known-pack.ts';
 import { PackTotals } from './pack-totals.ts';
@@ -11,7 +11,7 @@ export interface PackTable {
   findAny(id: PackId): KnownPack | undefined;
   findByNumber(number: number): KnownPack | undefined;
   /** Number of packs of a domain that the index may name. Never too small. */
-  countIn(domain: Domain): number;
+  countIn(dedupScope: DedupScope): number;
   /** @throws CacheError CACHE_PACK_UNKNOWN */
   get(id: PackId): KnownPack;
   /**
@@ -32,7 +32,7 @@ export interface PackTable {
    */
   reserve(
     id: PackId,
-    record: Pick<KnownPack, 'domain' | 'secret'> & { readonly number?: number },
+    record: Pick<KnownPack, 'dedupScope' | 'secret'> & { readonly number?: number },
     presence: PresentChunks,
   ): KnownPack;
   /** Also makes a hidden pack visible. */
@@ -68,7 +68,7 @@ export function createPackTable(deps: {
   const hidden = new Map<PackId, KnownPack>();
   const byNumber = new Map<number, KnownPack>();
   /** The packs of a domain share the string `domain`, to save memory. */
-  const domains = new Map<Domain, { readonly domain: Domain; packs: number }>();
+  const scopes = new Map<DedupScope, { readonly dedupScope: DedupScope; packs: number }>();
   /** Includes hidden packs. */
   const totals = new PackTotals<KnownPack>();
   const touched = new Set<KnownPack>();
@@ -88,18 +88,18 @@ export function createPackTable(deps: {
     find: (id) => byId.get(id),
     findAny,
     findByNumber: (number) => byNumber.get(number),
-    countIn: (domain) => domains.get(domain)?.packs ?? 0,
+    countIn: (dedupScope) => scopes.get(dedupScope)?.packs ?? 0,
     get: (id) => required(id, byId.get(id)),
     getAny: (id) => required(id, findAny(id)),
     all: () => byId.values(),
     cached: () => totals.cached.values().filter(({ isHidden }) => !isHidden),
     sourcePaths: () => new Set(totals.bySource.keys()),
     inFile,
-    reserve(id, { domain, secret, number = lastNumber + 1 }, presence) {
-      const ofDomain = domains.get(domain) ?? { domain, packs: 0 };
-      domains.set(domain, ofDomain);
-      ofDomain.packs += 1;
-      const pack = new KnownPack({ id, number, domain: ofDomain.domain, secret, presence });
+    reserve(id, { dedupScope, secret, number = lastNumber + 1 }, presence) {
+      const ofScope = scopes.get(dedupScope) ?? { dedupScope, packs: 0 };
+      scopes.set(dedupScope, ofScope);
+      ofScope.packs += 1;
+      const pack = new KnownPack({ id, number, dedupScope: ofScope.dedupScope, secret, presence });
       lastNumber = Math.max(lastNumber, number);
       byNumber.set(number, pack);
       totals.change(pack, NO_CONTENT, presence);
@@ -122,8 +122,8 @@ export function createPackTable(deps: {
       pack.isRemoved = true;
       if (byId.get(pack.id) === pack) byId.delete(pack.id);
       if (hidden.get(pack.id) === pack) hidden.delete(pack.id);
-      const ofDomain = domains.get(pack.domain);
-      if (ofDomain && byNumber.get(pack.number) === pack) ofDomain.packs -= 1;
+      const ofScope = scopes.get(pack.dedupScope);
+      if (ofScope && byNumber.get(pack.number) === pack) ofScope.packs -= 1;
       if (pack.presence.onContent) totals.change(pack, pack.presence, NO_CONTENT);
       pack.presence.onContent = undefined;
       byNumber.delete(pack.number);

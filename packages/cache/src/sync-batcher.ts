@@ -13,7 +13,7 @@ export interface SyncBatcher {
    */
   noteWritten(bytes: number, isAwaited?: boolean): void;
   /** Resolves when more unsynced data is allowed. */
-  awaitRoom(signal?: AbortSignal): Promise<void>;
+  awaitSpace(signal?: AbortSignal): Promise<void>;
   /**
    * Syncs everything that was written before this call. Also rejects if an earlier flush in the background lost data
    * and no call has returned that error yet.
@@ -111,7 +111,7 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
       hasPlanned = true; // more bytes need no other flush until then
       flushInBackground();
     },
-    async awaitRoom(signal) {
+    async awaitSpace(signal) {
       while (unsyncedBytes > options.maxUnsyncedBytes && !isClosed) {
         await new Promise<void>((resolve, reject) => {
           const leave = (): void => done(() => reject(signal?.reason));

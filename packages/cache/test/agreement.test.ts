@@ -1,4 +1,4 @@
-import { createChunkSet, publicDomain } from '@quarry/content';
+import { createChunkSet, publicScope } from '@quarry/content';
 import type { PackId, PackCache } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
@@ -97,7 +97,7 @@ async function stateOf(cache: PackCache): Promise<unknown> {
       bytes.push([descriptor.id, await outcome(() => cache.readChunks(descriptor.id, chunk, 1))]);
     }
   }
-  const found = await cache.findChunks(allDigests, { domains: [publicDomain], allowAbsent: true });
+  const found = await cache.findChunks(allDigests, { scopes: [publicScope], allowAbsent: true });
   const isFound = found.map((location) => location && isPresent(cache, location.pack, location.chunk));
   return { inventory, bytes, isFound, usage: cache.usage(), pins: await cache.pins() };
 }

@@ -1,5 +1,5 @@
-import { domain, publicDomain } from '@quarry/content';
-import type { Domain } from '@quarry/content';
+import { dedupScope, publicScope } from '@quarry/content';
+import type { DedupScope } from '@quarry/content';
 import { digestsOf, samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
 import { silentLogger } from '@quarry/runtime';
@@ -42,7 +42,7 @@ async function whileClosed(work: (database: Database) => Promise<void>): Promise
 async function falsify(
   digest: Uint8Array,
   change: (entry: Uint8Array) => Uint8Array,
-  options: { readonly from: Domain; readonly to: Domain } = { from: publicDomain, to: publicDomain },
+  options: { readonly from: DedupScope; readonly to: DedupScope } = { from: publicScope, to: publicScope },
 ): Promise<void> {
   const [from = Buffer.of(), to = Buffer.of()] = [options.from, options.to].flatMap((each) => chunkKeys(each, digest));
   await whileClosed(async (database) => {
@@ -54,8 +54,8 @@ async function falsify(
 
 const withByte = (at: number, value: number) => (entry: Uint8Array) => entry.with(at, value);
 const pack = samplePack({ seed: 1 });
-const find = (digests: Uint8Array, domains: readonly Domain[] = [publicDomain]): Promise<readonly unknown[]> =>
-  temporary.cache.packs.findChunks(digests, { domains, allowAbsent: true });
+const find = (digests: Uint8Array, scopes: readonly DedupScope[] = [publicScope]): Promise<readonly unknown[]> =>
+  temporary.cache.packs.findChunks(digests, { scopes, allowAbsent: true });
 
 test.for([
   ['another chunk of the pack', withByte(5, 3)],
@@ -74,8 +74,8 @@ test.for([
 
 test('an entry that leads into another domain finds nothing', async () => {
   await addWhole(pack);
-  const red = domain('project:red');
-  await falsify(digestsOf(pack, [0]), (entry) => entry, { from: publicDomain, to: red });
+  const red = dedupScope('project:red');
+  await falsify(digestsOf(pack, [0]), (entry) => entry, { from: publicScope, to: red });
   expect(await find(digestsOf(pack, [0]), [red])).toEqual([undefined]);
 });
 
@@ -107,7 +107,7 @@ test('packs added at the same moment are all found by the chunks that they share
 test('what a process that died had not added to the index yet is added by the next', async () => {
   await addWhole(pack);
   const waiting = unindexedKey(pack.descriptor.id);
-  const entries = chunkKeys(publicDomain, digestsOf(pack, [0, 1]));
+  const entries = chunkKeys(publicScope, digestsOf(pack, [0, 1]));
   await whileClosed(async (database) => {
     expect(await database.find(waiting)).toBeUndefined();
     const gone = entries.map((key) => ({ key, value: undefined }));
@@ -150,7 +150,7 @@ test('a failed update of the index is logged, and repeated at the next start', a
   const added = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
   known.publish(added);
   await index.add(added, descriptor);
-  const options = { domains: [publicDomain], allowAbsent: true };
+  const options = { scopes: [publicScope], allowAbsent: true };
   expect(await index.find(digestsOf(pack, [0]), options)).toEqual([undefined]);
   expect(warnings).toEqual(['some chunks of a pack are missing in the index. The next start adds them']);
   await database.close();
@@ -166,15 +166,15 @@ test('the index is read only where another pack of the domain could be named', a
   }));
   const { descriptor } = pack;
   const digests = digestsOf(pack, [0]);
-  const request = async (each: Domain): Promise<unknown> =>
-    (await index.find(digests, { domains: [each], allowAbsent: true }))[0];
-  expect(await request(publicDomain)).toBeUndefined();
+  const request = async (each: DedupScope): Promise<unknown> =>
+    (await index.find(digests, { scopes: [each], allowAbsent: true }))[0];
+  expect(await request(publicScope)).toBeUndefined();
   const first = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
   await index.add(first, descriptor);
   known.publish(first);
-  expect(await request(domain('project:another'))).toBeUndefined();
+  expect(await request(dedupScope('project:another'))).toBeUndefined();
   expect(reads).toBe(0);
-  expect(await request(publicDomain)).toEqual({ pack: descriptor.id, chunk: 0 });
+  expect(await request(publicScope)).toEqual({ pack: descriptor.id, chunk: 0 });
   expect(reads).toBe(1);
   // the second pack has the same chunk, and must not replace the first
   const twin = samplePack({ seed: 1, chunkCount: 1 });
@@ -184,10 +184,10 @@ test('the index is read only where another pack of the domain could be named', a
   await index.settled();
   expect(reads).toBe(2);
   known.remove(second);
-  expect(await request(publicDomain)).toEqual({ pack: descriptor.id, chunk: 0 });
+  expect(await request(publicScope)).toEqual({ pack: descriptor.id, chunk: 0 });
   known.remove(first);
   reads = 0;
-  expect(await request(publicDomain)).toBeUndefined();
+  expect(await request(publicScope)).toBeUndefined();
   expect(reads).toBe(0);
   await database.close();
 });

@@ -1,6 +1,6 @@
 import { appendFile, copyFile, mkdir, readFile, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { chunkOffset, chunksOf, createChunkSet, publicDomain } from '@quarry/content';
+import { chunkOffset, chunksOf, createChunkSet, publicScope } from '@quarry/content';
 import type { PackId, PackCache } from '@quarry/content';
 import { digestsOf, samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
@@ -116,7 +116,7 @@ describe('a descriptor', () => {
     await expect(cache.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'CACHE_PACK_UNKNOWN' });
     expect(await cache.findPack(id)).toBeUndefined();
     expect(cache.usage().packs).toBe(1);
-    expect(await cache.findChunks(digestsOf(pack, [0]), { domains: [publicDomain], allowAbsent: true })).toEqual([
+    expect(await cache.findChunks(digestsOf(pack, [0]), { scopes: [publicScope], allowAbsent: true })).toEqual([
       undefined,
     ]);
     await cache.addPack(pack.descriptor);

@@ -1,6 +1,6 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createPackDescriptor, digestOf, publicDomain } from '@quarry/content';
+import { createPackDescriptor, digestOf, publicScope } from '@quarry/content';
 import { expect, onTestFinished, test } from 'vitest';
 import { createDescriptorFiles } from '../src/descriptor-files.ts';
 import { parentDirectory } from './temporary-cache.ts';
@@ -8,7 +8,11 @@ import { parentDirectory } from './temporary-cache.ts';
 test('all users of a descriptor share one copy, also if the cache has no room for it', async () => {
   const packs = await mkdtemp(join(parentDirectory(), 'quarry-descriptors-'));
   onTestFinished(() => rm(packs, { recursive: true, force: true }));
-  const descriptor = createPackDescriptor({ domain: publicDomain, digests: digestOf(Uint8Array.of(1)), lengths: [1] });
+  const descriptor = createPackDescriptor({
+    dedupScope: publicScope,
+    digests: digestOf(Uint8Array.of(1)),
+    lengths: [1],
+  });
   const files = createDescriptorFiles({ packs, cacheBytes: 0 });
   await files.write(descriptor);
   expect(await files.load(descriptor.id)).toBe(descriptor);

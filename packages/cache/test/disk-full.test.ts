@@ -16,7 +16,7 @@ const onSmallDisk = [
   'mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@"',
 ];
 interface Report {
-  readonly withRoomForOthers: unknown;
+  readonly withSpaceForOthers: unknown;
   readonly onFullDisk: unknown;
   readonly withReserve: { readonly filled: { readonly pieces: number } };
   readonly withoutReserve: {
@@ -36,10 +36,10 @@ describeIf(canMount ? [] : ['permission to mount a small disk'], 'a full disk', 
       const said: string[] = [];
       for await (const line of child.lines) said.push(line);
       expect(await child.closed).toEqual({ code: 0, errors: '' });
-      const { withRoomForOthers, onFullDisk, withReserve, withoutReserve } = JSON.parse(said.join('')) as Report;
-      expect(withRoomForOthers).toEqual({
+      const { withSpaceForOthers, onFullDisk, withReserve, withoutReserve } = JSON.parse(said.join('')) as Report;
+      expect(withSpaceForOthers).toEqual({
         filled: { code: 'done', pieces: 192 },
-        hasRoomForOthers: true,
+        hasSpaceForOthers: true,
         isAllRight: true,
         held: 'CACHE_DISK_FULL',
       });

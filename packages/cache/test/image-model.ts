@@ -2,7 +2,7 @@
 import { fstatSync, readFileSync, readSync, statSync, writeSync } from 'node:fs';
 import { mkdir, mkdtemp, rename, rm, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
-import { addChunk, chunksOf, createChunkSet, domain, fullChunkSet, hasChunk } from '@quarry/content';
+import { addChunk, chunksOf, createChunkSet, dedupScope, fullChunkSet, hasChunk } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
@@ -19,7 +19,7 @@ import { deps, parentDirectory } from './temporary-cache.ts';
 const base = samplePack({ seed: 11, chunkCount: 12 });
 const tail = samplePack({ seed: 12, chunkCount: 5 });
 const update = samplePack({ seed: 13, chunkCount: 4 });
-const secret = samplePack({ seed: 14, chunkCount: 6, domain: domain('project:a') });
+const secret = samplePack({ seed: 14, chunkCount: 6, dedupScope: dedupScope('project:a') });
 export const modelPacks = [base, tail, update, secret] as const;
 
 const snapshot = sampleImage('snapshot', [secret, [base, 2, 5], 900]);

@@ -1,4 +1,4 @@
-import { ContentError, digestOf, domain, publicDomain } from '@quarry/content';
+import { ContentError, digestOf, dedupScope, publicScope } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { decodePackRecord, encodePackRecord } from '../src/pack-record.ts';
@@ -29,7 +29,7 @@ const record = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
       bits: fc.uint8Array({ minLength: (chunkCount + 7) >> 3, maxLength: (chunkCount + 7) >> 3 }),
       source: fc.option(source(chunkCount), { nil: undefined }),
     })
-    .map((fields): PackRecord => ({ ...fields, domain: fields.secret ? domain('project:red') : publicDomain })),
+    .map((fields): PackRecord => ({ ...fields, dedupScope: fields.secret ? dedupScope('project:red') : publicScope })),
 );
 
 test('a record reads back as it was written', () => {
@@ -52,17 +52,17 @@ test('a record that was cut, or of which any bit is flipped, is refused', () => 
 });
 
 test.for([
-  ['a public pack', publicDomain, undefined, '00 01 067075626c6963'],
+  ['a public pack', publicScope, undefined, '00 01 067075626c6963'],
   [
     'a pack with a secret',
-    domain('project:p'),
+    dedupScope('project:p'),
     new Uint8Array(32).fill(0xee),
     `00 01 0970726f6a6563743a70 ${'ee'.repeat(32)}`,
   ],
 ] as const)('a record of %s is laid out as FORMAT.md says', ([, owner, secret, head]) => {
   const bytes = encodePackRecord({
     number: 1,
-    domain: owner,
+    dedupScope: owner,
     secret,
     chunkCount: 6,
     presentBytes: 400,

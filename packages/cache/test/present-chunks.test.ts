@@ -85,8 +85,8 @@ describe('presence', () => {
           }
           check(presence, recorded);
         }
-        const { domain, secret } = descriptor;
-        check(recordedPresentChunks({ number: 1, domain, secret, chunkCount: 30, ...recorded }), recorded);
+        const { dedupScope, secret } = descriptor;
+        check(recordedPresentChunks({ number: 1, dedupScope, secret, chunkCount: 30, ...recorded }), recorded);
       }),
     );
   });

@@ -2,7 +2,7 @@
 import { mkdtemp, readdir, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
+import { createManifestBuilder, fixed64k, publicScope } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import { samplePack, sampleRecord } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
@@ -24,7 +24,7 @@ afterEach(() => subject.dispose());
 
 /** Publishes an image with the first chunk of each pack. */
 async function publish(ref: string, packs: readonly SamplePack[]): Promise<Manifest> {
-  const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+  const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
   for (const { descriptor } of packs) builder.addChunk(descriptor.id, 0, fixed64k.maxBytes);
   const manifest = builder.build();
   await subject.cache.images.putManifest(manifest);

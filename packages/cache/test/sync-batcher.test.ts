@@ -92,15 +92,15 @@ test('sync covers what was written before it, also while a flush is under way', 
 
 test('writers wait while too much is unsynced, and go on when it is not', async () => {
   const { batcher, clock, flushes } = setUp();
-  await batcher.awaitRoom();
+  await batcher.awaitSpace();
   batcher.noteWritten(301);
-  let hasRoom = false;
-  const room = batcher.awaitRoom().then(() => (hasRoom = true));
+  let hasSpace = false;
+  const space = batcher.awaitSpace().then(() => (hasSpace = true));
   await clock.advance(0);
-  expect(hasRoom).toBe(false);
+  expect(hasSpace).toBe(false);
   flushes[0]?.resolve();
-  await room;
-  await batcher.awaitRoom();
+  await space;
+  await batcher.awaitSpace();
 });
 
 test('a writer that waits leaves with the reason of its signal', async () => {
@@ -108,10 +108,10 @@ test('a writer that waits leaves with the reason of its signal', async () => {
   batcher.noteWritten(301);
   const controller = new AbortController();
   const reason = new Error('no longer wanted');
-  const room = batcher.awaitRoom(controller.signal);
+  const space = batcher.awaitSpace(controller.signal);
   await clock.advance(0);
   controller.abort(reason);
-  await expect(room).rejects.toBe(reason);
+  await expect(space).rejects.toBe(reason);
 });
 
 test('a failed background flush is retried, and sync succeeds if the retry did', async () => {

@@ -3,9 +3,9 @@ import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { build, stop } from 'esbuild';
-import type { StormReport } from './report.ts';
+import type { LoadTestReport } from './report.ts';
 
-export type { Problem, StormOutcome, StormReport } from './report.ts';
+export type { Problem, StormOutcome, LoadTestReport } from './report.ts';
 
 export interface PageFile {
   /** `index.html`, `page.js`, `page.css`. */
@@ -23,7 +23,7 @@ export async function buildPage(): Promise<readonly PageFile[]> {
 }
 
 /** Returns one HTML file. Its content security policy allows only its own script and style, and no request. */
-export async function buildReport(report: StormReport): Promise<string> {
+export async function buildReport(report: LoadTestReport): Promise<string> {
   const files = await compile('report-main.tsx');
   const [script, style] = ['page.js', 'look.css'].map((wanted) =>
     new TextDecoder().decode(files.find(({ name }) => name === wanted)?.bytes),

@@ -1,7 +1,7 @@
 /** The report of a storm: one HTML file with the components of the console's first page. */
 import type { HostProgress, Savings, OriginTraffic } from '@quarry/summaries';
 
-export interface StormReport {
+export interface LoadTestReport {
   readonly title: string;
   readonly about: string;
   readonly quarry: StormOutcome;

@@ -152,7 +152,7 @@ export class ByteWriter {
   }
 
   u8(value: number): void {
-    this.#makeRoom(1);
+    this.#makeSpace(1);
     this.#bytes[this.#length++] = value;
   }
 
@@ -178,7 +178,7 @@ export class ByteWriter {
   }
 
   raw(bytes: Uint8Array): void {
-    this.#makeRoom(bytes.length);
+    this.#makeSpace(bytes.length);
     this.#bytes.set(bytes, this.#length);
     this.#length += bytes.length;
   }
@@ -205,7 +205,7 @@ export class ByteWriter {
     return this.#bytes.slice(0, this.#length);
   }
 
-  #makeRoom(length: number): void {
+  #makeSpace(length: number): void {
     if (this.#length + length <= this.#bytes.length) return;
     const grown = new Uint8Array(Math.max(this.#bytes.length * 2, this.#length + length));
     grown.set(this.#bytes.subarray(0, this.#length));

@@ -1,8 +1,8 @@
 import { addRun, createChunkSet } from './chunk-set.ts';
 import type { ChunkSet } from './chunk-set.ts';
 import { ContentError } from './limits.ts';
-import type { CutterSpec } from './cutter.ts';
-import { publicDomain } from './ids.ts';
+import type { ChunkerSpec } from './chunker.ts';
+import { publicScope } from './ids.ts';
 import type { PackId } from './ids.ts';
 import type { Manifest } from './manifest.ts';
 import { chunkLength } from './pack-descriptor.ts';
@@ -31,7 +31,7 @@ export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => P
       bytes: end - (offsets[i] ?? 0),
       isLast: end === manifest.imageBytes,
     };
-    const problem = misfit(manifest.cutter, pack, extent);
+    const problem = misfit(manifest.chunker, pack, extent);
     if (problem !== undefined) {
       throw new ContentError(
         'CONTENT_MALFORMED',
@@ -49,9 +49,9 @@ export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => P
  * publisher that knows only the locator has not proved that it may use the chunks.
  */
 export function packMisuse(manifest: Manifest, descriptor: PackDescriptor): string | undefined {
-  const { id, domain } = descriptor;
-  if (domain !== manifest.domain && domain !== publicDomain) {
-    return `manifest ${manifest.id} of ${manifest.domain} uses pack ${id}, which belongs to ${domain}`;
+  const { id, dedupScope } = descriptor;
+  if (dedupScope !== manifest.dedupScope && dedupScope !== publicScope) {
+    return `manifest ${manifest.id} of ${manifest.dedupScope} uses pack ${id}, which belongs to ${dedupScope}`;
   }
   if (descriptor.secret && !manifest.secrets.has(id)) {
     return `manifest ${manifest.id} uses the private pack ${id} without naming its secret`;
@@ -62,7 +62,7 @@ export function packMisuse(manifest: Manifest, descriptor: PackDescriptor): stri
 interface UsedPack {
   readonly descriptor: PackDescriptor;
   readonly needed: ChunkSet;
-  /** Entry `i`: how many of the chunks before `i` have a length that the manifest's cutter does not produce. */
+  /** Entry `i`: how many of the chunks before `i` have a length that the manifest's chunker does not produce. */
   readonly oddBefore: Uint16Array;
 }
 
@@ -71,13 +71,13 @@ function usePack(manifest: Manifest, pack: PackId, descriptor: PackDescriptor): 
   const misuse = packMisuse(manifest, descriptor);
   if (misuse !== undefined) {
     throw new ContentError('CONTENT_MALFORMED', misuse, {
-      details: { manifest: manifest.id, pack, domain: manifest.domain, packDomain: descriptor.domain },
+      details: { manifest: manifest.id, pack, dedupScope: manifest.dedupScope, packScope: descriptor.dedupScope },
     });
   }
   const oddBefore = new Uint16Array(descriptor.chunkCount + 1);
   for (let chunk = 0; chunk < descriptor.chunkCount; chunk += 1) {
     const length = chunkLength(descriptor, chunk);
-    const isOdd = length < manifest.cutter.minBytes || length > manifest.cutter.maxBytes;
+    const isOdd = length < manifest.chunker.minBytes || length > manifest.chunker.maxBytes;
     oddBefore[chunk + 1] = (oddBefore[chunk] ?? 0) + Number(isOdd);
   }
   return { descriptor, needed: createChunkSet(descriptor.chunkCount), oddBefore };
@@ -85,16 +85,16 @@ function usePack(manifest: Manifest, pack: PackId, descriptor: PackDescriptor): 
 
 /** Describes why chunks [first, end) of a pack do not fit an extent; undefined if they fit. */
 function misfit(
-  cutter: CutterSpec,
+  chunker: ChunkerSpec,
   { descriptor, oddBefore }: UsedPack,
   extent: { readonly first: number; readonly end: number; readonly bytes: number; readonly isLast: boolean },
 ): string | undefined {
   const { first, end } = extent;
   if (end > descriptor.chunkCount) return `names chunk ${end - 1} of ${descriptor.chunkCount}`;
-  // Only the last chunk of the image may be shorter than the cutter's smallest chunk.
-  const mayBeShort = extent.isLast && chunkLength(descriptor, end - 1) <= cutter.maxBytes;
+  // Only the last chunk of the image may be shorter than the chunker's smallest chunk.
+  const mayBeShort = extent.isLast && chunkLength(descriptor, end - 1) <= chunker.maxBytes;
   const checkedEnd = mayBeShort ? end - 1 : end;
-  if (oddBefore[checkedEnd] !== oddBefore[first]) return `has chunks of lengths that ${cutter.name} does not make`;
+  if (oddBefore[checkedEnd] !== oddBefore[first]) return `has chunks of lengths that ${chunker.name} does not make`;
   const bytes = (descriptor.offsets[end] ?? 0) - (descriptor.offsets[first] ?? 0);
   return bytes === extent.bytes ? undefined : `has ${extent.bytes} bytes of chunks that have ${bytes}`;
 }

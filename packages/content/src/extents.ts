@@ -1,18 +1,18 @@
-import { isFixed } from './cutter.ts';
+import { isFixed } from './chunker.ts';
 import { limits } from './limits.ts';
-import type { CutterSpec } from './cutter.ts';
+import type { ChunkerSpec } from './chunker.ts';
 
 /** Value in ExtentTable.packs for a run of zeros. */
 export const ZEROS = -1;
 
 /** Whether only the last extent of an image may have this length. Zeros are counted in whole chunks too. */
-export function isShort(cutter: CutterSpec, length: number, isZeros: boolean): boolean {
-  return length < cutter.minBytes || (isZeros && isFixed(cutter) && length % cutter.maxBytes !== 0);
+export function isShort(chunker: ChunkerSpec, length: number, isZeros: boolean): boolean {
+  return length < chunker.minBytes || (isZeros && isFixed(chunker) && length % chunker.maxBytes !== 0);
 }
 
-/** Describes why an extent is invalid for a cutter; undefined if it is valid. `chunkCount` is 0 for zeros. */
+/** Describes why an extent is invalid for a chunker; undefined if it is valid. `chunkCount` is 0 for zeros. */
 export function extentProblem(
-  cutter: CutterSpec,
+  chunker: ChunkerSpec,
   extent: {
     readonly firstChunk: number;
     readonly chunkCount: number;
@@ -23,12 +23,14 @@ export function extentProblem(
   const { firstChunk, chunkCount, length, isLast } = extent;
   if (length < 1) return 'has no bytes';
   if (chunkCount === 0) {
-    return isShort(cutter, length, true) && !isLast ? `has ${length} bytes of zeros before the image's end` : undefined;
+    return isShort(chunker, length, true) && !isLast
+      ? `has ${length} bytes of zeros before the image's end`
+      : undefined;
   }
   if (firstChunk < 0 || firstChunk + chunkCount > limits.maxChunksPerPack) {
     return `has chunks ${firstChunk} to ${firstChunk + chunkCount - 1}, and a pack has ${limits.maxChunksPerPack}`;
   }
-  const minBytes = isLast ? (chunkCount - 1) * cutter.minBytes + 1 : chunkCount * cutter.minBytes;
-  if (length >= minBytes && length <= chunkCount * cutter.maxBytes) return undefined;
-  return `has ${length} bytes in ${chunkCount} chunks of ${cutter.minBytes} to ${cutter.maxBytes}`;
+  const minBytes = isLast ? (chunkCount - 1) * chunker.minBytes + 1 : chunkCount * chunker.minBytes;
+  if (length >= minBytes && length <= chunkCount * chunker.maxBytes) return undefined;
+  return `has ${length} bytes in ${chunkCount} chunks of ${chunker.minBytes} to ${chunker.maxBytes}`;
 }

@@ -11,7 +11,7 @@ export type PackId = Branded<'PackId'>;
 /** BLAKE3-256 digest of a manifest's canonical bytes, 64 lower-case hex digits. */
 export type ManifestId = Branded<'ManifestId'>;
 /** `public` or `project:<id>`. Images share chunks only within a domain, and with `public`. */
-export type Domain = Branded<'Domain'>;
+export type DedupScope = Branded<'DedupScope'>;
 /**
  * The name of an image for operators: a Glance id, or a file name in a directory. 1 to 255 UTF-8 bytes without control
  * characters. Another image may get the same name later; see ImageHash.
@@ -21,9 +21,9 @@ export type ImageRef = Branded<'ImageRef'>;
 export type PeerId = Branded<'PeerId'>;
 
 const HEX_ID = /^[0-9a-f]{64}$/;
-const PROJECT_DOMAIN = /^project:[A-Za-z0-9_-]{1,80}$/;
+const PROJECT_SCOPE = /^project:[A-Za-z0-9_-]{1,80}$/;
 
-export const publicDomain: Domain = 'public' as Domain;
+export const publicScope: DedupScope = 'public' as DedupScope;
 
 export function packId(text: string): PackId {
   if (!HEX_ID.test(text))
@@ -37,11 +37,11 @@ export function manifestId(text: string): ManifestId {
   return text as ManifestId;
 }
 
-export function domain(text: string): Domain {
-  if (text !== 'public' && !PROJECT_DOMAIN.test(text)) {
+export function dedupScope(text: string): DedupScope {
+  if (text !== 'public' && !PROJECT_SCOPE.test(text)) {
     throw new ContentError('CONTENT_BAD_NAME', `not a domain ("public" or "project:<id>"): ${quoted(text)}`);
   }
-  return text as Domain;
+  return text as DedupScope;
 }
 
 export function imageRef(text: string): ImageRef {

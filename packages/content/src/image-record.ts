@@ -1,8 +1,8 @@
-import type { Domain, ImageRef, ManifestId } from './ids.ts';
+import type { DedupScope, ImageRef, ManifestId } from './ids.ts';
 import type { ImageHash } from './image-key.ts';
 import { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 import { ContentError, limits } from './limits.ts';
-import { domain as checkedDomain, idBytes, imageRef, manifestIdFrom, publicDomain } from './ids.ts';
+import { dedupScope as checkedScope, idBytes, imageRef, manifestIdFrom, publicScope } from './ids.ts';
 import { readImageHash, writeImageHash } from './image-key.ts';
 import { deriveImageSecret } from './image-secret.ts';
 import { readImageBytes } from './manifest.ts';
@@ -16,7 +16,7 @@ import type { Signer } from './signature.ts';
  */
 export interface ImageRecord {
   readonly ref: ImageRef;
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   readonly imageBytes: number;
   readonly hash: ImageHash | undefined;
   readonly manifest: ManifestId;
@@ -57,14 +57,14 @@ export function decodeImageRecord(bytes: Uint8Array): ImageRecord {
   reader.magic(MAGIC);
   const name = reader.text();
   const ref = reader.checked(() => imageRef(name));
-  const domainText = reader.text();
+  const scopeText = reader.text();
   const record = {
     ref,
-    domain: reader.checked(() => checkedDomain(domainText)),
+    dedupScope: reader.checked(() => checkedScope(scopeText)),
     imageBytes: readImageBytes(reader),
     hash: readImageHash(reader),
     manifest: manifestIdFrom(reader.view(limits.digestBytes)),
-    ...(domainText !== publicDomain && { secret: reader.copy(limits.digestBytes) }),
+    ...(scopeText !== publicScope && { secret: reader.copy(limits.digestBytes) }),
     publishedAtMs: reader.varint(),
     publisher: reader.copy(PUBLIC_KEY_BYTES),
     authority: reader.copy(PUBLIC_KEY_BYTES),
@@ -75,15 +75,15 @@ export function decodeImageRecord(bytes: Uint8Array): ImageRecord {
 }
 
 export async function signImageRecord(fields: ImageRecordFields, signer: Signer): Promise<ImageRecord> {
-  const { ref, domain, imageBytes, hash, manifest, publishedAtMs } = fields;
+  const { ref, dedupScope, imageBytes, hash, manifest, publishedAtMs } = fields;
   const statement = {
     ref,
-    domain,
+    dedupScope,
     imageBytes,
     hash,
     manifest,
     publishedAtMs,
-    ...(domain !== publicDomain && { secret: await deriveImageSecret(signer, fields) }),
+    ...(dedupScope !== publicScope && { secret: await deriveImageSecret(signer, fields) }),
     publisher: new Uint8Array(signer.publicKey),
     authority: new Uint8Array(authorityOf(signer).publicKey),
   };
@@ -117,11 +117,11 @@ function statementOf(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   const writer = new ByteWriter();
   writer.magic(MAGIC);
   writer.text(record.ref);
-  writer.text(record.domain);
+  writer.text(record.dedupScope);
   writer.varint(record.imageBytes);
   writeImageHash(writer, record.hash);
   writer.raw(idBytes(record.manifest));
-  if (record.domain !== publicDomain) writer.raw(record.secret ?? new Uint8Array(limits.digestBytes));
+  if (record.dedupScope !== publicScope) writer.raw(record.secret ?? new Uint8Array(limits.digestBytes));
   writer.varint(record.publishedAtMs);
   writer.raw(record.publisher);
   writer.raw(record.authority);

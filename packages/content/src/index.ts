@@ -1,20 +1,20 @@
 /**
- * The data model. A cutter divides an image into chunks, a pack contains chunks, a manifest lists the chunks of an
+ * The data model. A chunker divides an image into chunks, a pack contains chunks, a manifest lists the chunks of an
  * image in order, and a signed image record names the manifest. FORMAT.md describes every byte. `ports/` has the
  * interfaces that the packages cache, origin, tracker, transfer and download implement.
  */
 export * from './byte-counter.ts';
 export { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
-export { cdc64k, fixed64k, createCutter } from './cutter.ts';
-export type { CutterSpec, Cutter } from './cutter.ts';
-export { chooseCutter } from './choose-cutter.ts';
+export { cdc64k, fixed64k, createChunker } from './chunker.ts';
+export type { ChunkerSpec, Chunker } from './chunker.ts';
+export { chooseChunker } from './choose-chunker.ts';
 export * from './chunk-set.ts';
 export { ContentError, limits } from './limits.ts';
 export type { ContentErrorCode } from './limits.ts';
 export { digestBackend, digestEquals, digestHex, digestOf, loadNativeDigest, loadPortableDigest } from './digest.ts';
 export type { DigestBackend } from './digest.ts';
 export { chunkNeeds, packMisuse } from './chunk-needs.ts';
-export * from './glance-record.ts';
+export * from './glance-metadata.ts';
 export * from './ids.ts';
 export * from './image-key.ts';
 export {

@@ -15,7 +15,7 @@ export const limits = {
   cdcMinBytes: (16 * 1024) as number,
   cdcMeanBytes: (64 * 1024) as number,
   cdcMaxBytes: (256 * 1024) as number,
-  /** The largest chunk of any cutter. */
+  /** The largest chunk of any chunker. */
   maxChunkBytes: (256 * 1024) as number,
   maxChunksPerPack: 4096,
   maxPiecesPerPack: 256,
@@ -31,10 +31,10 @@ export const limits = {
   maxImageBytes: (2 ** 44) as number,
   /** UTF-8 bytes of an image's reference or name. */
   maxNameBytes: 255,
-  maxDomainBytes: 96,
+  maxScopeBytes: 96,
   maxImageRecordBytes: 2048,
-  /** Bytes at the start of an image from which its cutter is chosen. */
-  cutterHeadBytes: (1024 * 1024) as number,
+  /** Bytes at the start of an image from which its chunker is chosen. */
+  chunkerHeadBytes: (1024 * 1024) as number,
 } as const;
 
 export type ContentErrorCode =

@@ -1,9 +1,9 @@
 import { ContentError, limits } from './limits.ts';
-import type { CutterSpec } from './cutter.ts';
+import type { ChunkerSpec } from './chunker.ts';
 import { digestOf } from './digest.ts';
 import { extentProblem, isShort, ZEROS } from './extents.ts';
-import { manifestIdFrom, publicDomain } from './ids.ts';
-import type { Domain, PackId } from './ids.ts';
+import { manifestIdFrom, publicScope } from './ids.ts';
+import type { DedupScope, PackId } from './ids.ts';
 import type { ImageHash } from './image-key.ts';
 import { encodeManifest } from './manifest.ts';
 import type { ExtentTable, Manifest } from './manifest.ts';
@@ -13,8 +13,8 @@ const FIRST_EXTENTS = 64;
 
 /**
  * Takes the chunks of an image in order, and merges neighbouring ones into extents. Only the last chunk may be shorter
- * than the smallest chunk of the cutter.
- * @throws TypeError for a chunk that the cutter cannot produce, and CONTENT_TOO_LARGE if the image exceeds 16 TiB or
+ * than the smallest chunk of the chunker.
+ * @throws TypeError for a chunk that the chunker cannot produce, and CONTENT_TOO_LARGE if the image exceeds 16 TiB or
  * the limits of a manifest
  */
 export interface ManifestBuilder {
@@ -41,11 +41,11 @@ export interface ManifestBuilder {
 }
 
 export function createManifestBuilder(options: {
-  readonly domain: Domain;
-  readonly cutter: CutterSpec;
+  readonly dedupScope: DedupScope;
+  readonly chunker: ChunkerSpec;
   readonly hash?: ImageHash | undefined;
 }): ManifestBuilder {
-  const { cutter } = options;
+  const { chunker } = options;
   const columns = createColumns();
   const packs: PackId[] = [];
   const packIndex = new Map<PackId, number>();
@@ -54,7 +54,7 @@ export function createManifestBuilder(options: {
   let hasEnded = false;
 
   // All checks come before the first change, so a rejected call changes nothing.
-  const checkRoom = (length: number): void => {
+  const checkSpace = (length: number): void => {
     if (hasEnded) throw new TypeError(`the chunk before byte ${imageBytes} is too short to be followed by another`);
     if (imageBytes + length > limits.maxImageBytes) throw tooLarge('bytes', imageBytes + length, limits.maxImageBytes);
   };
@@ -62,9 +62,9 @@ export function createManifestBuilder(options: {
     const areIntegers = Number.isInteger(firstChunk) && Number.isInteger(chunkCount) && Number.isInteger(length);
     if (!areIntegers || chunkCount < 1)
       throw new TypeError(`not a run: ${chunkCount} chunks from ${firstChunk}, ${length} bytes`);
-    const problem = extentProblem(cutter, { firstChunk, chunkCount, length, isLast: true });
-    if (problem !== undefined) throw new TypeError(`a run of ${cutter.name} ${problem}`);
-    checkRoom(length);
+    const problem = extentProblem(chunker, { firstChunk, chunkCount, length, isLast: true });
+    if (problem !== undefined) throw new TypeError(`a run of ${chunker.name} ${problem}`);
+    checkSpace(length);
     const index = packIndex.get(pack) ?? packs.length;
     if (index >= limits.maxManifestPacks) throw tooLarge('packs', index + 1, limits.maxManifestPacks);
     columns.append(imageBytes, index, firstChunk, chunkCount);
@@ -72,22 +72,22 @@ export function createManifestBuilder(options: {
       packs.push(pack);
       packIndex.set(pack, index);
     }
-    hasEnded = isShort(cutter, length / chunkCount, false);
+    hasEnded = isShort(chunker, length / chunkCount, false);
     imageBytes += length;
   };
 
   return {
     addZeros(length) {
       if (!Number.isSafeInteger(length) || length < 1) throw new TypeError(`not a run of zeros: ${length} bytes`);
-      checkRoom(length);
+      checkSpace(length);
       columns.append(imageBytes, ZEROS, 0, 0);
-      hasEnded = isShort(cutter, length, true);
+      hasEnded = isShort(chunker, length, true);
       imageBytes += length;
     },
     addChunk: (pack, firstChunk, length) => addChunks(pack, { firstChunk, chunkCount: 1, length }),
     addChunks,
     addSecret(pack, secret) {
-      if (options.domain === publicDomain)
+      if (options.dedupScope === publicScope)
         throw new TypeError('a public image is made of public packs, without secrets');
       if (packLocator(secret) !== pack) throw new TypeError(`this is not the secret of pack ${pack}`);
       knownSecrets.set(pack, new Uint8Array(secret));
@@ -102,7 +102,15 @@ export function createManifestBuilder(options: {
         const secret = knownSecrets.get(pack);
         if (secret) secrets.set(pack, secret);
       }
-      const unnamed = { imageBytes, domain: options.domain, cutter, hash, packs: [...packs], secrets, extents };
+      const unnamed = {
+        imageBytes,
+        dedupScope: options.dedupScope,
+        chunker,
+        hash,
+        packs: [...packs],
+        secrets,
+        extents,
+      };
       return { id: manifestIdFrom(digestOf(encodeManifest(unnamed))), ...unnamed };
     },
   };

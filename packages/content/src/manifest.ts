@@ -1,17 +1,17 @@
 import { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 import { ContentError, limits } from './limits.ts';
-import { cdc64k, fixed64k, isFixed } from './cutter.ts';
-import type { CutterSpec } from './cutter.ts';
+import { cdc64k, fixed64k, isFixed } from './chunker.ts';
+import type { ChunkerSpec } from './chunker.ts';
 import { digestOf } from './digest.ts';
 import { extentProblem, ZEROS } from './extents.ts';
-import { domain as checkedDomain, idBytes, manifestIdFrom, packIdFrom, publicDomain } from './ids.ts';
-import type { ManifestId, PackId, Domain } from './ids.ts';
+import { dedupScope as checkedScope, idBytes, manifestIdFrom, packIdFrom, publicScope } from './ids.ts';
+import type { ManifestId, PackId, DedupScope } from './ids.ts';
 import { readImageHash, writeImageHash } from './image-key.ts';
 import { packLocator } from './pack-secret.ts';
 import type { ImageHash } from './image-key.ts';
 
 // An extent begins with a tag. For zeros the length follows. For chunks these fields follow: the distance from the last
-// chunk used in this pack, the number of chunks minus one and, if the cutter does not fix it, the length. Most extents
+// chunk used in this pack, the number of chunks minus one and, if the chunker does not fix it, the length. Most extents
 // need 3 bytes (FORMAT.md).
 const MAGIC = 'QMF1';
 /** A manifest with at least one private pack, which is listed with its secret. */
@@ -23,18 +23,18 @@ const TAG_NEXT_PACK = 1;
 const TAG_FIRST_KNOWN_PACK = 2;
 const MIN_EXTENT_BYTES = 2;
 
-const CUTTERS: readonly { readonly code: number; readonly spec: CutterSpec }[] = [
+const CHUNKERS: readonly { readonly code: number; readonly spec: ChunkerSpec }[] = [
   { code: 1, spec: fixed64k },
   { code: 2, spec: cdc64k },
 ];
 
 /** The canonical bytes, whose BLAKE3 digest is the manifest's id. Takes manifests from the builder or the decoder. */
 export function encodeManifest(manifest: Omit<Manifest, 'id'>): Uint8Array {
-  const { cutter, extents, packs, secrets, imageBytes } = manifest;
+  const { chunker, extents, packs, secrets, imageBytes } = manifest;
   const writer = new ByteWriter(256 + packs.length * (limits.digestBytes + 1) + extents.count * 4);
   writer.magic(secrets.size > 0 ? PRIVATE_MAGIC : MAGIC);
-  writer.text(manifest.domain);
-  writeCutter(writer, cutter);
+  writer.text(manifest.dedupScope);
+  writeChunker(writer, chunker);
   writer.varint(imageBytes);
   writeImageHash(writer, manifest.hash);
   writer.varint(packs.length);
@@ -44,7 +44,7 @@ export function encodeManifest(manifest: Omit<Manifest, 'id'>): Uint8Array {
     writer.raw(secret ?? idBytes(pack));
   }
   writer.varint(extents.count);
-  const unit = isFixed(cutter) ? cutter.maxBytes : 1;
+  const unit = isFixed(chunker) ? chunker.maxBytes : 1;
   const nextChunks = new Uint16Array(packs.length);
   let usedPacks = 0;
   for (let i = 0; i < extents.count; i += 1) {
@@ -84,15 +84,15 @@ export function decodeManifest(bytes: Uint8Array, expectedId?: ManifestId): Mani
   const isPrivate = Buffer.from(bytes.subarray(0, PRIVATE_MAGIC.length)).toString('latin1') === PRIVATE_MAGIC;
   reader.magic(isPrivate ? PRIVATE_MAGIC : MAGIC);
   const text = reader.text();
-  const domain = reader.checked(() => checkedDomain(text));
-  if (isPrivate && domain === publicDomain) throw reader.malformed('is public, but has private packs');
-  const cutter = readCutter(reader);
+  const dedupScope = reader.checked(() => checkedScope(text));
+  if (isPrivate && dedupScope === publicScope) throw reader.malformed('is public, but has private packs');
+  const chunker = readChunker(reader);
   const imageBytes = readImageBytes(reader);
   const hash = readImageHash(reader);
   const { packs, secrets } = readPacks(reader, isPrivate);
-  const extents = readExtents(reader, { cutter, imageBytes, packCount: packs.length });
+  const extents = readExtents(reader, { chunker, imageBytes, packCount: packs.length });
   reader.end();
-  return { id, imageBytes, domain, cutter, hash, packs, secrets, extents };
+  return { id, imageBytes, dedupScope, chunker, hash, packs, secrets, extents };
 }
 
 export function readImageBytes(reader: ByteReader): number {
@@ -107,31 +107,31 @@ export function readImageBytes(reader: ByteReader): number {
   );
 }
 
-function writeCutter(writer: ByteWriter, cutter: CutterSpec): void {
-  const known = CUTTERS.find(({ spec }) => isSameCutter(spec, cutter));
-  if (!known) throw new TypeError(`not a cutter of this format: ${JSON.stringify(cutter)}`);
+function writeChunker(writer: ByteWriter, chunker: ChunkerSpec): void {
+  const known = CHUNKERS.find(({ spec }) => isSameChunker(spec, chunker));
+  if (!known) throw new TypeError(`not a chunker of this format: ${JSON.stringify(chunker)}`);
   writer.u8(known.code);
-  writer.varint(cutter.minBytes);
-  writer.varint(cutter.meanBytes);
-  writer.varint(cutter.maxBytes);
+  writer.varint(chunker.minBytes);
+  writer.varint(chunker.meanBytes);
+  writer.varint(chunker.maxBytes);
 }
 
-function readCutter(reader: ByteReader): CutterSpec {
+function readChunker(reader: ByteReader): ChunkerSpec {
   const code = reader.u8();
-  const known = CUTTERS.find((candidate) => candidate.code === code);
-  if (!known) throw reader.malformed(`has the unknown cutter ${code}`);
+  const known = CHUNKERS.find((candidate) => candidate.code === code);
+  if (!known) throw reader.malformed(`has the unknown chunker ${code}`);
   const spec = {
     name: known.spec.name,
     minBytes: reader.varint(),
     meanBytes: reader.varint(),
     maxBytes: reader.varint(),
   };
-  if (!isSameCutter(spec, known.spec))
+  if (!isSameChunker(spec, known.spec))
     throw reader.malformed(`has other parameters for ${spec.name} than this version`);
   return known.spec;
 }
 
-function isSameCutter(a: CutterSpec, b: CutterSpec): boolean {
+function isSameChunker(a: ChunkerSpec, b: ChunkerSpec): boolean {
   return a.name === b.name && a.minBytes === b.minBytes && a.meanBytes === b.meanBytes && a.maxBytes === b.maxBytes;
 }
 
@@ -154,16 +154,16 @@ function readPacks(reader: ByteReader, isPrivate: boolean): Pick<Manifest, 'pack
 
 function readExtents(
   reader: ByteReader,
-  image: { readonly cutter: CutterSpec; readonly imageBytes: number; readonly packCount: number },
+  image: { readonly chunker: ChunkerSpec; readonly imageBytes: number; readonly packCount: number },
 ): ExtentTable {
-  const { cutter, imageBytes, packCount } = image;
+  const { chunker, imageBytes, packCount } = image;
   const count = reader.count('extents', limits.maxManifestExtents, MIN_EXTENT_BYTES);
   const offsets = new Float64Array(count + 1);
   const packs = new Int32Array(count);
   const firstChunks = new Uint16Array(count);
   const chunkCounts = new Uint16Array(count);
   const nextChunks = new Uint16Array(packCount);
-  const unit = isFixed(cutter) ? cutter.maxBytes : 1;
+  const unit = isFixed(chunker) ? chunker.maxBytes : 1;
   let usedPacks = 0;
   let offset = 0;
   for (let i = 0; i < count; i += 1) {
@@ -185,7 +185,7 @@ function readExtents(
       length = unit === 1 ? reader.varint() : Math.min(chunkCount * unit, left);
       if (length > left) throw reader.malformed(`has an extent over the image's end (${imageBytes})`);
     }
-    const problem = extentProblem(cutter, { firstChunk, chunkCount, length, isLast: length === left });
+    const problem = extentProblem(chunker, { firstChunk, chunkCount, length, isLast: length === left });
     if (problem !== undefined) throw reader.malformed(`has an extent ${i} that ${problem}`);
     const goesOn = pack === ZEROS || firstChunk === nextChunks[pack];
     if (i > 0 && pack === packs[i - 1] && goesOn)
@@ -219,8 +219,8 @@ export interface Manifest {
   readonly id: ManifestId;
   readonly imageBytes: number;
   /** The domain of the image. Its packs belong to this domain or to `public`. */
-  readonly domain: Domain;
-  readonly cutter: CutterSpec;
+  readonly dedupScope: DedupScope;
+  readonly chunker: ChunkerSpec;
   /** The hash of the whole image, if the ingest computed one. */
   readonly hash: ImageHash | undefined;
   /** Each pack once, in the order in which the extents use them. */

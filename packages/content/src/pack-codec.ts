@@ -1,8 +1,8 @@
 import { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 import { ContentError, limits } from './limits.ts';
 import { digestOf } from './digest.ts';
-import { domain as checkedDomain, packIdFrom, publicDomain } from './ids.ts';
-import type { Domain, PackId } from './ids.ts';
+import { dedupScope as checkedScope, packIdFrom, publicScope } from './ids.ts';
+import type { DedupScope, PackId } from './ids.ts';
 import { chunksPerPieceFor } from './pack-descriptor.ts';
 import type { PackDescriptor } from './pack-descriptor.ts';
 import { packLocator } from './pack-secret.ts';
@@ -25,13 +25,13 @@ const TABLE = 1;
  * @throws ContentError CONTENT_MALFORMED if one digest appears twice
  */
 export function createPackDescriptor(parts: {
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   readonly digests: Uint8Array;
   readonly lengths: ArrayLike<number>;
   readonly salt?: Uint8Array | undefined;
 }): PackDescriptor {
   const { digests, lengths } = parts;
-  checkSalt(parts.domain, parts.salt);
+  checkSalt(parts.dedupScope, parts.salt);
   const count = lengths.length;
   if (count < 1 || count > limits.maxChunksPerPack) {
     throw new TypeError(`a pack has 1 to ${limits.maxChunksPerPack} chunks, not ${count}`);
@@ -48,7 +48,7 @@ export function createPackDescriptor(parts: {
     offsets[i + 1] = (offsets[i] ?? 0) + length;
   }
   const salt = parts.salt && new Uint8Array(parts.salt);
-  const unnamed = { domain: parts.domain, salt, digests: new Uint8Array(digests), offsets, ...shapeOf(count) };
+  const unnamed = { dedupScope: parts.dedupScope, salt, digests: new Uint8Array(digests), offsets, ...shapeOf(count) };
   if (hasRepeatedDigest(digests, count)) {
     throw new ContentError('CONTENT_MALFORMED', 'a pack holds each chunk once, and these digests name one twice');
   }
@@ -61,7 +61,7 @@ export function encodePackDescriptor(descriptor: Omit<PackDescriptor, 'id' | 'se
   const uniform = isUniform(offsets, chunkCount);
   const writer = new ByteWriter(352 + digests.length + (uniform ? 0 : 3 * chunkCount));
   writer.magic(salt ? PRIVATE_MAGIC : MAGIC);
-  writer.text(descriptor.domain);
+  writer.text(descriptor.dedupScope);
   if (salt) writer.raw(salt);
   writer.u16(chunkCount);
   writer.u8(uniform ? UNIFORM : TABLE);
@@ -90,9 +90,9 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   const reader = new ByteReader(bytes, 'pack descriptor');
   reader.magic(isPrivate ? magic : MAGIC);
   const text = reader.text();
-  const domain = reader.checked(() => checkedDomain(text));
-  if (isPrivate && domain === publicDomain) throw reader.malformed('has a salt although it is public');
-  if (!isPrivate && domain !== publicDomain) throw reader.malformed('has no salt although it is private');
+  const dedupScope = reader.checked(() => checkedScope(text));
+  if (isPrivate && dedupScope === publicScope) throw reader.malformed('has a salt although it is public');
+  if (!isPrivate && dedupScope !== publicScope) throw reader.malformed('has no salt although it is private');
   const salt = isPrivate ? reader.copy(limits.saltBytes) : undefined;
   const count = reader.u16();
   if (count < 1 || count > limits.maxChunksPerPack) {
@@ -107,7 +107,7 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   const offsets = readOffsets(reader, count, mode);
   const digests = reader.copy(count * limits.digestBytes);
   if (hasRepeatedDigest(digests, count)) throw reader.malformed('names one chunk twice');
-  return { id, secret, domain, salt, digests, offsets, ...shapeOf(count) };
+  return { id, secret, dedupScope, salt, digests, offsets, ...shapeOf(count) };
 }
 
 function namesOf(encoded: Uint8Array, isPrivate: boolean): Pick<PackDescriptor, 'id' | 'secret'> {
@@ -116,11 +116,13 @@ function namesOf(encoded: Uint8Array, isPrivate: boolean): Pick<PackDescriptor, 
   return { id: packIdFrom(digest), secret: undefined };
 }
 
-function checkSalt(domain: Domain, salt: Uint8Array | undefined): void {
-  if (domain === publicDomain) {
+function checkSalt(dedupScope: DedupScope, salt: Uint8Array | undefined): void {
+  if (dedupScope === publicScope) {
     if (salt) throw new TypeError('a public pack must not have a salt');
   } else if (salt?.length !== limits.saltBytes) {
-    throw new TypeError(`a pack of ${domain} has a salt of ${limits.saltBytes} bytes, not ${salt?.length ?? 'none'}`);
+    throw new TypeError(
+      `a pack of ${dedupScope} has a salt of ${limits.saltBytes} bytes, not ${salt?.length ?? 'none'}`,
+    );
   }
 }
 

@@ -1,6 +1,6 @@
 import { chunksOf } from './chunk-set.ts';
 import type { ChunkSet } from './chunk-set.ts';
-import type { Domain, PackId } from './ids.ts';
+import type { DedupScope, PackId } from './ids.ts';
 import { limits } from './limits.ts';
 
 /**
@@ -10,7 +10,7 @@ import { limits } from './limits.ts';
  */
 export interface PackDescriptor {
   readonly id: PackId;
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   /** Random-looking bytes that make the id of a private pack unguessable. Undefined for a public pack. */
   readonly salt: Uint8Array | undefined;
   /**

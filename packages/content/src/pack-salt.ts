@@ -5,7 +5,7 @@
  * descriptor with the digest of a guessed block, and watch whether the receiver still asks for that block.
  */
 import { digestEquals, digestOf } from './digest.ts';
-import type { Domain, ImageRef } from './ids.ts';
+import type { DedupScope, ImageRef } from './ids.ts';
 import type { Signer } from './signature.ts';
 import { limits } from './limits.ts';
 import type { PackDescriptor } from './pack-descriptor.ts';
@@ -18,9 +18,9 @@ const MAX_SOURCES = (limits.saltBytes - limits.digestBytes) / PROOF_BYTES;
 /** The value from which a signer derives the salts of one image. The signature and the seed are never sent. */
 export async function saltSeed(
   signer: Pick<Signer, 'sign'>,
-  { domain, ref }: { readonly domain: Domain; readonly ref: ImageRef },
+  { dedupScope, ref }: { readonly dedupScope: DedupScope; readonly ref: ImageRef },
 ): Promise<Uint8Array> {
-  return digestOf(await signer.sign(Buffer.concat([SEED_CONTEXT, Buffer.from(`${domain}\0${ref}`)])));
+  return digestOf(await signer.sign(Buffer.concat([SEED_CONTEXT, Buffer.from(`${dedupScope}\0${ref}`)])));
 }
 
 /**

@@ -1,9 +1,9 @@
 import fc from 'fast-check';
-import { cdc64k, fixed64k } from '../src/cutter.ts';
-import type { CutterSpec } from '../src/cutter.ts';
+import { cdc64k, fixed64k } from '../src/chunker.ts';
+import type { ChunkerSpec } from '../src/chunker.ts';
 import { digestOf } from '../src/digest.ts';
-import { domain, imageRef, manifestIdFrom, publicDomain } from '../src/ids.ts';
-import type { Domain, PackId } from '../src/ids.ts';
+import { dedupScope, imageRef, manifestIdFrom, publicScope } from '../src/ids.ts';
+import type { DedupScope, PackId } from '../src/ids.ts';
 import type { ImageHash } from '../src/image-key.ts';
 import type { ImageRecordFields } from '../src/image-record.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
@@ -11,9 +11,9 @@ import type { Manifest } from '../src/manifest.ts';
 import { createPackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
 
-export const anyDomain: fc.Arbitrary<Domain> = fc.oneof(
-  fc.constant(publicDomain),
-  fc.stringMatching(/^[A-Za-z0-9_-]{1,80}$/).map((id) => domain(`project:${id}`)),
+export const anyScope: fc.Arbitrary<DedupScope> = fc.oneof(
+  fc.constant(publicScope),
+  fc.stringMatching(/^[A-Za-z0-9_-]{1,80}$/).map((id) => dedupScope(`project:${id}`)),
 );
 
 export const anyHash: fc.Arbitrary<ImageHash | undefined> = fc.option(
@@ -51,12 +51,12 @@ const anyLengths: fc.Arbitrary<number[]> = fc.oneof(
 
 /** A public pack, or that of a project. */
 export const anyDescriptor: fc.Arbitrary<PackDescriptor> = fc
-  .record({ domain: anyDomain, lengths: anyLengths, seed: fc.nat() })
-  .map(({ domain: owner, lengths, seed }) => packOf(owner, lengths, seed));
+  .record({ dedupScope: anyScope, lengths: anyLengths, seed: fc.nat() })
+  .map(({ dedupScope: owner, lengths, seed }) => packOf(owner, lengths, seed));
 
-function packOf(owner: Domain, lengths: readonly number[], seed: number): PackDescriptor {
-  const salt = owner === publicDomain ? undefined : Buffer.alloc(256, `salt ${seed % 3}`);
-  return createPackDescriptor({ domain: owner, lengths, digests: digests(lengths.length, seed), salt });
+function packOf(owner: DedupScope, lengths: readonly number[], seed: number): PackDescriptor {
+  const salt = owner === publicScope ? undefined : Buffer.alloc(256, `salt ${seed % 3}`);
+  return createPackDescriptor({ dedupScope: owner, lengths, digests: digests(lengths.length, seed), salt });
 }
 
 /** A manifest and the packs it fits. */
@@ -67,25 +67,25 @@ export interface Fitting {
 
 export const anyFitting: fc.Arbitrary<Fitting> = fc
   .record({
-    cutter: fc.constantFrom(fixed64k, cdc64k),
-    owner: anyDomain,
+    chunker: fc.constantFrom(fixed64k, cdc64k),
+    owner: anyScope,
     hash: anyHash,
     packChunks: fc.array(fc.integer({ min: 1, max: 24 }), { minLength: 1, maxLength: 4 }),
     salt: fc.nat(),
     steps: fc.array(fc.tuple(fc.nat(5), fc.nat(), fc.nat(6)), { maxLength: 40 }),
     lastBytes: fc.option(fc.integer({ min: 1, max: 16383 })),
   })
-  .map(({ cutter, owner, hash, packChunks, salt, steps, lastBytes }) => {
+  .map(({ chunker, owner, hash, packChunks, salt, steps, lastBytes }) => {
     const packs = packChunks.map((count, index) => {
-      const lengths = Array.from({ length: count }, (_, i) => lengthOf(cutter, salt + index * 31 + i * 7));
+      const lengths = Array.from({ length: count }, (_, i) => lengthOf(chunker, salt + index * 31 + i * 7));
       if (lastBytes !== null) lengths.push(lastBytes);
-      return packOf(index % 2 === 0 ? publicDomain : owner, lengths, salt + index);
+      return packOf(index % 2 === 0 ? publicScope : owner, lengths, salt + index);
     });
-    const builder = createManifestBuilder({ domain: owner, cutter });
+    const builder = createManifestBuilder({ dedupScope: owner, chunker });
     for (const { id, secret } of packs) if (secret) builder.addSecret(id, secret);
     for (const [kind, pick, run] of steps) {
       const pack = packs[kind % packs.length] as PackDescriptor;
-      if (kind === 5) builder.addZeros((run + 1) * (cutter === fixed64k ? 65536 : 20000 + (pick % 1000)));
+      if (kind === 5) builder.addZeros((run + 1) * (chunker === fixed64k ? 65536 : 20000 + (pick % 1000)));
       else addRun(builder, pack, pick % (packChunks[kind % packs.length] ?? 1), run + 1, lastBytes !== null);
     }
     const first = packs[0] as PackDescriptor;
@@ -96,8 +96,8 @@ export const anyFitting: fc.Arbitrary<Fitting> = fc
     };
   });
 
-function lengthOf(cutter: CutterSpec, seed: number): number {
-  return cutter.minBytes + ((seed * 7919) % (cutter.maxBytes - cutter.minBytes + 1));
+function lengthOf(chunker: ChunkerSpec, seed: number): number {
+  return chunker.minBytes + ((seed * 7919) % (chunker.maxBytes - chunker.minBytes + 1));
 }
 
 function addRun(
@@ -118,7 +118,7 @@ export const anyRecordFields: fc.Arbitrary<ImageRecordFields> = fc.record({
     .string({ unit: 'binary', minLength: 1, maxLength: 60 })
     .filter((text) => !/\p{Cc}/u.test(text))
     .map((text) => imageRef(text)),
-  domain: anyDomain,
+  dedupScope: anyScope,
   imageBytes: fc.integer({ min: 0, max: 2 ** 44 }),
   hash: anyHash,
   manifest: fc.uint8Array({ minLength: 32, maxLength: 32 }).map((bytes) => manifestIdFrom(bytes)),

@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { chunksOf } from '../src/chunk-set.ts';
-import { cdc64k, fixed64k } from '../src/cutter.ts';
+import { cdc64k, fixed64k } from '../src/chunker.ts';
 import { chunkNeeds } from '../src/chunk-needs.ts';
-import { domain, publicDomain } from '../src/ids.ts';
-import type { Domain } from '../src/ids.ts';
+import { dedupScope, publicScope } from '../src/ids.ts';
+import type { DedupScope } from '../src/ids.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
 import { createPackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
@@ -13,12 +13,12 @@ import { extentsOf } from './conformance/extents-of.ts';
 import { refusal } from './hostile.ts';
 
 const one = 65536;
-const pack = (lengths: number[], owner: Domain = publicDomain): PackDescriptor =>
+const pack = (lengths: number[], owner: DedupScope = publicScope): PackDescriptor =>
   createPackDescriptor({
-    domain: owner,
+    dedupScope: owner,
     lengths,
     digests: digests(lengths.length),
-    salt: owner === publicDomain ? undefined : new Uint8Array(256),
+    salt: owner === publicScope ? undefined : new Uint8Array(256),
   });
 
 describe('the extents of any manifest', () => {
@@ -54,48 +54,54 @@ describe('the extents of any manifest', () => {
 });
 
 describe('a manifest that does not fit its packs', () => {
-  const needsOf = (owner: Domain, given: PackDescriptor, chunk: number, length: number, cutter = fixed64k): unknown => {
-    const builder = createManifestBuilder({ domain: owner, cutter });
-    if (given.secret && owner !== publicDomain) builder.addSecret(given.id, given.secret);
+  const needsOf = (
+    owner: DedupScope,
+    given: PackDescriptor,
+    chunk: number,
+    length: number,
+    chunker = fixed64k,
+  ): unknown => {
+    const builder = createManifestBuilder({ dedupScope: owner, chunker });
+    if (given.secret && owner !== publicScope) builder.addSecret(given.id, given.secret);
     builder.addChunk(given.id, chunk, length);
     return chunkNeeds(builder.build(), () => given);
   };
-  const project = domain('project:p');
+  const project = dedupScope('project:p');
 
   test("is refused for a chunk after the pack's last", () => {
-    expect(refusal(() => needsOf(publicDomain, pack([one]), 1, one))).toBe('CONTENT_MALFORMED');
+    expect(refusal(() => needsOf(publicScope, pack([one]), 1, one))).toBe('CONTENT_MALFORMED');
   });
 
   test('is refused for a length that the chunks do not add up to', () => {
-    expect(refusal(() => needsOf(publicDomain, pack([one]), 0, one - 1))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => needsOf(publicDomain, pack([one - 1]), 0, one))).toBe('CONTENT_MALFORMED');
+    expect(refusal(() => needsOf(publicScope, pack([one]), 0, one - 1))).toBe('CONTENT_MALFORMED');
+    expect(refusal(() => needsOf(publicScope, pack([one - 1]), 0, one))).toBe('CONTENT_MALFORMED');
   });
 
-  test('is refused for chunks that its cutter does not make, although they add up', () => {
+  test('is refused for chunks that its chunker does not make, although they add up', () => {
     const odd = pack([one - 1, one + 1, one]);
-    const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (const chunk of [0, 1, 2]) builder.addChunk(odd.id, chunk, one);
     expect(refusal(() => chunkNeeds(builder.build(), () => odd))).toBe('CONTENT_MALFORMED');
   });
 
   test("is refused for a short chunk that is not the image's last", () => {
     const short = pack([100, 30000]);
-    const builder = createManifestBuilder({ domain: publicDomain, cutter: cdc64k });
+    const builder = createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k });
     builder.addChunk(short.id, 0, 16384);
     builder.addChunk(short.id, 1, 13716);
     expect(refusal(() => chunkNeeds(builder.build(), () => short))).toBe('CONTENT_MALFORMED');
   });
 
   test('is refused for a pack of another project, not for a public one', () => {
-    expect(refusal(() => needsOf(project, pack([one], domain('project:q')), 0, one))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => needsOf(publicDomain, pack([one], project), 0, one))).toBe('CONTENT_MALFORMED');
+    expect(refusal(() => needsOf(project, pack([one], dedupScope('project:q')), 0, one))).toBe('CONTENT_MALFORMED');
+    expect(refusal(() => needsOf(publicScope, pack([one], project), 0, one))).toBe('CONTENT_MALFORMED');
     expect(needsOf(project, pack([one], project), 0, one)).toBeInstanceOf(Map);
     expect(needsOf(project, pack([one]), 0, one)).toBeInstanceOf(Map);
   });
 
   test('is refused if it names a private pack only by its public locator', () => {
     const ours = pack([one], project);
-    const builder = createManifestBuilder({ domain: project, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: project, chunker: fixed64k });
     builder.addChunk(ours.id, 0, one);
     expect(refusal(() => chunkNeeds(builder.build(), () => ours))).toBe('CONTENT_MALFORMED');
     builder.addSecret(ours.id, ours.secret as Uint8Array);
@@ -103,7 +109,7 @@ describe('a manifest that does not fit its packs', () => {
   });
 
   test('is a mistake of the caller when the descriptor is that of another pack', () => {
-    const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     builder.addChunk(pack([one]).id, 0, one);
     expect(() => chunkNeeds(builder.build(), () => pack([one, 1]))).toThrow(TypeError);
   });

@@ -3,10 +3,10 @@ import { createPrivateKey, sign } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { cdc64k, fixed64k, createCutter, GEAR } from '../src/cutter.ts';
+import { cdc64k, fixed64k, createChunker, GEAR } from '../src/chunker.ts';
 import { digestHex, digestOf } from '../src/digest.ts';
 import { chunkNeeds } from '../src/chunk-needs.ts';
-import { domain, imageRef, packId, publicDomain } from '../src/ids.ts';
+import { dedupScope, imageRef, packId, publicScope } from '../src/ids.ts';
 import { decodeImageRecord, encodeImageRecord, signImageRecord, verifyImageRecord } from '../src/image-record.ts';
 import { encodeImageKey, imageLocator } from '../src/image-key.ts';
 import { deriveImageSecret, makeImageProof } from '../src/image-secret.ts';
@@ -35,22 +35,22 @@ const wrapped = (bytes: Uint8Array): string =>
       .match(/.{1,64}/g) ?? []
   ).join('\n');
 
-function packOf(owner: ReturnType<typeof domain>, chunks: readonly Uint8Array[]): PackDescriptor {
+function packOf(owner: ReturnType<typeof dedupScope>, chunks: readonly Uint8Array[]): PackDescriptor {
   return createPackDescriptor({
-    domain: owner,
+    dedupScope: owner,
     digests: Buffer.concat(chunks.map((chunk) => digestOf(chunk))),
     lengths: chunks.map((chunk) => chunk.length),
-    salt: owner === publicDomain ? undefined : new Uint8Array(256).fill(0x5a),
+    salt: owner === publicScope ? undefined : new Uint8Array(256).fill(0x5a),
   });
 }
 
-const project = domain('project:p1');
-const uniform = packOf(publicDomain, [new Uint8Array(65536).fill(1), Buffer.from('quarry')]);
+const project = dedupScope('project:p1');
+const uniform = packOf(publicScope, [new Uint8Array(65536).fill(1), Buffer.from('quarry')]);
 const table = packOf(project, [new Uint8Array(16384).fill(2), new Uint8Array(16385).fill(3), Buffer.from('end')]);
 const descriptorOf = (id: string): PackDescriptor => (id === uniform.id ? uniform : table);
 
 function fixedManifest(): Manifest {
-  const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+  const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
   builder.addZeros(131072);
   builder.addChunk(uniform.id, 0, 65536);
   builder.addChunk(uniform.id, 0, 65536);
@@ -59,7 +59,7 @@ function fixedManifest(): Manifest {
 }
 
 function contentManifest(): Manifest {
-  const builder = createManifestBuilder({ domain: project, cutter: cdc64k });
+  const builder = createManifestBuilder({ dedupScope: project, chunker: cdc64k });
   if (table.secret) builder.addSecret(table.id, table.secret);
   builder.addChunk(table.id, 1, 16385);
   builder.addChunk(uniform.id, 0, 65536);
@@ -88,7 +88,7 @@ describe('FORMAT.md', () => {
     expect(Object.fromEntries(rows)).toEqual({ ...limits });
   });
 
-  test('names the parameters of both cutters', () => {
+  test('names the parameters of both chunkers', () => {
     expect(page).toContain(`${fixed64k.minBytes} ${fixed64k.meanBytes} ${fixed64k.maxBytes}`);
     expect(page).toContain(`${cdc64k.minBytes} ${cdc64k.meanBytes} ${cdc64k.maxBytes}`);
     expect([cdc64k.minBytes, cdc64k.meanBytes, cdc64k.maxBytes]).toEqual([
@@ -107,8 +107,8 @@ describe('FORMAT.md', () => {
     const words = [...GEAR.subarray(0, 8), GEAR[255] ?? 0].map((word) => (word >>> 0).toString(16).padStart(8, '0'));
     expect(example('gear')).toBe(words.join(' '));
     const numbered = Array.from({ length: 32768 }, (_, i) => digestOf(new Uint8Array(Uint32Array.of(i).buffer)));
-    const cutter = createCutter(cdc64k);
-    const chunks = [...cutter.push(Buffer.concat(numbered)), ...cutter.end()];
+    const chunker = createChunker(cdc64k);
+    const chunks = [...chunker.push(Buffer.concat(numbered)), ...chunker.end()];
     expect(example('cuts')).toBe(chunks.map((chunk) => chunk.length).join(' '));
   });
 
@@ -146,7 +146,7 @@ describe('FORMAT.md', () => {
     const record = await signImageRecord(
       {
         ref: imageRef('debian-13'),
-        domain: publicDomain,
+        dedupScope: publicScope,
         imageBytes: manifest.imageBytes,
         hash: undefined,
         manifest: manifest.id,
@@ -190,16 +190,16 @@ describe('FORMAT.md', () => {
   });
 
   test('is right that digests, lengths and extents take 0.05 % of an image', () => {
-    for (const [cutter, length] of [
+    for (const [chunker, length] of [
       [fixed64k, 65536],
       [cdc64k, 75000],
     ] as const) {
-      const builder = createManifestBuilder({ domain: publicDomain, cutter });
+      const builder = createManifestBuilder({ dedupScope: publicScope, chunker });
       let bytes = 0;
       for (let pack = 0; pack < 4; pack += 1) {
         const digests = Buffer.concat(Array.from({ length: 4096 }, (_, i) => digestOf(Buffer.from(`${pack} ${i}`))));
         const lengths = Array<number>(4096).fill(length);
-        const descriptor = createPackDescriptor({ domain: publicDomain, digests, lengths });
+        const descriptor = createPackDescriptor({ dedupScope: publicScope, digests, lengths });
         bytes += encodePackDescriptor(descriptor).length;
         for (let chunk = 0; chunk < 4096; chunk += 1) builder.addChunk(descriptor.id, chunk, length);
       }

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { domain, idBytes, imageRef, manifestId, manifestIdFrom, packId, packIdFrom } from '../src/ids.ts';
+import { dedupScope, idBytes, imageRef, manifestId, manifestIdFrom, packId, packIdFrom } from '../src/ids.ts';
 import { refusal } from './hostile.ts';
 
 describe('an id', () => {
@@ -26,7 +26,7 @@ describe('an id', () => {
 
 describe('a domain', () => {
   test.for(['public', 'project:a', `project:${'x'.repeat(80)}`, 'project:0b-_A'])('may be %s', (text) => {
-    expect(domain(text)).toBe(text);
+    expect(dedupScope(text)).toBe(text);
   });
 
   test.for([
@@ -39,7 +39,7 @@ describe('a domain', () => {
     'project:a\n',
     'other:a',
   ])('is not %j', (text) => {
-    expect(refusal(() => domain(text))).toBe('CONTENT_BAD_NAME');
+    expect(refusal(() => dedupScope(text))).toBe('CONTENT_BAD_NAME');
   });
 });
 

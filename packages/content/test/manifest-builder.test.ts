@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { cdc64k, fixed64k } from '../src/cutter.ts';
-import { publicDomain } from '../src/ids.ts';
+import { cdc64k, fixed64k } from '../src/chunker.ts';
+import { publicScope } from '../src/ids.ts';
 import type { PackId } from '../src/ids.ts';
 import { limits } from '../src/limits.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
@@ -11,8 +11,8 @@ import { refusal } from './hostile.ts';
 
 const [packA, packB] = ['aa'.repeat(32) as PackId, 'bb'.repeat(32) as PackId];
 const one = 65536;
-const fixed = (): ManifestBuilder => createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
-const byContent = (): ManifestBuilder => createManifestBuilder({ domain: publicDomain, cutter: cdc64k });
+const fixed = (): ManifestBuilder => createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
+const byContent = (): ManifestBuilder => createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k });
 
 describe('the manifest builder', () => {
   test('merges zeros with zeros and a chunk with the one before it in its pack', () => {
@@ -56,7 +56,7 @@ describe('the manifest builder', () => {
 
   test('takes the hash at the start or at the end', () => {
     const hash = { algorithm: 'sha512', value: '0f'.repeat(64) } as const;
-    const early = createManifestBuilder({ domain: publicDomain, cutter: fixed64k, hash }).build();
+    const early = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k, hash }).build();
     expect(early).toEqual(fixed().build({ hash }));
   });
 
@@ -78,7 +78,7 @@ describe('the manifest builder refuses', () => {
       'a chunk after zeros that are not whole chunks',
       (b: ManifestBuilder) => (b.addZeros(one + 1), b.addChunk(packA, 1, one)),
     ],
-    ['a chunk larger than the cutter makes', (b: ManifestBuilder) => b.addChunk(packA, 0, one + 1)],
+    ['a chunk larger than the chunker makes', (b: ManifestBuilder) => b.addChunk(packA, 0, one + 1)],
     ['a chunk of no bytes', (b: ManifestBuilder) => b.addChunk(packA, 0, 0)],
     ['a run of no zeros', (b: ManifestBuilder) => b.addZeros(0)],
     ['a chunk that no pack has', (b: ManifestBuilder) => b.addChunk(packA, 4096, one)],

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { ByteWriter } from '../src/bytes.ts';
-import { cdc64k, fixed64k } from '../src/cutter.ts';
-import { domain, publicDomain } from '../src/ids.ts';
+import { cdc64k, fixed64k } from '../src/chunker.ts';
+import { dedupScope, publicScope } from '../src/ids.ts';
 import type { PackId } from '../src/ids.ts';
 import { limits } from '../src/limits.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
@@ -35,7 +35,7 @@ describe('a manifest', () => {
   });
 
   test('of an image of no bytes has no extents', () => {
-    const empty = createManifestBuilder({ domain: publicDomain, cutter: fixed64k }).build();
+    const empty = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k }).build();
     expect(decodeManifest(encodeManifest(empty), empty.id)).toMatchObject({
       imageBytes: 0,
       packs: [],
@@ -64,7 +64,7 @@ function forged(parts: {
   /** Of the form that names private packs; a project's then. */
   readonly kinds?: readonly number[];
   readonly owner?: string;
-  readonly cutter?: typeof fixed64k;
+  readonly chunker?: typeof fixed64k;
   readonly code?: number;
   readonly imageBytes: number;
   readonly hash?: readonly number[];
@@ -73,12 +73,12 @@ function forged(parts: {
   readonly extents: readonly (readonly number[])[];
   readonly extentCount?: number;
 }): Uint8Array {
-  const { cutter = fixed64k, packs = [], extents, kinds } = parts;
+  const { chunker = fixed64k, packs = [], extents, kinds } = parts;
   const writer = new ByteWriter();
   writer.magic(kinds ? 'QMF3' : 'QMF1');
   writer.text(parts.owner ?? (kinds ? 'project:red' : 'public'));
-  writer.u8(parts.code ?? (cutter.name === 'fixed-64k' ? 1 : 2));
-  for (const bytes of [cutter.minBytes, cutter.meanBytes, cutter.maxBytes]) writer.varint(bytes);
+  writer.u8(parts.code ?? (chunker.name === 'fixed-64k' ? 1 : 2));
+  for (const bytes of [chunker.minBytes, chunker.meanBytes, chunker.maxBytes]) writer.varint(bytes);
   writer.varint(parts.imageBytes);
   writer.raw(Uint8Array.from(parts.hash ?? [0]));
   writer.varint(parts.packCount ?? packs.length);
@@ -115,7 +115,7 @@ test('the hand that forges can write a good one', () => {
 
 describe('a manifest that names private packs', () => {
   const secret = (seed: number): Uint8Array => new Uint8Array(32).fill(seed);
-  const red = domain('project:red');
+  const red = dedupScope('project:red');
 
   test('names them by their secrets, and knows them by their locators', () => {
     const bytes = forged({
@@ -137,7 +137,7 @@ describe('a manifest that names private packs', () => {
   });
 
   test('has the secrets that the builder was told, of the packs that it uses', () => {
-    const builder = createManifestBuilder({ domain: red, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: red, chunker: fixed64k });
     const [used, unused] = [packLocator(secret(1)), packLocator(secret(2))];
     builder.addSecret(unused, secret(2));
     builder.addChunk(packA, 0, one);
@@ -150,14 +150,14 @@ describe('a manifest that names private packs', () => {
   });
 
   test('is built with the right secrets of a project’s packs only', () => {
-    const wrong = createManifestBuilder({ domain: red, cutter: fixed64k });
+    const wrong = createManifestBuilder({ dedupScope: red, chunker: fixed64k });
     expect(() => wrong.addSecret(packA, secret(1))).toThrow(TypeError);
-    const everybodys = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+    const everybodys = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     expect(() => everybodys.addSecret(packLocator(secret(1)), secret(1))).toThrow(TypeError);
   });
 
   test('of a project has the form without secrets where it names none', () => {
-    const builder = createManifestBuilder({ domain: red, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: red, chunker: fixed64k });
     builder.addChunk(packA, 0, one);
     const manifest = builder.build();
     const plain = forged({ owner: 'project:red', imageBytes: one, packs: [packA], extents: [[NEXT, 0, 0]] });
@@ -192,8 +192,8 @@ describe('a manifest is malformed', () => {
         ],
       }),
     ],
-    ['with an unknown cutter', forged({ code: 3, imageBytes: 0, extents: [] })],
-    ['with other parameters than its cutter has', forged({ code: 2, imageBytes: 0, extents: [] })],
+    ['with an unknown chunker', forged({ code: 3, imageBytes: 0, extents: [] })],
+    ['with other parameters than its chunker has', forged({ code: 2, imageBytes: 0, extents: [] })],
     ['with an unknown hash', forged({ imageBytes: 0, hash: [5], extents: [] })],
     [
       'that lists one pack twice',
@@ -277,7 +277,7 @@ describe('a manifest is malformed', () => {
     [
       'that has a short chunk before the end',
       forged({
-        cutter: cdc64k,
+        chunker: cdc64k,
         imageBytes: 20000,
         packs: a,
         extents: [
@@ -289,7 +289,7 @@ describe('a manifest is malformed', () => {
     [
       'that has short zeros before the end',
       forged({
-        cutter: cdc64k,
+        chunker: cdc64k,
         imageBytes: 20000,
         packs: a,
         extents: [
@@ -299,14 +299,14 @@ describe('a manifest is malformed', () => {
       }),
     ],
     [
-      'with chunks larger than the cutter makes',
-      forged({ cutter: cdc64k, imageBytes: 262145, packs: a, extents: [[NEXT, 0, 0, 262145]] }),
+      'with chunks larger than the chunker makes',
+      forged({ chunker: cdc64k, imageBytes: 262145, packs: a, extents: [[NEXT, 0, 0, 262145]] }),
     ],
     [
       'with more chunks than the bytes can be',
-      forged({ cutter: cdc64k, imageBytes: 32768, packs: a, extents: [[NEXT, 0, 2, 32768]] }),
+      forged({ chunker: cdc64k, imageBytes: 32768, packs: a, extents: [[NEXT, 0, 2, 32768]] }),
     ],
-    ['with a chunk of no bytes', forged({ cutter: cdc64k, imageBytes: 0, packs: a, extents: [[NEXT, 0, 0, 0]] })],
+    ['with a chunk of no bytes', forged({ chunker: cdc64k, imageBytes: 0, packs: a, extents: [[NEXT, 0, 0, 0]] })],
   ] as const)('%s', ([, bytes]) => {
     expect(refusal(() => decodeManifest(bytes))).toBe('CONTENT_MALFORMED');
   });
@@ -357,7 +357,7 @@ describe('the size of a manifest', () => {
   });
 
   test('is 3 bytes for each change between a base image and its snapshot', () => {
-    const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (let i = 0; i < 1000; i += 1) {
       builder.addChunk(packA, 4 * i, one);
       builder.addChunk(packA, 4 * i + 1, one);

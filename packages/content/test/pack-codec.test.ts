@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { digestHex, digestOf } from '../src/digest.ts';
-import { domain, publicDomain } from '../src/ids.ts';
+import { dedupScope, publicScope } from '../src/ids.ts';
 import type { PackId } from '../src/ids.ts';
 import { limits } from '../src/limits.ts';
 import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from '../src/pack-codec.ts';
@@ -13,12 +13,12 @@ import { anyDescriptor, bitFlips, damaged, digests, truncations } from './arbitr
 import { allocatedBytes, refusal, unlessRefused } from './hostile.ts';
 
 const pack = (lengths: number[]): PackDescriptor =>
-  createPackDescriptor({ domain: publicDomain, lengths, digests: digests(lengths.length) });
+  createPackDescriptor({ dedupScope: publicScope, lengths, digests: digests(lengths.length) });
 
-const red = domain('project:red');
+const red = dedupScope('project:red');
 const salt = (seed: number): Uint8Array => new Uint8Array(256).fill(seed);
 const privatePack = (seed = 1): PackDescriptor =>
-  createPackDescriptor({ domain: red, lengths: [65536, 3], digests: digests(2), salt: salt(seed) });
+  createPackDescriptor({ dedupScope: red, lengths: [65536, 3], digests: digests(2), salt: salt(seed) });
 
 describe('a pack descriptor', () => {
   test('decodes to what was encoded, under the same id', () => {
@@ -47,9 +47,9 @@ describe('a pack descriptor', () => {
   });
 
   test('of 4,096 chunks fits the limit in the longest form and adds up', () => {
-    const owner = domain(`project:${'x'.repeat(80)}`);
+    const owner = dedupScope(`project:${'x'.repeat(80)}`);
     const lengths = Array<number>(4096).fill(262144);
-    const descriptor = createPackDescriptor({ domain: owner, lengths, digests: digests(4096), salt: salt(1) });
+    const descriptor = createPackDescriptor({ dedupScope: owner, lengths, digests: digests(4096), salt: salt(1) });
     const encoded = encodePackDescriptor(descriptor);
     expect(encoded.length).toBe(limits.maxDescriptorBytes);
     expect(packBytes(decodePackDescriptor(encoded, descriptor.id))).toBe(2 ** 30);
@@ -58,7 +58,7 @@ describe('a pack descriptor', () => {
 
   test('keeps nothing of the buffers it was made from', () => {
     const ours = digests(2);
-    const made = createPackDescriptor({ domain: publicDomain, lengths: [1, 2], digests: ours });
+    const made = createPackDescriptor({ dedupScope: publicScope, lengths: [1, 2], digests: ours });
     const encoded = encodePackDescriptor(made);
     const decoded = decodePackDescriptor(encoded);
     ours.fill(0);
@@ -109,7 +109,7 @@ describe('the descriptor of a project’s pack', () => {
 
   test('keeps nothing of the salt it was made with', () => {
     const given = salt(1);
-    const made = createPackDescriptor({ domain: red, lengths: [1], digests: digests(1), salt: given });
+    const made = createPackDescriptor({ dedupScope: red, lengths: [1], digests: digests(1), salt: given });
     given.fill(9);
     expect(made.salt).toEqual(salt(1));
   });
@@ -180,22 +180,24 @@ describe('making a pack', () => {
     ['a fraction of a byte', [1.5], 1],
     ['fewer digests than lengths', [1, 1], 1],
   ] as const)('of %s is a mistake of the caller', ([, lengths, count]) => {
-    expect(() => createPackDescriptor({ domain: publicDomain, lengths, digests: digests(count) })).toThrow(TypeError);
+    expect(() => createPackDescriptor({ dedupScope: publicScope, lengths, digests: digests(count) })).toThrow(
+      TypeError,
+    );
   });
 
   test.for([
-    ['a public pack with a salt', publicDomain, salt(1)],
+    ['a public pack with a salt', publicScope, salt(1)],
     ['a project’s pack without one', red, undefined],
     ['a project’s pack with a short one', red, salt(1).subarray(1)],
   ] as const)('%s is a mistake of the caller', ([, owner, given]) => {
-    expect(() => createPackDescriptor({ domain: owner, lengths: [1], digests: digests(1), salt: given })).toThrow(
+    expect(() => createPackDescriptor({ dedupScope: owner, lengths: [1], digests: digests(1), salt: given })).toThrow(
       TypeError,
     );
   });
 
   test('that holds one chunk twice is refused', () => {
     const twice = Buffer.concat([digests(1), digests(1)]);
-    expect(refusal(() => createPackDescriptor({ domain: publicDomain, lengths: [1, 1], digests: twice }))).toBe(
+    expect(refusal(() => createPackDescriptor({ dedupScope: publicScope, lengths: [1, 1], digests: twice }))).toBe(
       'CONTENT_MALFORMED',
     );
   });

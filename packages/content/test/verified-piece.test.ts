@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { ContentError } from '../src/limits.ts';
 import { digestOf } from '../src/digest.ts';
-import { publicDomain } from '../src/ids.ts';
+import { publicScope } from '../src/ids.ts';
 import { createPackDescriptor } from '../src/pack-codec.ts';
 import {
   chunkDigest,
@@ -19,7 +19,7 @@ import { refusal } from './hostile.ts';
 // 10 chunks: pieces of 4, 4 and 2.
 const chunks = Array.from({ length: 10 }, (_, i) => createSeededRandom(i).bytes(100 + i));
 const descriptor = createPackDescriptor({
-  domain: publicDomain,
+  dedupScope: publicScope,
   digests: Buffer.concat(chunks.map((chunk) => digestOf(chunk))),
   lengths: chunks.map((chunk) => chunk.length),
 });

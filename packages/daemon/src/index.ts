@@ -2,7 +2,7 @@
  * daemon: the program `quarry`. It connects the other packages. Start at `compose.ts`, and then read one feature.
  * This entry exports only what a client of a running daemon needs.
  *
- * A folder imports only folders above it in this list. `compose.ts` and `catalogue.ts` connect them.
+ * A folder imports only folders above it in this list. `compose.ts` and `catalogs.ts` connect them.
  *   common            errors, state files, timeouts, systemd, the types of control calls
  *   config, metrics   the settings and metrics that belong to no feature
  *   control           the server and client for control calls, the console's port, and the audit log
@@ -16,7 +16,7 @@
  *   program           parses the command line, and runs a daemon as a process
  *
  * The standby: systemd holds the gateway's socket, and gives it to the node and to the standby. The node sends
- * heartbeats, from which the standby decides who accepts connections (`gateway/decide-passing.ts`). Nova reads the
+ * heartbeats, from which the standby decides who accepts connections (`gateway/decide-passthrough.ts`). Nova reads the
  * record of a snapshot before it uploads it, and both requests must reach the same process. So the process that leaves
  * keeps its connections until Nova has paused.
  *

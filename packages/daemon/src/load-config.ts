@@ -2,7 +2,7 @@ import { statfsSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { configKeys, settingOf } from './catalogue.ts';
+import { configKeys, settingOf } from './catalogs.ts';
 import { isReadable, layersOf, readToml } from './config/config-files.ts';
 import { ConfigError } from './config/config.ts';
 import type { Config, ConfigKey } from './config/config.ts';

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, statfsSync, writeFileSync } from 'node:
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import { configKeys, settingOf } from '../src/catalogue.ts';
+import { configKeys, settingOf } from '../src/catalogs.ts';
 import { changedSettings, withSettings } from '../src/config/config.ts';
 import { parseHostAndPort } from '../src/config/value-kind.ts';
 import { loadConfig } from '../src/load-config.ts';

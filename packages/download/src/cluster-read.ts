@@ -7,7 +7,7 @@ import { isDiscarded } from './file/file-packs.ts';
 import type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 import { openImageFile } from './file/image-file.ts';
 import { readDirectly } from './file/read-directly.ts';
-import type { DownloadNumbers } from './options.ts';
+import type { DownloadTuning } from './options.ts';
 import type { ClusterSource } from './resolver.ts';
 import type { FoundManifest } from './resolving/find-image.ts';
 
@@ -15,7 +15,7 @@ export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCo
   readonly image: OriginImage;
   readonly range: ImageRange;
   readonly origin: LimitedOrigin | undefined;
-  readonly numbers: Pick<DownloadNumbers, 'searchMs' | 'retryMs' | 'cutMs' | 'originStallMs'>;
+  readonly tuning: Pick<DownloadTuning, 'searchMs' | 'retryMs' | 'idleTimeoutMs' | 'originStallMs'>;
   /** Called when the fill fails. */
   readonly onChange: () => void;
 }
@@ -42,9 +42,9 @@ export class ClusterRead implements ClusterSource {
   #hasReadOrigin = false;
 
   private constructor(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions) {
-    const { origin: reader, image, numbers } = options;
-    const origin = reader && { reader, image, numbers };
-    this.#file = openImageFile(deps, found, { origin, searchMs: numbers.searchMs });
+    const { origin: reader, image, tuning } = options;
+    const origin = reader && { reader, image, tuning };
+    this.#file = openImageFile(deps, found, { origin, searchMs: tuning.searchMs });
     const { manifest, originPass: pass } = this.#file;
     const descriptorOf = createDescriptorCache(deps, manifest);
     this.origin = pass && {
@@ -123,21 +123,21 @@ export class ClusterRead implements ClusterSource {
   /** Fills again after a failure, with growing pauses, and whenever the cache loses chunks of the image. */
   async #keepFilling(): Promise<void> {
     const { cache, clock } = this.#deps;
-    const { numbers, onChange } = this.#options;
+    const { tuning, onChange } = this.#options;
     const signal = this.#signal;
     let onLoss = (): void => {};
     // The packs of a deleted image stay readable, so they are no loss.
     const isDamaged = (pack: PackId): boolean => this.#file.manifest.packs.includes(pack) && !isDiscarded(cache, pack);
     const stopListening = cache.onAbsent((pack) => isDamaged(pack) && onLoss());
     try {
-      for (let pauseMs = 4 * numbers.retryMs; ; ) {
+      for (let pauseMs = 4 * tuning.retryMs; ; ) {
         const loss = new Promise<void>((resolve) => (onLoss = resolve));
         this.#filling = this.#fillOnce();
         await this.#filling;
         if (this.failure) {
           onChange();
           await clock.sleep(pauseMs, { signal });
-          pauseMs = Math.min(2 * pauseMs, numbers.cutMs);
+          pauseMs = Math.min(2 * pauseMs, tuning.idleTimeoutMs);
         } else await unlessAborted(loss, { signal });
       }
     } finally {

@@ -1,5 +1,5 @@
-import { rawImageRef, imageKeyOf, possibleRawImageKey, publicDomain } from '@quarry/content';
-import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
+import { rawImageRef, imageKeyOf, possibleRawImageKey, publicScope } from '@quarry/content';
+import type { DedupScope, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
 import type { ProgressSource, SignatureWait, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
@@ -7,7 +7,7 @@ import { ClusterRead } from './cluster-read.ts';
 import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
 import { Driver, type DriverDeps } from './driver.ts';
 import type { FetchListener, ImageFileDeps } from './file/file-port.ts';
-import { downloadDefaults, type DownloadNumbers } from './options.ts';
+import { downloadDefaults, type DownloadTuning } from './options.ts';
 import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 import type { ClusterPort } from './resolver.ts';
 
@@ -21,7 +21,7 @@ export interface DownloadDeps
   /** The limit on reads from an origin. A download with an origin needs it. */
   readonly reads?: ImageReads | undefined;
   /** Whether the cache has room for a part of an image of this size, if necessary after eviction. Default: it has. */
-  readonly hasRoom?: ((imageBytes: number) => Promise<boolean>) | undefined;
+  readonly hasSpace?: ((imageBytes: number) => Promise<boolean>) | undefined;
 }
 
 export interface OpenOptions
@@ -48,7 +48,7 @@ export interface Download {
   /**
    * Returns a range of an image from the cache, the swarm or the origin: see `states.ts`. `image` is the origin's
    * current description. Resolves when the first bytes are ready. Fetched chunks, the record and the manifest are kept.
-   * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_ORIGIN_DIFFERS; the
+   * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_ORIGIN_MISMATCH; the
    * origin's errors; without an origin also those of the cache and the swarm; the signal's reason
    */
   open(
@@ -58,8 +58,8 @@ export interface Download {
   ): Promise<OpenedDownload>;
 }
 
-export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbers> = {}): Download {
-  const numbers = { ...downloadDefaults, ...chosen };
+export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadTuning> = {}): Download {
+  const tuning = { ...downloadDefaults, ...chosen };
   const { clock, reads, originLimit } = deps;
   return {
     async open(image, wanted, options = {}) {
@@ -71,11 +71,11 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
       const find =
         options.find ??
         (async (abortOptions) =>
-          key && findManifest(deps, { ...key, domain: image.domain }, { ...abortOptions, searchMs: 0 }));
+          key && findManifest(deps, { ...key, dedupScope: image.dedupScope }, { ...abortOptions, searchMs: 0 }));
       const awaitSignature = async (wantedKey: ImageKey, abortOptions: Abortable): Promise<boolean> => {
         // A host that cannot cache the image gains nothing from a seeder.
-        if ((await deps.hasRoom?.(image.imageBytes)) === false) return false;
-        const wait = { stallMs: numbers.originStallMs, client: options.client, limitBytesPerSecond: originLimit?.() };
+        if ((await deps.hasSpace?.(image.imageBytes)) === false) return false;
+        const wait = { stallMs: tuning.originStallMs, client: options.client, limitBytesPerSecond: originLimit?.() };
         await deps.swarm.awaitSignature(wantedKey, { ...abortOptions, ...wait });
         return true;
       };
@@ -83,12 +83,12 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
         async findSource(at, abortOptions) {
           cacheLoss?.().throwIfAborted();
           const found = await find(abortOptions);
-          const rest = { image, origin, numbers, onCounts, range: { from: at, to: range.to } };
+          const rest = { image, origin, tuning, onCounts, range: { from: at, to: range.to } };
           return found && (await ClusterRead.open(deps, found, { ...rest, ...abortOptions }));
         },
         awaitSignature: key && options.awaitsSeeder ? (abortOptions) => awaitSignature(key, abortOptions) : undefined,
       };
-      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, cacheLoss, onTrouble };
+      const parts = { cluster, origin, image, clock, tuning, signal, originLimit, cacheLoss, onTrouble };
       const driver = new Driver(parts, range);
       options.follow?.(driver);
       return await openDriver(driver);
@@ -137,11 +137,11 @@ async function withFirstBlock(
  */
 export async function findManifest(
   deps: ManifestDeps,
-  { ref, imageBytes, hash, domain }: ImageKey & { readonly domain: Domain | undefined },
+  { ref, imageBytes, hash, dedupScope }: ImageKey & { readonly dedupScope: DedupScope | undefined },
   { searchMs, signal }: AbortOptions & { readonly searchMs: number },
 ): Promise<FoundManifest | undefined> {
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
-  return (await findImage(deps, ref, { signal, searchMs, described, domain })).found;
+  return (await findImage(deps, ref, { signal, searchMs, described, dedupScope })).found;
 }
 
 /**
@@ -150,7 +150,7 @@ export async function findManifest(
  */
 export async function findRawImageWhenSigned(
   deps: ManifestDeps & { readonly swarm: Pick<Swarm, 'awaitSignature'> },
-  image: ImageKey & { readonly domain: Domain | undefined },
+  image: ImageKey & { readonly dedupScope: DedupScope | undefined },
   wait: SignatureWait,
 ): Promise<FoundManifest | undefined> {
   const { ref, imageBytes, hash } = image;
@@ -164,11 +164,11 @@ export async function findRawImageWhenSigned(
  */
 export async function findRawImage(
   deps: ManifestDeps,
-  image: ImageKey & { readonly domain: Domain | undefined },
+  image: ImageKey & { readonly dedupScope: DedupScope | undefined },
   options: AbortOptions & { readonly searchMs: number },
 ): Promise<FoundManifest | undefined> {
   const key = possibleRawImageKey(image);
-  return key && (await findManifest(deps, { ...key, domain: image.domain }, options));
+  return key && (await findManifest(deps, { ...key, dedupScope: image.dedupScope }, options));
 }
 
 /** Like `findRawImage`, for a public image of which the caller knows only the reference. Asks the tracker once. */
@@ -179,6 +179,6 @@ export async function findPublicRawImage(
 ): Promise<FoundManifest | undefined> {
   const ref = rawImageRef(image);
   const finder = { ...deps, origin: undefined };
-  const { found } = await findImage(finder, ref, { signal, searchMs: 0, domain: publicDomain });
-  return found?.manifest.domain === publicDomain ? found : undefined;
+  const { found } = await findImage(finder, ref, { signal, searchMs: 0, dedupScope: publicScope });
+  return found?.manifest.dedupScope === publicScope ? found : undefined;
 }

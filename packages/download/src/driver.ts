@@ -4,7 +4,7 @@ import { errorCode, isCodedError, unlessAborted, type Clock } from '@quarry/runt
 import { DirectRead } from './direct/direct-read.ts';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { Meter } from './meter.ts';
-import type { DownloadNumbers } from './options.ts';
+import type { DownloadTuning } from './options.ts';
 import { Resolver, type ClusterPort, type ClusterSource } from './resolver.ts';
 import { initialState, nextState, type Observations } from './states.ts';
 
@@ -13,7 +13,7 @@ export interface DriverDeps {
   readonly origin: LimitedOrigin | undefined;
   readonly image: OriginImage;
   readonly clock: Clock;
-  readonly numbers: DownloadNumbers;
+  readonly tuning: DownloadTuning;
   readonly signal: AbortSignal | undefined;
   /** The limit on reads from the origin in bytes per second, if it is known. */
   readonly originLimit?: (() => number) | undefined;
@@ -52,8 +52,8 @@ export class Driver {
     deps.signal?.addEventListener('abort', this.#onAbort, { once: true });
     this.#resolver = new Resolver({
       ...deps,
-      retryMs: deps.numbers.retryMs,
-      stallMs: deps.numbers.stallMs,
+      retryMs: deps.tuning.retryMs,
+      stallMs: deps.tuning.stallMs,
       position: () => this.#at,
       onChange: this.#onChange,
       onFound: (source) => this.#adopt(source),
@@ -84,7 +84,7 @@ export class Driver {
 
   /** The next bytes; undefined at the end. One call at a time. */
   async next(): Promise<Uint8Array | undefined> {
-    const { clock, signal, numbers } = this.#deps;
+    const { clock, signal, tuning } = this.#deps;
     for (let waitedMs = 0; ; ) {
       signal?.throwIfAborted();
       if (this.#closed) throw new Error('the download was closed');
@@ -96,7 +96,7 @@ export class Driver {
       if (step) return this.#deliver(step);
       this.#giveUpIfLost(offer);
       const beganMs = clock.now();
-      this.#cancelTick ??= clock.after(numbers.tickMs, () => {
+      this.#cancelTick ??= clock.after(tuning.tickMs, () => {
         this.#cancelTick = undefined;
         this.#wake();
       });
@@ -133,8 +133,8 @@ export class Driver {
   }
 
   #observe(waitedMs: number): Observations['source'] {
-    const { clock, numbers, origin, image, originLimit } = this.#deps;
-    if (this.#state.lagMs >= numbers.stallMs) this.#resolver.hasMissed = true;
+    const { clock, tuning, origin, image, originLimit } = this.#deps;
+    if (this.#state.lagMs >= tuning.stallMs) this.#resolver.hasMissed = true;
     const source = this.#resolver.offer();
     const pass = this.source?.origin?.pass;
     const isQueued = this.#direct?.isQueued === true || pass?.cursor.isQueued === true;
@@ -146,7 +146,7 @@ export class Driver {
     const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
     // While the fetch waits for the origin, a direct read would be no quicker.
     const lateMs = pass?.isFilling ? 0 : waitedMs;
-    this.#state = nextState(this.#state, { ...seen, ...known, waitedMs: lateMs }, clock.wallMs(), numbers);
+    this.#state = nextState(this.#state, { ...seen, ...known, waitedMs: lateMs }, clock.wallMs(), tuning);
     // Without ranges, a second request would begin at the first byte again.
     const isLastRequest = this.#direct?.hasBytes === true && origin?.canRange(image) === false;
     if (this.#state.name !== 'direct' && this.#direct && !isLastRequest) this.#closeDirect();
@@ -158,7 +158,7 @@ export class Driver {
     const loss = this.#deps.cacheLoss?.();
     if (!loss?.aborted) return;
     // A source that still delivers may stay, unless its chunks take room that Nova needs.
-    const isDelivering = this.source !== undefined && this.#meter.silentMs < this.#deps.numbers.trialMs;
+    const isDelivering = this.source !== undefined && this.#meter.silentMs < this.#deps.tuning.trialMs;
     if (isDelivering && errorCode(loss.reason) !== 'CACHE_DISK_FULL') return;
     if (this.source) this.#drop(loss.reason);
     this.#resolver.hasMissed = true;
@@ -182,11 +182,11 @@ export class Driver {
   }
 
   #fromOrigin(offer: Observations['source']): VerifiedStep | undefined {
-    const { origin, image, clock, numbers } = this.#deps;
+    const { origin, image, clock, tuning } = this.#deps;
     const source = this.source;
     const at = this.#at;
     if (!origin || this.#state.name !== 'direct') return;
-    if (source?.has(at) && this.#meter.silentMs < numbers.stallMs) return;
+    if (source?.has(at) && this.#meter.silentMs < tuning.stallMs) return;
     if (this.#direct && !this.#isUsable(this.#direct, offer)) {
       this.#closeDirect();
       this.#onChange();
@@ -205,9 +205,9 @@ export class Driver {
 
   /** Whether a read of the origin may continue. If not, it prepares what follows. */
   #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
-    const { origin, image, numbers } = this.#deps;
+    const { origin, image, tuning } = this.#deps;
     if (direct.failure) this.#noteFailure(direct.failure.error, offer);
-    else if (direct.hasBytes && this.#meter.originMs >= numbers.originStallMs) this.#deps.onTrouble?.('IMAGE_STALLED');
+    else if (direct.hasBytes && this.#meter.originMs >= tuning.originStallMs) this.#deps.onTrouble?.('IMAGE_STALLED');
     else {
       const isBehind = this.#at - direct.position > MAX_BEHIND_BYTES && origin?.canRange(image) === true;
       return !isBehind && !direct.isEnded && !direct.hasPassed(this.#at);
@@ -216,20 +216,20 @@ export class Driver {
   }
 
   #noteFailure(error: unknown, offer: Observations['source']): void {
-    const { clock, numbers, onTrouble } = this.#deps;
+    const { clock, tuning, onTrouble } = this.#deps;
     // The origin can still be read without the manifest, whose parts are in the cache.
     if (this.source && isOfCache(error)) return this.#drop(error);
     onTrouble?.(errorCode(error) ?? 'unknown');
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
     // Before the first byte the caller can report the origin's error, and its client can try again.
-    const mayWait = this.#at > this.#range.from && clock.now() - sinceMs < numbers.originStallMs;
+    const mayWait = this.#at > this.#range.from && clock.now() - sinceMs < tuning.originStallMs;
     const mayRetry = errorCode(error) === 'ORIGIN_NO_RANGE' || (isTemporary(error) && (mayWait || offer === 'swarm'));
-    const retryAtMs = mayRetry ? clock.now() + numbers.retryMs : Infinity;
+    const retryAtMs = mayRetry ? clock.now() + tuning.retryMs : Infinity;
     this.#originFailure = { error, sinceMs, retryAtMs };
   }
 
   #giveUpIfLost(offer: Observations['source']): void {
-    const { origin, numbers } = this.#deps;
+    const { origin, tuning } = this.#deps;
     const { silentMs, queuedMs } = this.#meter;
     const hasOrigin = origin !== undefined && this.#originFailure?.retryAtMs !== Infinity;
     const failure = this.source ? this.source.failure?.error : this.#lookupError;
@@ -237,10 +237,10 @@ export class Driver {
       const message = `no host in the cluster has image ${this.#deps.image.ref}`;
       throw this.#originFailure?.error ?? failure ?? new ImageError('IMAGE_NOT_FOUND', message, { canRetry: true });
     }
-    const swarmMs = this.#state.sinceSpreadMs < numbers.stallMs ? numbers.spreadMs : numbers.stallMs;
-    const maxSilentMs = hasOrigin ? numbers.cutMs : swarmMs;
+    const swarmMs = this.#state.sinceSpreadMs < tuning.stallMs ? tuning.spreadMs : tuning.stallMs;
+    const maxSilentMs = hasOrigin ? tuning.idleTimeoutMs : swarmMs;
     if (silentMs >= maxSilentMs) throw stalled(silentMs, this.#at, this.#originFailure?.error);
-    if (queuedMs >= numbers.queueMs && this.#at > this.#range.from) throw stalled(queuedMs, this.#at);
+    if (queuedMs >= tuning.queueMs && this.#at > this.#range.from) throw stalled(queuedMs, this.#at);
   }
 
   #deliver(step: VerifiedStep): Uint8Array {
@@ -273,7 +273,7 @@ export class Driver {
 
 function isOfCache(error: unknown): boolean {
   const code = errorCode(error) ?? '';
-  const isOfOrigin = code === 'IMAGE_ORIGIN_DIFFERS' || code === 'IMAGE_STALLED';
+  const isOfOrigin = code === 'IMAGE_ORIGIN_MISMATCH' || code === 'IMAGE_STALLED';
   return code.startsWith('CACHE_') || (error instanceof ImageError && !isOfOrigin);
 }
 

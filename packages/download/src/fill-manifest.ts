@@ -82,7 +82,7 @@ export async function fillFromManifest(
 /**
  * Compares each chunk and each run of zeros of the manifest with `blocks`, which are the whole image in order. A block
  * without bytes is a hole. Caches the missing chunks.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the cache
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the cache
  */
 export async function fillFromBlocks(
   deps: Pick<FillDeps, 'cache'>,

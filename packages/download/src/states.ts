@@ -20,7 +20,7 @@
  *   and all trials together take the origin's link for `trialMs`, however many hosts there are.
  */
 
-export interface StateNumbers {
+export interface StateTuning {
   /** Lag after which a download tries the origin. */
   readonly stallMs: number;
   /** Replaces `stallMs` while other hosts receive the image. A hostile tracker can claim that, so it is finite. */
@@ -39,7 +39,7 @@ export interface StateNumbers {
   readonly doublingMs: number;
 }
 
-export const stateDefaults: StateNumbers = {
+export const stateDefaults: StateTuning = {
   stallMs: 10_000,
   spreadMs: 60_000,
   slotMs: 30_000,
@@ -114,41 +114,41 @@ export function nextState(
   before: DownloadState,
   seen: Observations,
   wallMs: number,
-  numbers: StateNumbers = stateDefaults,
+  tuning: StateTuning = stateDefaults,
 ): DownloadState {
   // That wait ends by itself when the seeder makes no progress.
   if (seen.source === 'seeder') return initialState;
-  const state = advance(before, seen, numbers);
+  const state = advance(before, seen, tuning);
   if (seen.source === 'none') return { ...state, name: 'direct', isTrial: false, lagging: EMPTY, sample: EMPTY };
-  if (state.name === 'direct') return measure(state, seen, numbers);
+  if (state.name === 'direct') return measure(state, seen, tuning);
   const name = seen.source === 'swarm' ? 'swarming' : 'resolving';
-  const isInSlot = !isShared(state) || wallMs % numbers.slotMs < Math.max(seen.waitedMs, 2 * numbers.tickMs);
-  const isSlow = seen.source === 'swarm' && state.lagMs >= numbers.stallMs;
-  const isLate = isSlow && !waitsForOthers(state, seen, numbers);
+  const isInSlot = !isShared(state) || wallMs % tuning.slotMs < Math.max(seen.waitedMs, 2 * tuning.tickMs);
+  const isSlow = seen.source === 'swarm' && state.lagMs >= tuning.stallMs;
+  const isLate = isSlow && !waitsForOthers(state, seen, tuning);
   return isLate && isInSlot ? { ...state, name: 'direct', isTrial: true, sample: EMPTY } : { ...state, name };
 }
 
 /** Runs the stall timer. */
-function advance(state: DownloadState, seen: Observations, numbers: StateNumbers): DownloadState {
+function advance(state: DownloadState, seen: Observations, tuning: StateTuning): DownloadState {
   const { waitedMs } = seen;
   const sinceSpreadMs = seen.hasSpread ? 0 : state.sinceSpreadMs + waitedMs;
   const isStorm = isShared({ sinceSpreadMs });
   const measured = state.originBytesPerSecond;
-  const growth = isStorm ? 1 : 2 ** (waitedMs / numbers.doublingMs);
+  const growth = isStorm ? 1 : 2 ** (waitedMs / tuning.doublingMs);
   const originBytesPerSecond =
-    measured && Math.max(measured, Math.min(numbers.assumedBytesPerSecond, measured * growth));
+    measured && Math.max(measured, Math.min(tuning.assumedBytesPerSecond, measured * growth));
   const aged = { ...state, sinceSpreadMs, originBytesPerSecond, sharedMs: state.sharedMs + (isStorm ? waitedMs : 0) };
-  const speed = isStorm ? Math.min(1, numbers.stallMs / numbers.spreadMs) : 1;
-  const lateMs = waitedMs - allowedMs(state, seen, seen.swarmBytes, numbers);
-  const lagMs = Math.min(numbers.stallMs, Math.max(0, state.lagMs + speed * lateMs));
+  const speed = isStorm ? Math.min(1, tuning.stallMs / tuning.spreadMs) : 1;
+  const lateMs = waitedMs - allowedMs(state, seen, seen.swarmBytes, tuning);
+  const lagMs = Math.min(tuning.stallMs, Math.max(0, state.lagMs + speed * lateMs));
   return { ...aged, lagMs, lagging: lagMs === 0 ? EMPTY : add(state.lagging, seen) };
 }
 
 /** The time that the cluster may take for this number of bytes. */
-function allowedMs(state: DownloadState, seen: Observations, bytes: number, numbers: StateNumbers): number {
-  const estimate = state.originBytesPerSecond ?? numbers.assumedBytesPerSecond;
+function allowedMs(state: DownloadState, seen: Observations, bytes: number, tuning: StateTuning): number {
+  const estimate = state.originBytesPerSecond ?? tuning.assumedBytesPerSecond;
   const rate = Math.min(estimate, seen.limitBytesPerSecond ?? Infinity);
-  return rate === 0 ? Infinity : (numbers.slowFactor * 1000 * bytes) / rate;
+  return rate === 0 ? Infinity : (tuning.slowFactor * 1000 * bytes) / rate;
 }
 
 function isShared(state: Pick<DownloadState, 'sinceSpreadMs'>): boolean {
@@ -156,27 +156,27 @@ function isShared(state: Pick<DownloadState, 'sinceSpreadMs'>): boolean {
 }
 
 /** The more hosts share the origin's link in a trial, the longer each of them waits. */
-function waitsForOthers(state: DownloadState, seen: Observations, numbers: StateNumbers): boolean {
-  const deadlineMs = numbers.spreadMs + allowedMs(state, seen, seen.remainingBytes, numbers);
+function waitsForOthers(state: DownloadState, seen: Observations, tuning: StateTuning): boolean {
+  const deadlineMs = tuning.spreadMs + allowedMs(state, seen, seen.remainingBytes, tuning);
   return isShared(state) && state.sharedMs < deadlineMs;
 }
 
 /** Compares the origin with the cluster, once in each `trialMs`. */
-function measure(state: DownloadState, seen: Observations, numbers: StateNumbers): DownloadState {
+function measure(state: DownloadState, seen: Observations, tuning: StateTuning): DownloadState {
   const name = seen.source === 'swarm' ? 'swarming' : 'resolving';
   const back = { name, isTrial: false, lagging: EMPTY, sample: EMPTY } as const;
   // The origin may answer late, or the limit may have no room. The swarm can recover meanwhile.
   if (state.sample.originBytes + seen.originBytes === 0)
     return seen.source === 'swarm' && seen.swarmBytes > 0 && state.lagMs === 0 ? { ...state, ...back } : state;
   const sample = add(state.sample, seen);
-  if (sample.ms < numbers.trialMs) return { ...state, sample };
+  if (sample.ms < tuning.trialMs) return { ...state, sample };
   const measured = { ...state, originBytesPerSecond: (1000 * sample.originBytes) / sample.ms };
   // A trial takes a part of the link from the swarm, so the swarm's rate before the trial counts too.
   const swarmRate = Math.max(swarmRateOf(sample), state.isTrial ? swarmRateOf(state.lagging) : 0);
-  const isSwarmGood = seen.source === 'swarm' && swarmRate * (numbers.slowFactor - 1) >= measured.originBytesPerSecond;
+  const isSwarmGood = seen.source === 'swarm' && swarmRate * (tuning.slowFactor - 1) >= measured.originBytesPerSecond;
   // Half of the lag stays, so that a peer gains little if it is fast only during trials.
-  if (isSwarmGood || waitsForOthers(measured, seen, numbers))
-    return { ...measured, ...back, lagMs: Math.min(state.lagMs, numbers.stallMs / 2) };
+  if (isSwarmGood || waitsForOthers(measured, seen, tuning))
+    return { ...measured, ...back, lagMs: Math.min(state.lagMs, tuning.stallMs / 2) };
   return { ...measured, isTrial: false, sample: EMPTY };
 }
 

@@ -29,7 +29,10 @@ const worksUntil =
     atMs < endMs ? working(atMs) : after;
 
 /** Runs one download. The chunks arrive `swarmMs` after the host has asked for them. The store hangs for `hangsMs`. */
-async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = true, hangsMs = 0, answers = true } = {}) {
+async function download(
+  seeders: readonly Seeder[],
+  { swarmMs = 0, hasSpace = true, hangsMs = 0, answers = true } = {},
+) {
   const node = manualNode(await seederOf(image));
   const { clock } = node;
   const beganMs = clock.now();
@@ -67,7 +70,7 @@ async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = tru
     originAtMs ??= elapsedMs();
     return node.reads.openOriginRead(options);
   };
-  const deps = { ...node, swarm, reads: { openOriginRead }, hasRoom: async () => hasRoom };
+  const deps = { ...node, swarm, reads: { openOriginRead }, hasSpace: async () => hasSpace };
   const client: DownloadClient = {
     wait: (work) => work(new AbortController()),
     probeStore: () => clock.sleep(Math.max(0, hangsMs - elapsedMs())).then(() => answers),
@@ -156,7 +159,7 @@ test('reads the origin after the stall time if the seeder reports a signature th
 
 test('reads the origin at once if there is no seeder, or no room in the cache', async () => {
   expect(await download([])).toMatchObject({ originAtMs: 0 });
-  expect(await download([working], { hasRoom: false })).toMatchObject({ originAtMs: 0, asked: 0 });
+  expect(await download([working], { hasSpace: false })).toMatchObject({ originAtMs: 0, asked: 0 });
 });
 
 test.for([true, false])('a host waits for a seeder without progress only if that is queued (%s)', async (isQueued) => {

@@ -39,14 +39,14 @@ test.for(cases)('a record of $signer for $statement on $place', async ({ signer,
     'another host': peer.signer,
     'a forger': { ...peer.signer, publicKey: seeder.signer.publicKey },
   };
-  const { ref, domain, imageBytes, hash } = target;
-  const stated = { ref, domain, imageBytes, hash, manifest: manifest.id, ...fields };
+  const { ref, dedupScope, imageBytes, hash } = target;
+  const stated = { ref, dedupScope, imageBytes, hash, manifest: manifest.id, ...fields };
   const publishedAtMs = holder.clock.wallMs() + 1;
   await holder.catalog.putRecord(await signImageRecord({ ...stated, publishedAtMs }, keys[signer]));
 
-  const isBelieved = signer === 'a trusted seeder' && statement === 'this size and hash';
+  const isTrustedHost = signer === 'a trusted seeder' && statement === 'this size and hash';
   const download = await opened(host, target, { origin: originWith(inOrigin) });
   const bytes = await collect(download.bytes);
-  expect(download.isSigned).toBe(isBelieved);
-  expect(bytes.equals(isBelieved ? described : inOrigin)).toBe(true);
+  expect(download.isSigned).toBe(isTrustedHost);
+  expect(bytes.equals(isTrustedHost ? described : inOrigin)).toBe(true);
 });

@@ -12,7 +12,7 @@ import { targetOf, until } from './support/open-images.ts';
 import { createCountedReads } from './support/counted-reads.ts';
 
 /** Lets the time pass until the work has ended. `each` is called once a second. */
-async function passing<T>({ clock }: TestNode, work: Promise<T>, each?: () => Promise<void>): Promise<T> {
+async function passthrough<T>({ clock }: TestNode, work: Promise<T>, each?: () => Promise<void>): Promise<T> {
   let isOver = false;
   work.finally(() => (isOver = true)).catch(() => {});
   for (await settle(); !isOver; await settle()) await clock.advance(1000).then(each);
@@ -32,10 +32,10 @@ describe('a swarm that is silent or slow', () => {
       const offset = Math.floor(from * bytes.length);
       const length = Math.floor(part * (bytes.length - offset));
       const options = { offset, length, origin: { ...origin, canRange: () => canRange } };
-      const got = await passing(node, read(node, targetOf(bytes), options));
+      const got = await passthrough(node, read(node, targetOf(bytes), options));
       expect(got.equals(bytes.subarray(offset, offset + length))).toBe(true);
-      await until(() => reads.figures.openReads === 0);
-      expect(reads.figures.budgetedBytes).toBe(origin.sentBytes);
+      await until(() => reads.stats.openReads === 0);
+      expect(reads.stats.budgetedBytes).toBe(origin.sentBytes);
     });
     await fc.assert(property, { numRuns: propertyRuns(12) });
   });
@@ -47,7 +47,7 @@ describe('a swarm that is silent or slow', () => {
       if (next) await node.swarm.deliver(next.pack, next.piece);
     };
     const startMs = node.clock.now();
-    const got = await passing(node, read(node, targetOf(image), { origin: originWith(image) }), trickle);
+    const got = await passthrough(node, read(node, targetOf(image), { origin: originWith(image) }), trickle);
     expect(got.equals(image)).toBe(true);
     expect(node.clock.now() - startMs).toBeLessThanOrEqual(STALL_MS + 2000);
   });
@@ -58,7 +58,7 @@ test('a full disk does not stop a download, and each byte from the origin passes
   const full = (): Promise<never> => Promise.reject(new CodedError('CACHE_DISK_FULL', 'the disk is full'));
   const deps = { ...node, reads, cache: { ...node.cache, writePiece: full }, swarm: { ...node.swarm, fetch: full } };
   expect((await read(deps, targetOf(image), { origin })).equals(image)).toBe(true);
-  expect([origin.reads.length, reads.figures.budgetedBytes]).toEqual([1, image.length]);
+  expect([origin.reads.length, reads.stats.budgetedBytes]).toEqual([1, image.length]);
 });
 
 test('the limit counts skipped bytes too, and counts each byte once if an origin is wrapped twice', async () => {
@@ -71,5 +71,5 @@ test('the limit counts skipped bytes too, and counts each byte once if an origin
     },
   };
   await collect(limitedOrigin(limitedOrigin(skipping, reads), reads).open(targetOf(image)));
-  expect(reads.figures).toMatchObject({ budgetedBytes: 1010, openReads: 0 });
+  expect(reads.stats).toMatchObject({ budgetedBytes: 1010, openReads: 0 });
 });

@@ -1,4 +1,4 @@
-import { domain } from '@quarry/content';
+import { dedupScope } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
 import { ingestImage, type VerifiedStep } from '@quarry/image';
 import fc from 'fast-check';
@@ -16,13 +16,13 @@ const CHUNK = 65_536;
 const { signal } = new AbortController();
 const runs = { numRuns: propertyRuns(10) };
 const anyBlockBytes = fc.oneof(fc.constant(CHUNK), fc.integer({ min: 1000, max: 20 * CHUNK }));
-const DIFFERS = { code: 'IMAGE_ORIGIN_DIFFERS' };
+const DIFFERS = { code: 'IMAGE_ORIGIN_MISMATCH' };
 /** Data, zeros, data, and zeros up to an end within a chunk. */
 const sparse = Buffer.concat([diskImage(2, 1), Buffer.alloc(2 * CHUNK), diskImage(1, 2), Buffer.alloc(CHUNK + 512)]);
 
 /** A private image, so that each host cuts it into other packs. */
 async function cut(bytes: Uint8Array, node: TestNode = createTestNode()): Promise<DescribedManifest> {
-  const source = { ref: anyRef, domain: domain('project:a'), bytes: streamOf(bytes), imageBytes: bytes.length };
+  const source = { ref: anyRef, dedupScope: dedupScope('project:a'), bytes: streamOf(bytes), imageBytes: bytes.length };
   const { manifest } = await ingestImage(node, source);
   const descriptors = new Map<PackId, PackDescriptor>();
   for (const pack of manifest.packs) descriptors.set(pack, (await node.cache.findPack(pack)) as PackDescriptor);

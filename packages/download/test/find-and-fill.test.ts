@@ -1,5 +1,12 @@
 import { createHash } from 'node:crypto';
-import { createManifestBuilder, domain, rawImageRef, imageRef, publicDomain, signImageRecord } from '@quarry/content';
+import {
+  createManifestBuilder,
+  dedupScope,
+  rawImageRef,
+  imageRef,
+  publicScope,
+  signImageRecord,
+} from '@quarry/content';
 import type { ImageHash, ImageRecord, PackId, Swarm } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import type { MemoryOriginOptions } from '@quarry/content/memory';
@@ -127,7 +134,7 @@ describe('whose word counts', () => {
     );
     await seeder.catalog.putRecord(wrong);
     await expect(fillImage(createFetchNode(seeder, [seeder]), anyRef)).rejects.toMatchObject({
-      code: 'IMAGE_UNKNOWN_PARTS',
+      code: 'IMAGE_UNKNOWN_LAYOUT',
     });
   });
 });
@@ -137,12 +144,12 @@ describe('where an image comes from', () => {
     const seeder = createTestNode();
     const node = createFetchNode(seeder, [seeder]);
     const key = { ref: anyRef, imageBytes: 1, hash: { algorithm: 'sha512', value: 'ab'.repeat(64) } } as const;
-    const source = { ref: rawImageRef(anyRef), domain: publicDomain, bytes: streamOf(image), rawImageOf: key };
+    const source = { ref: rawImageRef(anyRef), dedupScope: publicScope, bytes: streamOf(image), rawImageOf: key };
     const awaitSignature: Swarm['awaitSignature'] = async (_, { awaitsRawImage }) => {
       if (awaitsRawImage) await ingestImage(seeder, source);
     };
     const deps = { ...node, swarm: { ...node.swarm, awaitSignature } };
-    const found = await findRawImageWhenSigned(deps, { ...key, domain: publicDomain }, { stallMs: 1000 });
+    const found = await findRawImageWhenSigned(deps, { ...key, dedupScope: publicScope }, { stallMs: 1000 });
     expect([found?.record.ref, found?.manifest.imageBytes]).toEqual([source.ref, image.length]);
   });
 
@@ -185,7 +192,7 @@ describe('where an image comes from', () => {
     const other = diskImage(20, 2);
     const origin = originWith(other, { hasHashes: false });
     const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
-    await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_DIFFERS' });
+    await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_MISMATCH' });
     expect(node.cache.usage().presentBytes).toBe(0);
   });
 
@@ -207,7 +214,7 @@ describe('where an image comes from', () => {
     await forgetful.catalog.putManifest(manifest);
     for await (const record of seeder.catalog.listRecords()) await forgetful.catalog.putRecord(record);
     const node = createFetchNode(seeder, [forgetful]);
-    await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_UNKNOWN_PARTS', canRetry: true });
+    await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_UNKNOWN_LAYOUT', canRetry: true });
   });
 
   test('peers that appear while it is patient', async () => {
@@ -262,11 +269,11 @@ describe('a fetch', () => {
 });
 
 describe('the image of a project', () => {
-  const red = domain('project:red');
+  const red = dedupScope('project:red');
 
   test('is fetched with the secrets of its packs, which its manifest tells', async () => {
     const seeder = createTestNode();
-    const { manifest } = await ingestImage(seeder, { ref: anyRef, domain: red, bytes: streamOf(image) });
+    const { manifest } = await ingestImage(seeder, { ref: anyRef, dedupScope: red, bytes: streamOf(image) });
     const node = createFetchNode(seeder, [seeder]);
     const fetched = await fillImage(node, anyRef);
     expect(fetched.manifest).toEqual(manifest);
@@ -276,13 +283,13 @@ describe('the image of a project', () => {
 
   test('is not made of packs whose locators alone its manifest names, though they are here', async () => {
     const node = createTestNode();
-    const { manifest } = await ingestImage(node, { ref: anyRef, domain: red, bytes: streamOf(image) });
+    const { manifest } = await ingestImage(node, { ref: anyRef, dedupScope: red, bytes: streamOf(image) });
     const forger = createTestNode();
-    const builder = createManifestBuilder({ domain: red, cutter: manifest.cutter });
+    const builder = createManifestBuilder({ dedupScope: red, chunker: manifest.chunker });
     for (let chunk = 0; chunk < 20; chunk += 1) builder.addChunk(manifest.packs[0] as PackId, chunk, 65536);
     const forged = builder.build();
     const { imageBytes, hash, id } = forged;
-    const fields = { ref: imageRef('forged'), domain: red, imageBytes, hash, manifest: id, publishedAtMs: 1 };
+    const fields = { ref: imageRef('forged'), dedupScope: red, imageBytes, hash, manifest: id, publishedAtMs: 1 };
     await forger.catalog.putManifest(forged);
     await forger.catalog.putRecord(await signImageRecord(fields, forger.signer));
     await expect(fillImage(connect(node, [forger], [forger]), fields.ref)).rejects.toMatchObject({

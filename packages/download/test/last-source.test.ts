@@ -62,7 +62,7 @@ describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', 
     await download();
     expectOnePass(counts);
     expect(node.clock.now() - beganMs).toBeLessThan(2 * model.answerMs + 72 * blockMs + 2000);
-    expect(node.reads.figures).toEqual({ budgetedBytes: counts.sentBytes, openReads: 0 });
+    expect(node.reads.stats).toEqual({ budgetedBytes: counts.sentBytes, openReads: 0 });
   });
 
   test('leaves the store once if the tracker is gone', async () => {
@@ -89,7 +89,7 @@ describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', 
     for (const window of changes) {
       expect((await run(file.fill([window]))).bytesBySource).toEqual({ local: 0, peer: 0, seeder: 0, origin: MIB });
       await node.clock.advance(60_000);
-      expect(node.reads.figures.openReads).toBe(0);
+      expect(node.reads.stats.openReads).toBe(0);
     }
     expectOnePass(counts);
     expect(node.cache.usage().presentBytes).toBe(changes.length * MIB);
@@ -120,6 +120,6 @@ test('a fill fails if the origin has other bytes than the manifest', async () =>
   const { node, run } = await startHost(RBD);
   const reader = limitedOrigin(createModelStore(node.clock, baseImage, RBD).origin, node.reads);
   await using file = openImageFile(node, found, { origin: { reader, image: target } });
-  await expect(run(file.fill(changes))).rejects.toMatchObject({ cause: { cause: { code: 'IMAGE_ORIGIN_DIFFERS' } } });
+  await expect(run(file.fill(changes))).rejects.toMatchObject({ cause: { cause: { code: 'IMAGE_ORIGIN_MISMATCH' } } });
   expect(node.cache.usage().presentBytes).toBe(0);
 });

@@ -1,4 +1,4 @@
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import { createCompute, ingestImage } from '@quarry/image';
 import { noise } from '../../image/test/support/any-image.ts';
@@ -52,7 +52,7 @@ describe('the buffers of an opened image', () => {
     }
     await ingestImage(
       { ...createTestNode(), compute: node.compute },
-      { ref: anyRef, domain: publicDomain, imageBytes: image.length, bytes: source() },
+      { ref: anyRef, dedupScope: publicScope, imageBytes: image.length, bytes: source() },
     );
     for (const { bytes, at } of given) expect(Buffer.compare(bytes, image.subarray(at, at + bytes.length))).toBe(0);
   });

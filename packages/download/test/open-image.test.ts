@@ -1,4 +1,4 @@
-import { domain, fullChunkSet, imageRef } from '@quarry/content';
+import { dedupScope, fullChunkSet, imageRef } from '@quarry/content';
 import type { Origin, PackCache } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { CodedError, errorCode } from '@quarry/runtime';
@@ -80,7 +80,7 @@ describe('what nobody can say', () => {
   test('so is one that a peer shows to others than its owner', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
-    expect(await open(node, { ...targetOf(image), domain: domain('project:a') })).toBeUndefined();
+    expect(await open(node, { ...targetOf(image), dedupScope: dedupScope('project:a') })).toBeUndefined();
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
   });
 });
@@ -281,7 +281,7 @@ describe('bytes that do not come', () => {
     const lying: Origin = { ...other, open: (_, options) => other.open(otherImage, options) };
     for (const [origin, code] of [
       [createBrokenOrigin(), 'ORIGIN_UNAVAILABLE'],
-      [lying, 'IMAGE_ORIGIN_DIFFERS'],
+      [lying, 'IMAGE_ORIGIN_MISMATCH'],
       [hanging, undefined],
     ] as const) {
       const { node, reading, error } = await begun({ origin });

@@ -1,7 +1,15 @@
 // The manifest of a private image opens only that image, and a descriptor of guesses finds nothing.
 import { createHash } from 'node:crypto';
 import { addChunk, chunkNeeds, countChunks, createChunkSet, createPackDescriptor, digestOf } from '@quarry/content';
-import { domain, fullChunkSet, imageRef, packSalt, publicDomain, signImageRecord, verifyPiece } from '@quarry/content';
+import {
+  dedupScope,
+  fullChunkSet,
+  imageRef,
+  packSalt,
+  publicScope,
+  signImageRecord,
+  verifyPiece,
+} from '@quarry/content';
 import type { Manifest, PackDescriptor } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import type { ImageSource } from '@quarry/image';
@@ -19,7 +27,7 @@ import { planFetch, type PackCopies } from '../src/file/plan-fetch.ts';
 import { fillImage } from './support/fill-image.ts';
 
 const CHUNK = 65536;
-const project = domain('project:a');
+const project = dedupScope('project:a');
 const blocks = Array.from({ length: 12 }, (_, seed) => diskImage(1, seed));
 const diskOf = (numbers: readonly number[]): Buffer => Buffer.concat(numbers.map((at) => blocks[at] as Buffer));
 const hashOf = (numbers: readonly number[]) =>
@@ -27,7 +35,7 @@ const hashOf = (numbers: readonly number[]) =>
 const anyDisk = fc.array(fc.nat(blocks.length - 1), { minLength: 1, maxLength: 6 });
 
 const ingest = (node: TestNode, name: string, numbers: readonly number[], more: Partial<ImageSource> = {}) =>
-  ingestImage(node, { ref: imageRef(name), domain: project, bytes: streamOf(diskOf(numbers)), ...more });
+  ingestImage(node, { ref: imageRef(name), dedupScope: project, bytes: streamOf(diskOf(numbers)), ...more });
 
 async function descriptorsOf({ cache }: TestNode, { packs }: Manifest): Promise<PackDescriptor[]> {
   return (await Promise.all(packs.map((pack) => cache.findPack(pack)))) as PackDescriptor[];
@@ -43,7 +51,7 @@ test('the secrets of a manifest open only chunks of its image, whatever the host
   const anyIngest = fc.record({ name: fc.constantFrom('a', 'b', 'c'), disk: anyDisk, isHashed: fc.boolean() });
   const property = fc.asyncProperty(anyDisk, fc.array(anyIngest, { maxLength: 5 }), async (baseImage, ingests) => {
     const node = createTestNode();
-    await ingest(node, 'baseImage', baseImage, { domain: publicDomain });
+    await ingest(node, 'baseImage', baseImage, { dedupScope: publicScope });
     for (const { name, disk, isHashed } of ingests) {
       const { manifest } = await ingest(node, name, disk, { expectedHash: isHashed ? hashOf(disk) : undefined });
       const descriptors = new Map((await descriptorsOf(node, manifest)).map((one) => [one.id, one]));
@@ -76,7 +84,7 @@ test('the reader of an image cannot use its salt or its secret for guesses about
   const [shared] = (await descriptorsOf(victim, (await ingest(victim, 'shared', [0, 3])).manifest)) as [PackDescriptor];
   const digests = Buffer.concat([1, 2, 3].map((at) => digestOf(diskOf([at]))));
   const guess = (salt: Uint8Array | undefined) =>
-    copiedBy(victim, createPackDescriptor({ domain: project, digests, lengths: [CHUNK, CHUNK, CHUNK], salt }));
+    copiedBy(victim, createPackDescriptor({ dedupScope: project, digests, lengths: [CHUNK, CHUNK, CHUNK], salt }));
   expect(await guess(shared.salt)).toBe(0);
   // Only block 3, which the reader has anyway.
   expect(await guess(packSalt(new Uint8Array(32), digests, [shared.secret as Uint8Array]))).toBe(1);
@@ -122,13 +130,18 @@ test('a seeder that reads a snapshot uses the packs of its copy, but not those t
 
 test('a descriptor with a false length does not make a host delete the chunk that it names', async () => {
   const node = createTestNode();
-  const { manifest } = await ingest(node, 'baseImage', [0, 1], { domain: publicDomain });
+  const { manifest } = await ingest(node, 'baseImage', [0, 1], { dedupScope: publicScope });
   const digests = Buffer.concat([0, 1].map((at) => digestOf(diskOf([at]))));
   for (const lengths of [
     [CHUNK - 1, CHUNK],
     [CHUNK + 1, CHUNK - 1],
   ]) {
-    const forged = createPackDescriptor({ domain: project, digests, lengths, salt: packSalt(digests, digests, []) });
+    const forged = createPackDescriptor({
+      dedupScope: project,
+      digests,
+      lengths,
+      salt: packSalt(digests, digests, []),
+    });
     const { copies } = await planFetch(node, new Map([[forged.id, fullChunkSet(2)]]), () => forged);
     await node.cache.addPack(forged);
     expect(await copyLocal(node, forged, copies[0] as PackCopies)).toContain(1);
@@ -139,7 +152,7 @@ test('a descriptor with a false length does not make a host delete the chunk tha
 
 test('a local copy names the chunks that were evicted after its plan, and copies their neighbours', async () => {
   const [seeder, node] = [createTestNode(), createTestNode()];
-  const shared = { domain: publicDomain };
+  const shared = { dedupScope: publicScope };
   const [baseImage] = await descriptorsOf(node, (await ingest(node, 'baseImage', [0, 1, 2], shared)).manifest);
   const [pack] = await descriptorsOf(seeder, (await ingest(seeder, 'snapshot', [3, 0, 1, 2], shared)).manifest);
   if (!baseImage || !pack) throw new Error('an image has no pack');
@@ -162,7 +175,7 @@ test('a host that reads an image again does not take a pack with a copied salt f
   const [{ salt }] = (await descriptorsOf(node, manifest)) as [PackDescriptor];
   await node.cache.discard(manifest.packs);
   const digests = Buffer.concat([1, 0].map((at) => digestOf(diskOf([at]))));
-  const forged = createPackDescriptor({ domain: project, digests, lengths: [CHUNK, CHUNK], salt });
+  const forged = createPackDescriptor({ dedupScope: project, digests, lengths: [CHUNK, CHUNK], salt });
   await node.cache.addPack(forged);
   await node.cache.writePiece(verifyPiece(forged, 0, 0b11, diskOf([1, 0])));
   const again = await ingest(node, 'image', [0, 1]);

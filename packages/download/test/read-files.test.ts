@@ -190,7 +190,7 @@ test('a copy on this host fills the cache only with the bytes of the image', asy
     { from: 39 * CHUNK, to: image.length },
   ];
   for (const wrong of [Buffer.from(image).fill(0, 5 * CHUNK, 5 * CHUNK + 9), image.subarray(0, -1)])
-    await expect(fillWith(wrong, ranges)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_DIFFERS' });
+    await expect(fillWith(wrong, ranges)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_MISMATCH' });
   expect(host.node.cache.usage().presentBytes).toBe(0);
   await fillWith(image, ranges);
   expect([...ranges, { from: 0, to: image.length }].map((range) => host.file.has(range))).toEqual([true, true, false]);

@@ -14,8 +14,8 @@ async function* readImage(
   manifest: Manifest,
   options: OpenImageOptions = {},
 ): AsyncGenerator<Uint8Array> {
-  const { id, domain, imageBytes, hash } = manifest;
-  const fields = { ref: anyRef, manifest: id, domain, imageBytes, hash, publishedAtMs: 1 };
+  const { id, dedupScope, imageBytes, hash } = manifest;
+  const fields = { ref: anyRef, manifest: id, dedupScope, imageBytes, hash, publishedAtMs: 1 };
   const record = await signImageRecord(fields, node.signer);
   const find = async () => ({ record, manifest });
   const target = { ...targetOf(Buffer.alloc(0)), imageBytes };

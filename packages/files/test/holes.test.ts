@@ -1,4 +1,4 @@
-import { createManifestBuilder, fixed64k, publicDomain, type PackId } from '@quarry/content';
+import { createManifestBuilder, fixed64k, publicScope, type PackId } from '@quarry/content';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { findHoles } from '../src/lazy/find-holes.ts';
@@ -9,7 +9,7 @@ const CHUNK = 65_536;
 test('a program that skips holes misses no data, and finds all holes up to the limit', () => {
   fc.assert(
     fc.property(fc.array(fc.boolean(), { minLength: 1, maxLength: 20 }), fc.nat(12), (hasData, maxHoles) => {
-      const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+      const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
       for (const [chunk, isData] of hasData.entries())
         if (isData) builder.addChunk('a1'.repeat(32) as PackId, chunk, CHUNK);
         else builder.addZeros(CHUNK);

@@ -59,12 +59,12 @@ export class Backlog {
    */
   async spill(maxBytes: number): Promise<boolean> {
     let file = this.#files.at(-1);
-    if (!file || file.roomBytes() === 0) {
+    if (!file || file.capacityBytes() === 0) {
       file = await this.#deps.spool?.create();
       if (!file) return false;
       this.#files.push(file);
     }
-    const buffers = this.#buffers.splice(0, countFitting(this.#buffers, Math.min(maxBytes, file.roomBytes())));
+    const buffers = this.#buffers.splice(0, countFitting(this.#buffers, Math.min(maxBytes, file.capacityBytes())));
     const untaken = buffers.map((bytes, index) => (index === 0 ? bytes.subarray(this.#takenBytes) : bytes));
     this.#takenBytes = 0;
     this.#isWriting = true;
@@ -87,7 +87,7 @@ export class Backlog {
 
   async #read(file: SpoolFile, into: Uint8Array): Promise<number> {
     const readBytes = await file.read(into);
-    if (file.unreadBytes() === 0 && file.roomBytes() === 0) await this.#files.shift()?.release();
+    if (file.unreadBytes() === 0 && file.capacityBytes() === 0) await this.#files.shift()?.release();
     return readBytes;
   }
 

@@ -7,7 +7,7 @@ import type { Exchange, GatewayDeps, Handler, Route } from './exchange.ts';
 import { forward, forwardDeletion } from './forward.ts';
 import { clientDisconnected, GatewayError } from './gateway-error.ts';
 import { createUpstream, type Upstream, type UpstreamOptions } from './glance/upstream.ts';
-import { withDefaults, type GatewayNumbers } from './options.ts';
+import { withDefaults, type GatewayTuning } from './options.ts';
 import { answerError } from './ranges/write-body.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
@@ -15,7 +15,7 @@ import { createShownRecords } from './shown-records.ts';
 import { createUploadHandler } from './upload/upload-handler.ts';
 import { createUploadPermits, type UploadPermits } from './upload/upload-permits.ts';
 
-export interface GatewayOptions extends Partial<GatewayNumbers> {
+export interface GatewayOptions extends Partial<GatewayTuning> {
   /** The real Glance. */
   readonly glance: Pick<UpstreamOptions, 'url' | 'caFile'>;
 }
@@ -46,17 +46,17 @@ const HAND_OVER_POLL_MS = 100;
 
 export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gateway {
   const { clock, logger, observer } = deps;
-  const numbers = withDefaults(options);
-  const upstream = createUpstream(deps, { ...numbers, ...options.glance });
+  const tuning = withDefaults(options);
+  const upstream = createUpstream(deps, { ...tuning, ...options.glance });
   const clients = createClientConnections(clock, {
-    ...numbers,
+    ...tuning,
     fileShare: 1 / 2,
-    keptRequests: Math.floor(numbers.maxConnections / 16), // Nova's 64
+    keptRequests: Math.floor(tuning.maxConnections / 16), // Nova's 64
     onCrowded: (waiting) =>
       logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }),
   });
   const permits = createUploadPermits(clock);
-  const handlers = createHandlers(deps, upstream, numbers, permits);
+  const handlers = createHandlers(deps, upstream, tuning, permits);
   const servers = new Set<Server>();
   const running = new Map<AbortController, Promise<void>>();
   let isClosing = false;
@@ -88,7 +88,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     });
     const answered = answer(handlers[kind], exchange, logger).finally(() => {
       running.delete(ending);
-      if (kind === 'show') quietAtMs = clock.now() + numbers.lingerMs;
+      if (kind === 'show') quietAtMs = clock.now() + tuning.lingerMs;
     });
     running.set(ending, answered);
     await answered;
@@ -113,7 +113,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   return {
     async listen(at) {
       if (isClosing) throw new GatewayError('GATEWAY_CLOSED', 'the gateway was closed');
-      const server = createServer(numbers, onRequest);
+      const server = createServer(tuning, onRequest);
       clients.guard(server);
       await listenOn(server, at);
       servers.add(server);
@@ -173,13 +173,13 @@ type Handlers = Record<Route['kind'], Handler>;
 function createHandlers(
   deps: GatewayDeps,
   upstream: Upstream,
-  numbers: GatewayNumbers,
+  tuning: GatewayTuning,
   permits: UploadPermits,
 ): Handlers {
   const parts = {
     ...deps,
     upstream,
-    numbers,
+    tuning,
     records: createShownRecords(deps.clock),
     preparations: new Map(),
     endedWaits: new Map(),

@@ -1,21 +1,21 @@
 import http, { type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { errorCode } from '@quarry/runtime';
-import type { GatewayNumbers } from './options.ts';
+import type { GatewayTuning } from './options.ts';
 
-export function createServer(numbers: GatewayNumbers, onRequest: http.RequestListener): http.Server {
+export function createServer(tuning: GatewayTuning, onRequest: http.RequestListener): http.Server {
   const server = http.createServer({
-    maxHeaderSize: numbers.maxHeaderBytes,
-    highWaterMark: numbers.socketBufferBytes,
-    keepAliveTimeout: numbers.idleConnectionMs,
+    maxHeaderSize: tuning.maxHeaderBytes,
+    highWaterMark: tuning.socketBufferBytes,
+    keepAliveTimeout: tuning.idleConnectionMs,
     // On a slow link a snapshot takes hours. Without its own limit, Node would not limit the headers either.
     requestTimeout: 0,
-    headersTimeout: numbers.idleConnectionMs,
-    connectionsCheckingInterval: numbers.idleConnectionMs,
+    headersTimeout: tuning.idleConnectionMs,
+    connectionsCheckingInterval: tuning.idleConnectionMs,
     noDelay: true,
     // Detects clients that vanish without closing the connection.
     keepAlive: true,
-    keepAliveInitialDelay: numbers.stallMs,
+    keepAliveInitialDelay: tuning.stallMs,
     // Glance decides whether a request needs a Host header.
     requireHostHeader: false,
   });

@@ -9,6 +9,6 @@ export function downloadEndOf(entry: ServedDownload, traceparent: string | undef
 
 function resultOf({ served, reason }: ServedDownload): DownloadResult {
   if (served === 'passed') return 'passed';
-  if (served !== 'cut') return 'ok';
+  if (served !== 'interrupted') return 'ok';
   return reason === 'GATEWAY_CLIENT_GONE' ? 'cancelled' : 'failed';
 }

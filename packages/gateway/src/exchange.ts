@@ -6,7 +6,7 @@ import type { GlanceMetadata } from './glance/image-metadata.ts';
 import type { Upstream } from './glance/upstream.ts';
 import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { endToEndHeaders, type RawHeaders } from './headers.ts';
-import type { GatewayNumbers } from './options.ts';
+import type { GatewayTuning } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
 
@@ -62,7 +62,7 @@ export interface GatewayDeps {
 /** The parts of the gateway that handlers use. */
 export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
-  readonly numbers: GatewayNumbers;
+  readonly tuning: GatewayTuning;
   readonly records: ShownRecords;
   /** Preparations for downloads whose client got the metadata without the hash, by `downloadKey`. */
   readonly preparations: Map<string, Preparation>;

@@ -41,7 +41,7 @@ export function requestFromGlance(
 
 /** Sends an answer of Glance to the client. If it rejects, the connection must be aborted. */
 export async function relayAnswer(
-  { clock, numbers, images }: GlanceDeps & Pick<HandlerDeps, 'images'>,
+  { clock, tuning, images }: GlanceDeps & Pick<HandlerDeps, 'images'>,
   exchange: Exchange,
   answer: UpstreamAnswer,
   listener?: BodyListener,
@@ -50,7 +50,7 @@ export async function relayAnswer(
   if (answer.status < 300 && exchange.request.url?.startsWith('/v2/')) exchange.accept();
   writeHeadOf(exchange.response, answer);
   // No other source can continue this body, so a store that is slow for a while gets more time than `stallMs`.
-  const body = readBody(answer, clock, numbers.cutMs);
+  const body = readBody(answer, clock, tuning.idleTimeoutMs);
   // Glance also accepts spellings of a path that have no route here, so the type of the answer counts too.
   const isImage = exchange.route.kind === 'file-get' || answer.header('content-type') === 'application/octet-stream';
   const isData = isImage && (answer.status === 200 || answer.status === 206) && exchange.request.method === 'GET';

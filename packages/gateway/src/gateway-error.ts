@@ -8,7 +8,7 @@ export type GatewayErrorCode =
   /** The answer of Glance ended too early. */
   | 'GATEWAY_GLANCE_TRUNCATED'
   /** The answer from the address of Glance is not HTTP. */
-  | 'GATEWAY_BAD_ANSWER'
+  | 'GATEWAY_BAD_RESPONSE'
   /** The data does not have the hash or size that Glance reports. */
   | 'GATEWAY_CONTENT_MISMATCH'
   /** The client closed the connection. */
@@ -16,9 +16,9 @@ export type GatewayErrorCode =
   /** The cutting of an upload stalled. The upload went on, but this host does not keep the image. */
   | 'GATEWAY_TEE_DROPPED'
   /** Glance refused an upload, or reports another image than the uploaded one. */
-  | 'GATEWAY_NOT_TAKEN'
+  | 'GATEWAY_UPLOAD_REJECTED'
   /** A snapshot was rejected, because Nova may have sent only the rest of its file. Repeat the action. */
-  | 'GATEWAY_UPLOAD_CUT'
+  | 'GATEWAY_UPLOAD_PARTIAL'
   /** A temporary file of an upload cannot be created or written. */
   | 'GATEWAY_NO_SPOOL'
   /** The listen address or the URL of Glance cannot be used. */

@@ -18,7 +18,7 @@ export { GatewayError, type GatewayErrorCode } from './gateway-error.ts';
 export { createUpstream } from './glance/upstream.ts';
 export type { Upstream, UpstreamOptions } from './glance/upstream.ts';
 export type { UpstreamAnswer, UpstreamRequest } from './glance/upstream-messages.ts';
-export { gatewayDefaults, type GatewayNumbers } from './options.ts';
+export { gatewayDefaults, type GatewayTuning } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
 export type * from './ports.ts';
 export { findAllowedImage } from './glance/image-metadata.ts';

@@ -10,7 +10,7 @@ export const gatewayDefaults = {
    * stallMs. It is long because a full link can starve a connection for longer than `stallMs` (TCP doubles its pause
    * each time that a repeated segment is lost, RFC 6298), and an aborted download is a failed unshelve.
    */
-  cutMs: 300_000,
+  idleTimeoutMs: 300_000,
   /**
    * How long Glance may accept nothing of an upload: as long as Glance itself waits for a silent client
    * (client_socket_timeout). If many hosts shelve at once, they share its link, and an upload that is given up is a
@@ -19,7 +19,7 @@ export const gatewayDefaults = {
   acceptMs: 900_000,
   /**
    * How long Glance may take to accept a connection, and to begin its answer to a request that can be repeated; as long
-   * as `cutMs` if it is not set. Without Quarry, Nova waits for a Glance that is overloaded. Other requests wait for
+   * as `idleTimeoutMs` if it is not set. Without Quarry, Nova waits for a Glance that is overloaded. Other requests wait for
    * their answer as long as the client does: storing an image takes its time.
    */
   answerMs: 300_000,
@@ -92,10 +92,10 @@ export const gatewayDefaults = {
 };
 
 /** The numbers that one gateway uses. */
-export type GatewayNumbers = Readonly<typeof gatewayDefaults>;
+export type GatewayTuning = Readonly<typeof gatewayDefaults>;
 
-export function withDefaults(options: Partial<GatewayNumbers>): GatewayNumbers {
+export function withDefaults(options: Partial<GatewayTuning>): GatewayTuning {
   // A smaller stallMs also shortens the other limits that keep a client waiting.
-  const { stallMs = gatewayDefaults.stallMs, cutMs = 10 * stallMs } = options;
-  return { ...gatewayDefaults, cutMs, answerMs: cutMs, ...options };
+  const { stallMs = gatewayDefaults.stallMs, idleTimeoutMs = 10 * stallMs } = options;
+  return { ...gatewayDefaults, idleTimeoutMs, answerMs: idleTimeoutMs, ...options };
 }

@@ -1,4 +1,4 @@
-import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
+import type { BytesBySource, DedupScope, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
 import type { DownloadBytes, DownloadEnd, Origin, ProgressSource, DownloadClient } from '@quarry/content';
 import type { BufferPool } from '@quarry/runtime';
 
@@ -15,7 +15,7 @@ export interface GlanceCaller {
 export interface PendingImage {
   readonly ref: ImageRef;
   /** `public`, or the owner's project. */
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   /** The property `base_image_ref`. That image has most of the data of a snapshot. */
   readonly baseImage: ImageRef | undefined;
   /** The property `instance_uuid`. Snapshots of the same instance share most of their chunks. */
@@ -151,7 +151,7 @@ export type Served =
   /** With an empty body: the raw form of the image is in place. */
   | 'prepared'
   /** The download began and then failed. */
-  | 'cut';
+  | 'interrupted';
 
 /** One line of the audit log, which is needed because Glance does not see these reads. Contains nothing of a token. */
 export interface ServedDownload {
@@ -161,7 +161,7 @@ export interface ServedDownload {
   readonly client: string;
   readonly userAgent: string | undefined;
   readonly image: string;
-  readonly domain: string;
+  readonly dedupScope: string;
   readonly method: string;
   readonly status: number;
   readonly served: Served;

@@ -18,7 +18,7 @@ export interface Spool {
  */
 export interface SpoolFile {
   /** Bytes that the file still takes. The last append may exceed them. */
-  roomBytes(): number;
+  capacityBytes(): number;
   unreadBytes(): number;
   /**
    * Calls must not overlap.
@@ -63,7 +63,7 @@ export async function openSpool(
     throw noSpool(`cannot use the directory for temporary files, ${directory}`, cause);
   }
 
-  const openIfDiskHasRoom = async (): Promise<FileHandle | undefined> => {
+  const openIfDiskHasSpace = async (): Promise<FileHandle | undefined> => {
     const { bavail, blocks, bsize } = await statfs(directory);
     if ((bavail - minFree * blocks) * bsize - fileBytes < reserveBytes) return undefined;
     const path = join(directory, `upload-${process.pid}-${made++}.spool`);
@@ -92,7 +92,7 @@ export async function openSpool(
       usedBytes += fileBytes; // before the await, so that two files cannot reserve the same space
       let handle: FileHandle | undefined;
       try {
-        handle = await openIfDiskHasRoom();
+        handle = await openIfDiskHasSpace();
         return handle && createSpoolFile(handle, fileBytes, release);
       } catch (cause) {
         throw noSpool(`cannot create a file in ${directory}`, cause);
@@ -111,7 +111,7 @@ function createSpoolFile(
   let writtenBytes = 0;
   let readBytes = 0;
   return {
-    roomBytes: () => Math.max(0, fileBytes - writtenBytes),
+    capacityBytes: () => Math.max(0, fileBytes - writtenBytes),
     unreadBytes: () => writtenBytes - readBytes,
     async append(buffers) {
       writtenBytes += await writeAll(handle, buffers, writtenBytes).catch((cause: unknown) => {

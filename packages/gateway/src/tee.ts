@@ -113,7 +113,7 @@ export class Tee {
         yield bytes;
         // A fast source delivers megabytes in one turn of the event loop, but a file gets only one write per turn.
         if (this.#exceedsShares(1)) await nextTurn();
-        if (this.#exceedsShares(MAX_SHARES)) await this.#awaitRoom();
+        if (this.#exceedsShares(MAX_SHARES)) await this.#awaitSpace();
       }
       this.#isEnded = true;
       this.#wakeSecond();
@@ -142,7 +142,7 @@ export class Tee {
   }
 
   /** Waits until a file or the second reader has taken the excess from memory. */
-  async #awaitRoom(): Promise<void> {
+  async #awaitSpace(): Promise<void> {
     const { stallMs } = this.#options;
     const cancel = this.#deps.clock.after(stallMs, () => {
       const message = `the upload waited ${stallMs / 1000} s for this host's cache, and went on without it. Check the disk`;

@@ -16,11 +16,11 @@ export async function tokenExpires(
   rawHeaders: RawHeaders,
   options: { readonly signal: AbortSignal; readonly assumedLifeMs?: number },
 ): Promise<void> {
-  const { clock, numbers } = deps;
-  await clock.sleep(numbers.reserveAfterMs, options); // most downloads have ended by then
+  const { clock, tuning } = deps;
+  await clock.sleep(tuning.reserveAfterMs, options); // most downloads have ended by then
   const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + (options.assumedLifeMs ?? Infinity);
   if (endMs === Infinity) return new Promise(() => {});
-  await clock.sleep(Math.max(0, endMs - numbers.reserveBeforeMs - clock.now()), options);
+  await clock.sleep(Math.max(0, endMs - tuning.reserveBeforeMs - clock.now()), options);
 }
 
 /**

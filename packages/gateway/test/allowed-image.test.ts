@@ -23,11 +23,7 @@ async function check(findFault: (number: number, hasServiceToken: boolean) => nu
     return status !== undefined;
   };
   const wanted = { ref: imageRef(glance.add(ACTIVE).id), rawHeaders: ['X-Auth-Token', 'a', 'X-Service-Token', 'b'] };
-  const { image } = await findAllowedImage(
-    { upstream, clock, numbers: gatewayDefaults },
-    wanted,
-    new AbortController(),
-  );
+  const { image } = await findAllowedImage({ upstream, clock, tuning: gatewayDefaults }, wanted, new AbortController());
   return image !== undefined;
 }
 

@@ -30,7 +30,7 @@ describe('a DELETE', () => {
     const { id } = glance.add(ACTIVE);
     expect(await remove(url, id)).toBe(204);
     const hash = { algorithm: 'sha512', value: ACTIVE.os_hash_value };
-    expect(images.forgotten).toMatchObject([{ ref: id, imageBytes: 1234, hash, domain: 'project:project-1' }]);
+    expect(images.forgotten).toMatchObject([{ ref: id, imageBytes: 1234, hash, dedupScope: 'project:project-1' }]);
     expect(glance.requests.map(({ line }) => line)).toEqual([`GET /v2/images/${id}`, `DELETE /v2/images/${id}`]);
   });
 

@@ -107,7 +107,7 @@ describe('a download from Quarry that has begun', () => {
     await once(socket, 'readable');
     await gateway.close();
     socket.destroy();
-    expect(gateway.served).toMatchObject([{ served: 'cut', reason: 'GATEWAY_CLOSED' }]);
+    expect(gateway.served).toMatchObject([{ served: 'interrupted', reason: 'GATEWAY_CLOSED' }]);
   });
 
   it('waits for its turn at Glance, however long others read', async () => {
@@ -227,7 +227,7 @@ describe('a download from Quarry that has begun', () => {
       gateway.images.onOriginRead = never;
       await pass(200, clock);
       await until(() => isEnded);
-      expect(await answered.catch(() => 'cut')).not.toMatchObject({ isWhole: true });
+      expect(await answered.catch(() => 'interrupted')).not.toMatchObject({ isWhole: true });
     });
   });
 
@@ -257,7 +257,7 @@ describe('a download from Quarry that has begun', () => {
     expect(answer).toMatchObject({ status: 200, isWhole: false });
     expect(bytes.subarray(0, 131_072).equals(answer.body)).toBe(true);
     expect(rangesOf(glance)).toEqual([]);
-    expect(gateway.served).toMatchObject([{ served: 'cut', sentBytes: 131_072 }]);
+    expect(gateway.served).toMatchObject([{ served: 'interrupted', sentBytes: 131_072 }]);
     expect(gateway.images.origin.held).toBe(0);
   });
 
@@ -323,7 +323,7 @@ describe('a download from Quarry that has begun', () => {
     let isRequested = false;
     const { gateway } = await start(
       withData(() => void (isRequested = true)),
-      { clock, download: { cutMs: 20_000 } },
+      { clock, download: { idleTimeoutMs: 20_000 } },
     );
     gateway.images.onOpen = async (_, options) =>
       gateway.images.opened.length === 1 ? openBroken(bytes, options, 131_072, fail) : undefined;
@@ -333,14 +333,14 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.served).toEqual([]);
     await clock.advance(1_001);
     expect((await answered).isWhole).toBe(false);
-    expect(gateway.served).toMatchObject([{ served: 'cut' }]);
+    expect(gateway.served).toMatchObject([{ served: 'interrupted' }]);
   });
 
   it('is cut where its turn at Glance does not come in time, and not before', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(asGlance, {
       clock,
-      download: { cutMs: 5_000, queueMs: 20_000, retryMs: 100 },
+      download: { idleTimeoutMs: 5_000, queueMs: 20_000, retryMs: 100 },
     });
     gateway.images.onOpen = async (_, options) =>
       gateway.images.opened.length === 1 ? openBroken(bytes, options, 131_072, fail) : undefined;
@@ -355,7 +355,7 @@ describe('a download from Quarry that has begun', () => {
     expect(answer.isWhole).toBe(false);
     expect(bytes.subarray(0, 131_072).equals(answer.body)).toBe(true);
     expect(gateway.served).toMatchObject([
-      { served: 'cut', reason: 'IMAGE_STALLED', message: expect.stringContaining(' ') },
+      { served: 'interrupted', reason: 'IMAGE_STALLED', message: expect.stringContaining(' ') },
     ]);
     expect(rangesOf(glance)).toEqual([]);
   });
@@ -375,7 +375,7 @@ describe('a download from Quarry that has begun', () => {
     socket.destroy();
     await until(() => gateway.served.length > 0);
     expect(reason).toBeDefined();
-    expect(gateway.served).toMatchObject([{ served: 'cut', reason: 'GATEWAY_CLIENT_GONE' }]);
+    expect(gateway.served).toMatchObject([{ served: 'interrupted', reason: 'GATEWAY_CLIENT_GONE' }]);
   });
 
   it('holds Quarry up where the client does not read', async () => {

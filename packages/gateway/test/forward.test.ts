@@ -240,7 +240,7 @@ describe('an answer that is passed on', () => {
     const clock = createVirtualClock();
     const { gateway } = await start(
       ({ socket }) => void socket.write('HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc'),
-      { clock, cutMs: 1_000 },
+      { clock, idleTimeoutMs: 1_000 },
     );
     const answered = query(gateway.url, '/');
     await until(() => clock.pending > 0);

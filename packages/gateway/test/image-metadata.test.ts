@@ -18,7 +18,7 @@ describe("Glance's record of an image", () => {
   test('tells of a snapshot whose image, and which instance, it is of', () => {
     expect(parse({ base_image_ref: BASE, instance_uuid: 'i-1', size: null, os_hash_algo: null })).toEqual({
       ref: REF,
-      domain: 'project:p1',
+      dedupScope: 'project:p1',
       baseImage: BASE,
       instance: 'i-1',
       status: 'queued',
@@ -38,8 +38,8 @@ describe("Glance's record of an image", () => {
     [{ visibility: undefined }, 'project:p1'],
     [{ owner: null }, 'project:unowned'],
     [{ owner: '' }, 'project:unowned'],
-  ] as const)('%o is of the domain %s', ([fields, domain]) => {
-    expect(parse(fields).domain).toBe(domain);
+  ] as const)('%o is of the domain %s', ([fields, dedupScope]) => {
+    expect(parse(fields).dedupScope).toBe(dedupScope);
   });
 
   test.for([
@@ -73,6 +73,6 @@ describe("Glance's record of an image", () => {
     ['no status', JSON.stringify({ id: ID })],
     ['an owner that names no project', JSON.stringify({ id: ID, status: 'active', owner: 'a/../b' })],
   ] as const)('%s is refused', ([, text]) => {
-    expect(() => parseMetadata(text, REF)).toThrow(expect.objectContaining({ code: 'GATEWAY_BAD_ANSWER' }));
+    expect(() => parseMetadata(text, REF)).toThrow(expect.objectContaining({ code: 'GATEWAY_BAD_RESPONSE' }));
   });
 });

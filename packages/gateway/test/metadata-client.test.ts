@@ -51,8 +51,8 @@ describe.for(['request', 'get'] as const)('%s', (send) => {
       'GATEWAY_GLANCE_TRUNCATED',
     ],
     ['chunks without an end', `${CHUNKED}2\r\nok\r\n`, 'GATEWAY_GLANCE_TRUNCATED'],
-    ['too long headers', head('200 OK', `X: ${LONG}`), 'GATEWAY_BAD_ANSWER'],
-    ['another protocol', 'SSH-2.0\r\n', 'GATEWAY_BAD_ANSWER'],
+    ['too long headers', head('200 OK', `X: ${LONG}`), 'GATEWAY_BAD_RESPONSE'],
+    ['another protocol', 'SSH-2.0\r\n', 'GATEWAY_BAD_RESPONSE'],
     ['nothing', '', 'GATEWAY_GLANCE_UNREACHABLE'],
   ])('understands %s', async ([, answer, expected]) => expect(await (await start(answer)).result).toBe(expected));
 

@@ -92,7 +92,7 @@ test('the gateway compares the hash that Nova does not know: a wrong unsigned im
   const answer = await query(gateway.url, FILE, { headers }).catch(() => undefined); // perhaps before the headers
   expect(answer?.isWhole).not.toBe(true);
   expect(answer?.body.length ?? 0).toBeLessThan(bytes.length);
-  expect(gateway.served).toMatchObject([{ served: 'cut', reason: 'GATEWAY_CONTENT_MISMATCH' }]);
+  expect(gateway.served).toMatchObject([{ served: 'interrupted', reason: 'GATEWAY_CONTENT_MISMATCH' }]);
 });
 
 test.for([
@@ -138,7 +138,7 @@ test('Glance is asked with the token of the same caller whether it may read the 
 });
 
 test('Nova gets an error instead of the metadata if it must not download the image', async () => {
-  const refusal = new GatewayError('GATEWAY_NOT_TAKEN', 'an old disk is in the way');
+  const refusal = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'an old disk is in the way');
   const { gateway } = await start(asGlance, { preparedDisks: { plan: () => Promise.reject(refusal) } });
   const answer = await query(gateway.url, SHOW, { headers });
   expect([answer.status, answer.body.toString()]).toEqual([503, 'an old disk is in the way\n']);

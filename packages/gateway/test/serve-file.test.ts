@@ -57,7 +57,7 @@ describe('an image that Quarry knows', () => {
     await query(gateway.url, FILE, { headers: { 'X-Auth-Token': 'secret' } });
     expect(gateway.images.opened[0]?.image).toEqual({
       ref: ID,
-      domain: 'project:0123456789abcdef0123456789abcdef',
+      dedupScope: 'project:0123456789abcdef0123456789abcdef',
       baseImage: '99999999-8888-7777-6666-555555555555',
       instance: '11111111-2222-3333-4444-555555555555',
       name: 'vm-shelved',
@@ -84,7 +84,7 @@ describe('an image that Quarry knows', () => {
         requestId: 'req-nova',
         userAgent: 'python-glanceclient',
         image: ID,
-        domain: 'project:0123456789abcdef0123456789abcdef',
+        dedupScope: 'project:0123456789abcdef0123456789abcdef',
         method: 'GET',
         status: 200,
         bytesBySource: { local: bytes.length, origin: 0 },

@@ -163,7 +163,7 @@ describe('an image that no seeder has signed', () => {
         head(request);
         request.socket.write(bytes.subarray(0, 100_000));
       }),
-      { clock, download: { cutMs: 20_000 } },
+      { clock, download: { idleTimeoutMs: 20_000 } },
     );
     const answered = query(gateway.url, FILE);
     await until(() => gateway.images.origin.takenBytes === 100_000);
@@ -175,7 +175,7 @@ describe('an image that no seeder has signed', () => {
     const answer = await answered;
     expect(answer.isWhole).toBe(false);
     expect(bytes.subarray(0, 100_000).equals(answer.body)).toBe(true);
-    expect(gateway.served).toMatchObject([{ served: 'cut' }]);
+    expect(gateway.served).toMatchObject([{ served: 'interrupted' }]);
     expect(gateway.images.origin.held).toBe(0);
   });
 

@@ -55,7 +55,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
   return async (range) => {
     const { value: step } = await imageSteps(manifest, descriptorOf, range).next();
     if (!step) throw new TypeError(`image ${manifest.id} has no byte ${range.from}`);
-    if (step.parts.length === 0) return cutTo(range, { offset: step.offset, length: step.length, bytes: undefined });
+    if (step.parts.length === 0) return clipTo(range, { offset: step.offset, length: step.length, bytes: undefined });
     const parts = presentStart(step.parts, (pack) => cache.readable(pack));
     const last = parts.at(-1);
     if (!last) return undefined;
@@ -63,7 +63,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
     // All reads end before an error is passed on, so that none writes into memory that is used again.
     for (const result of await Promise.allSettled(parts.map((part) => readPart(part, bytes))))
       if (result.status === 'rejected') throw result.reason;
-    return cutTo(range, { offset: step.offset, length: bytes.length, bytes });
+    return clipTo(range, { offset: step.offset, length: bytes.length, bytes });
   };
 }
 
@@ -83,7 +83,7 @@ function presentStart(parts: readonly StepPart[], presentOf: (pack: PackId) => C
 }
 
 /** Removes the bytes of whole chunks that lie outside of the range. */
-function cutTo(range: ImageRange, { offset, length, bytes }: VerifiedStep): VerifiedStep {
+function clipTo(range: ImageRange, { offset, length, bytes }: VerifiedStep): VerifiedStep {
   const to = Math.min(range.to, offset + length);
   return { offset: range.from, length: to - range.from, bytes: bytes?.subarray(range.from - offset, to - offset) };
 }

@@ -14,7 +14,7 @@ export interface CachedImageDeps extends BlockReaderDeps {
 
 /**
  * Yields a range of an image in order. The bytes of a block are valid until the next block is requested.
- * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_UNKNOWN_PARTS, and as `BlockReader`; the signal's reason
+ * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_UNKNOWN_LAYOUT, and as `BlockReader`; the signal's reason
  */
 export async function* readCachedImage(
   deps: CachedImageDeps,

@@ -20,7 +20,7 @@ export type ImageErrorCode =
   /** Only untrusted hosts have signed the image. */
   | 'IMAGE_UNTRUSTED'
   /** No host can tell which chunks the image consists of. */
-  | 'IMAGE_UNKNOWN_PARTS'
+  | 'IMAGE_UNKNOWN_LAYOUT'
   /** The list of chunks contradicts the packs that it refers to. */
   | 'IMAGE_BAD_MANIFEST'
   /** Chunks of the image are missing, and no host could send them. */
@@ -28,7 +28,7 @@ export type ImageErrorCode =
   /** A chunk in the cache is damaged, and could not be downloaded again. */
   | 'IMAGE_CHUNK_BAD'
   /** The origin has other data than the image that was published. */
-  | 'IMAGE_ORIGIN_DIFFERS'
+  | 'IMAGE_ORIGIN_MISMATCH'
   /** The destination exists and may not be overwritten. */
   | 'IMAGE_DESTINATION_EXISTS'
   /** The destination is no regular file, or cannot be written. */

@@ -144,7 +144,7 @@ export function checkExtent(
 
 /**
  * Looks up descriptors in the cache, and keeps the most recently used ones in memory.
- * @throws ImageError IMAGE_UNKNOWN_PARTS if the cache does not know the pack, and as checkUse
+ * @throws ImageError IMAGE_UNKNOWN_LAYOUT if the cache does not know the pack, and as checkUse
  */
 export function createDescriptorCache(
   deps: { readonly cache: Pick<PackCache, 'findPack'> },
@@ -160,7 +160,7 @@ export function createDescriptorCache(
     const details = { manifest: manifest.id, pack };
     if (!descriptor) {
       const message = `the cache does not have pack ${pack} of manifest ${manifest.id}. Download the image first`;
-      throw new ImageError('IMAGE_UNKNOWN_PARTS', message, { details });
+      throw new ImageError('IMAGE_UNKNOWN_LAYOUT', message, { details });
     }
     return checkUse(manifest, descriptor);
   };

@@ -8,7 +8,7 @@
  */
 export { openBlockReader, selectOldChunks } from './block-reader.ts';
 export type { BlockReader, BlockReaderDeps } from './block-reader.ts';
-export { checkDestination, checkRoom } from './file/destination.ts';
+export { checkDestination, checkSpace } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginCacheFile, linkCacheFile, type CacheFileOptions } from './file/cache-file.ts';
 export { digestRangesOf, imageRuns, offsetInImage } from './image-runs.ts';
@@ -16,7 +16,7 @@ export { ImageError, cacheFailure, type ImageErrorCode } from './image-error.ts'
 export { dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
 export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
-export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
+export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/chunk-image.ts';
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
 export { ingestImage, keepShared, nextPublishTime } from './ingest/ingest-image.ts';
 export { publishRawImage } from './ingest/publish-raw-image.ts';

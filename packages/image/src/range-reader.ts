@@ -53,7 +53,7 @@ export async function openBatch(
     if (!open) return undefined;
     opened.push(open);
     if (!(await verify(deps, descriptor, open, options))) isDamaged = true;
-    for (const [i, run] of ofPack.entries()) places.set(run, cutTo(run, open.ranges[i] ?? []));
+    for (const [i, run] of ofPack.entries()) places.set(run, clipTo(run, open.ranges[i] ?? []));
   }
   if (isDamaged || runs.length === 0) return undefined;
   const kept = files.move();
@@ -116,7 +116,7 @@ async function verify(
 }
 
 /** Removes the bytes of the first and the last chunk that are not wanted. */
-function cutTo({ offset, wanted }: WantedRun, ranges: readonly FileRange[]): FileRange[] {
+function clipTo({ offset, wanted }: WantedRun, ranges: readonly FileRange[]): FileRange[] {
   let end = offset;
   return ranges.map(({ fd, position, length }) => {
     const start = end;

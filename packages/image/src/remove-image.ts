@@ -1,4 +1,4 @@
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type {
   EvictionReport,
   ImageCatalog,
@@ -45,7 +45,7 @@ export async function removeImage(
   const { signal, keepsPublic = false, which = () => true } = options;
   const going = (await catalog.findRecords(ref, { signal })).filter((record) => which(record));
   const images: ManifestId[] = [];
-  const withFiles = keepsPublic ? going.filter(({ domain }) => domain !== publicDomain) : going;
+  const withFiles = keepsPublic ? going.filter(({ dedupScope }) => dedupScope !== publicScope) : going;
   for (const [id, naming] of Map.groupBy(withFiles, ({ manifest }) => manifest))
     if ((await catalog.countRecords(id, { signal })) <= naming.length) images.push(id);
   const unused = new Set(await packsUsedOnlyBy(catalog, going, { signal }));

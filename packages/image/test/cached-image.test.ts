@@ -13,11 +13,11 @@ import {
 } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
+import { createManifestBuilder, fixed64k, publicScope } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { destinationFailure } from '../src/file/destination.ts';
-import { checkRoom, createPartFile, dataBytesOf, writeCachedImage } from '../src/index.ts';
+import { checkSpace, createPartFile, dataBytesOf, writeCachedImage } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
 import { plantRotten } from './support/rotten-pack.ts';
 import { createTestNode, ingestBytes } from './support/test-node.ts';
@@ -74,7 +74,7 @@ describe('chunks in the cache that are not what they should be', () => {
   test('are looked for in vain if the pack itself is unknown', async () => {
     const { manifest } = await ingestBytes(createTestNode(), image);
     await expect(writeCachedImage(createTestNode(), manifest, join(directory, 'image'))).rejects.toMatchObject({
-      code: 'IMAGE_UNKNOWN_PARTS',
+      code: 'IMAGE_UNKNOWN_LAYOUT',
     });
   });
 
@@ -83,7 +83,7 @@ describe('chunks in the cache that are not what they should be', () => {
     const { manifest } = await ingestBytes(node, Buffer.concat([diskImage(2, 1), noise(512, 4)]));
     const [pack] = manifest.packs;
     if (!pack) throw new Error('the image has a pack');
-    const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     builder.addChunk(pack, 2, CHUNK); // which has 512 bytes
     await expect(writeCachedImage(node, builder.build(), join(directory, 'image'))).rejects.toMatchObject({
       code: 'IMAGE_BAD_MANIFEST',
@@ -234,8 +234,8 @@ describe('a destination', () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     expect(dataBytesOf(manifest)).toBe(8 * CHUNK);
-    await checkRoom(join(directory, 'image'), 8 * CHUNK);
-    await expect(checkRoom(join(directory, 'image'), 2 ** 60)).rejects.toMatchObject({
+    await checkSpace(join(directory, 'image'), 8 * CHUNK);
+    await expect(checkSpace(join(directory, 'image'), 2 ** 60)).rejects.toMatchObject({
       code: 'IMAGE_NO_SPACE',
       message: expect.stringContaining('Free some space'),
     });

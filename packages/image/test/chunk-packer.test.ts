@@ -1,4 +1,4 @@
-import { cdc64k, createManifestBuilder, limits, publicDomain } from '@quarry/content';
+import { cdc64k, createManifestBuilder, limits, publicScope } from '@quarry/content';
 import type { ManifestBuilder, PackCache } from '@quarry/content';
 import { createMemoryPackCache } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
@@ -6,7 +6,7 @@ import { ChunkPacker } from '../src/ingest/chunk-packer.ts';
 import { createCompute } from '../src/threads/compute.ts';
 
 const compute = createCompute({ maxThreads: 0 });
-const options = { domain: publicDomain };
+const options = { dedupScope: publicScope };
 
 /** Eight bytes that no other number has. */
 function chunk(number: number): Buffer {
@@ -19,7 +19,7 @@ function chunk(number: number): Buffer {
 function createListingBuilder(): ManifestBuilder & { readonly places: string[] } {
   const places: string[] = [];
   return {
-    ...createManifestBuilder({ domain: publicDomain, cutter: cdc64k }),
+    ...createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k }),
     places,
     addZeros: (length) => void places.push(`${length} zeros`),
     addChunks(pack, { firstChunk, chunkCount }) {

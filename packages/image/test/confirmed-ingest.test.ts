@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { imageRef, limits, publicDomain } from '@quarry/content';
+import { imageRef, limits, publicScope } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import { ingestImage, removeImage } from '../src/index.ts';
 import { readImage } from './support/read-image.ts';
@@ -27,7 +27,7 @@ function ingest(
   bytes: AsyncIterable<Uint8Array>,
   options: IngestOptions = {},
 ): ReturnType<typeof ingestImage> {
-  const source: ImageSource = { ref: imageRef('snapshot'), domain: publicDomain, bytes, hash: 'sha512' };
+  const source: ImageSource = { ref: imageRef('snapshot'), dedupScope: publicScope, bytes, hash: 'sha512' };
   return ingestImage(node, source, { isDurable: false, ...options });
 }
 
@@ -47,7 +47,7 @@ describe('an ingest that has to be confirmed', () => {
     const node = createTestNode();
     const seeder = { ...node, signer: { ...node.signer, authority: node.signer } };
     const statedHash = async () => ({ algorithm: 'sha256', value: '00'.repeat(32) }) as const;
-    const source = { ref: anyRef, domain: publicDomain, bytes: streamOf(image), statedHash };
+    const source = { ref: anyRef, dedupScope: publicScope, bytes: streamOf(image), statedHash };
     await expect(ingestImage(seeder, source)).rejects.toThrow(TypeError);
   });
 
@@ -129,7 +129,7 @@ describe('an ingest that has to be confirmed', () => {
         }),
       };
       const imageBytes = when === 'because it is too large' ? limits.maxImageBytes + 1 : undefined;
-      const source = { ref: anyRef, domain: publicDomain, bytes: pushed, imageBytes };
+      const source = { ref: anyRef, dedupScope: publicScope, bytes: pushed, imageBytes };
       await expect(ingestImage(node, source, { signal: controller.signal })).rejects.toThrow();
       expect(isEnded).toBe(true);
     },

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { publicDomain, type ImageHash } from '@quarry/content';
+import { publicScope, type ImageHash } from '@quarry/content';
 import { createBufferAllocator } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { ingestImage } from '../src/index.ts';
@@ -48,7 +48,7 @@ describe('the whole-image hash', () => {
         yield block;
       }
     }
-    const source = { ref: anyRef, domain: publicDomain, bytes: read(), pool, imageBytes: image.length };
+    const source = { ref: anyRef, dedupScope: publicScope, bytes: read(), pool, imageBytes: image.length };
     const { record } = await ingestImage(createTestNode(), { ...source, hash: 'sha512' });
     expect(record.hash?.value).toBe(createHash('sha512').update(image).digest('hex'));
   });

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { domain, imageRef, limits, publicDomain, verifyImageRecord } from '@quarry/content';
+import { dedupScope, imageRef, limits, publicScope, verifyImageRecord } from '@quarry/content';
 import type { PackStage, PackCache } from '@quarry/content';
 import { extentsOf } from '@quarry/content/conformance';
 import { createMemoryPackCache } from '@quarry/content/memory';
@@ -81,7 +81,7 @@ describe('an ingested image', () => {
             yield buffer.subarray(0, part.length);
           }
         }
-        const given = { ref: anyRef, domain: publicDomain, imageBytes: image.length };
+        const given = { ref: anyRef, dedupScope: publicScope, imageBytes: image.length };
         const { manifest } = await ingestImage(node, { ...given, bytes: source(), pool: spoiling });
         expect((await readImage(node, manifest)).equals(image)).toBe(true);
       }),
@@ -148,10 +148,14 @@ describe('an ingested image', () => {
     const node = createTestNode();
     const [shared, secret] = [diskImage(4, 1), noise(4 * CHUNK, 2)];
     const source = { imageBytes: undefined, bytes: streamOf(Buffer.concat([shared])) };
-    await ingestImage(node, { ...source, ref: imageRef('base'), domain: publicDomain });
+    await ingestImage(node, { ...source, ref: imageRef('base'), dedupScope: publicScope });
     const image = Buffer.concat([shared, secret]);
     const ingestFor = (project: string): ReturnType<typeof ingestImage> =>
-      ingestImage(node, { ref: imageRef(project), domain: domain(`project:${project}`), bytes: streamOf(image) });
+      ingestImage(node, {
+        ref: imageRef(project),
+        dedupScope: dedupScope(`project:${project}`),
+        bytes: streamOf(image),
+      });
     expect((await ingestFor('a')).report).toMatchObject({ knownBytes: 4 * CHUNK, newBytes: 4 * CHUNK });
     expect((await ingestFor('b')).report).toMatchObject({ knownBytes: 4 * CHUNK, newBytes: 4 * CHUNK });
   });
@@ -160,7 +164,7 @@ describe('an ingested image', () => {
     const [node, other] = [createTestNode(), createTestNode()];
     const image = diskImage(6, 1);
     const ingestOn = (on: TestNode): ReturnType<typeof ingestImage> =>
-      ingestImage(on, { ref: anyRef, domain: domain('project:a'), bytes: streamOf(image) });
+      ingestImage(on, { ref: anyRef, dedupScope: dedupScope('project:a'), bytes: streamOf(image) });
     const { manifest } = await ingestOn(node);
     const [pack] = manifest.packs;
     const descriptor = pack && (await node.cache.findPack(pack));
@@ -205,7 +209,7 @@ describe('an ingested image', () => {
     const seen: number[] = [];
     await ingestImage(
       node,
-      { ref: anyRef, domain: publicDomain, bytes: streamOf(image, [1 << 20]), imageBytes: image.length },
+      { ref: anyRef, dedupScope: publicScope, bytes: streamOf(image, [1 << 20]), imageBytes: image.length },
       { onProgress: ({ readBytes }) => seen.push(readBytes) },
     );
     expect(seen).toEqual([4, 8, 10].map((blocks) => blocks << 20));
@@ -223,7 +227,12 @@ describe('an ingest with several threads', () => {
   const bytes = Buffer.concat([Buffer.of(1), image]); // no disk: cut by content
 
   async function ingestWith(compute: Compute, bytes: Buffer): ReturnType<typeof ingestImage> {
-    const source = { ref: anyRef, domain: publicDomain, bytes: streamOf(bytes, [100_000]), imageBytes: bytes.length };
+    const source = {
+      ref: anyRef,
+      dedupScope: publicScope,
+      bytes: streamOf(bytes, [100_000]),
+      imageBytes: bytes.length,
+    };
     const node = createTestNode();
     const result = await ingestImage({ ...node, compute }, source);
     expect((await readImage(node, result.manifest)).equals(bytes)).toBe(true);
@@ -259,7 +268,7 @@ describe('an ingest with several threads', () => {
       return hashing.then(([, , last]) => last);
     };
     const compute = Object.create(threads, { digests: { value: digests } }) as Compute;
-    const given = { ref: anyRef, domain: publicDomain, bytes: streamOf(image, [100_000]), imageBytes: image.length };
+    const given = { ref: anyRef, dedupScope: publicScope, bytes: streamOf(image, [100_000]), imageBytes: image.length };
     const code = 'IMAGE_THREAD_FAILED';
     await expect(ingestImage({ ...node, cache, compute }, given)).rejects.toMatchObject({ name: 'ImageError', code });
     expect(staged()).toBe(0);
@@ -270,7 +279,7 @@ describe('an ingest with several threads', () => {
 
 describe('an ingest that cannot succeed', () => {
   const image = diskImage(40, 1);
-  const source = { ref: anyRef, domain: publicDomain };
+  const source = { ref: anyRef, dedupScope: publicScope };
 
   async function expectNothingPublished(node: ReturnType<typeof createTestNode>, staged: () => number): Promise<void> {
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);

@@ -1,4 +1,4 @@
-import { chunkDigest, digestOf, limits, publicDomain } from '@quarry/content';
+import { chunkDigest, digestOf, limits, publicScope } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { createMemoryPackCache } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
@@ -6,7 +6,7 @@ import { PackWriter } from '../src/ingest/pack-writer.ts';
 import { createCompute } from '../src/threads/compute.ts';
 
 const compute = createCompute({ maxThreads: 0 });
-const options = { domain: publicDomain };
+const options = { dedupScope: publicScope };
 
 function chunk(number: number): { readonly key: string; readonly bytes: Buffer; readonly digest: Uint8Array } {
   const bytes = Buffer.alloc(8);
@@ -25,7 +25,7 @@ describe('a pack writer', () => {
       const location = { packNumber: Math.floor(number / 4096), chunk: number % 4096 };
       expect(writer.add(key, digest, bytes)).toEqual(location);
       expect(writer.find(key)).toEqual(location);
-      if (number % 1000 === 0) await writer.awaitRoom();
+      if (number % 1000 === 0) await writer.awaitSpace();
     }
     const ids = await writer.finish();
     expect(held).toEqual(ids);
@@ -59,7 +59,7 @@ describe('a pack writer', () => {
     }
     const ids = await writer.finish();
     expect(writer.finishedPacks).toBe(1);
-    expect(await cache.findChunks(chunk(7).digest, { domains: [publicDomain] })).toEqual([{ pack: ids[0], chunk: 7 }]);
+    expect(await cache.findChunks(chunk(7).digest, { scopes: [publicScope] })).toEqual([{ pack: ids[0], chunk: 7 }]);
     expect(writer.find('7')).toEqual({ packNumber: 0, chunk: 7 });
     writer.forget(0);
     expect(writer.find('7')).toBeDefined();

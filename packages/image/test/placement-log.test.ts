@@ -1,4 +1,4 @@
-import { cdc64k, createManifestBuilder, packId, publicDomain } from '@quarry/content';
+import { cdc64k, createManifestBuilder, packId, publicScope } from '@quarry/content';
 import fc from 'fast-check';
 import { expect, test, vi } from 'vitest';
 import { PlacementLog } from '../src/ingest/placement-log.ts';
@@ -10,7 +10,7 @@ test('the log makes the same manifest as single chunks, and keeps only one entry
   const run = fc.record({ number: fc.nat(packs.length), first: fc.nat(3), lengths: fc.array(length) });
   const property = fc.property(fc.array(run), (runs) => {
     const log = new PlacementLog();
-    const direct = createManifestBuilder({ domain: publicDomain, cutter: cdc64k });
+    const direct = createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k });
     for (const { number, first, lengths } of runs) {
       const pack = packs[number];
       for (const [i, bytes] of lengths.entries()) {
@@ -20,7 +20,7 @@ test('the log makes the same manifest as single chunks, and keeps only one entry
         } else for (const target of [log, direct]) target.addZeros(bytes);
       }
     }
-    const replayed = createManifestBuilder({ domain: publicDomain, cutter: cdc64k });
+    const replayed = createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k });
     const spies = [vi.spyOn(replayed, 'addChunks'), vi.spyOn(replayed, 'addZeros')];
     log.replay(replayed, packs);
     expect(replayed.build().id).toBe(direct.build().id);

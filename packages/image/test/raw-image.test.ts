@@ -1,5 +1,5 @@
 import { createHash, randomBytes } from 'node:crypto';
-import { domain, rawImageKey, rawImageRef, imageKeyOf, publicDomain } from '@quarry/content';
+import { dedupScope, rawImageKey, rawImageRef, imageKeyOf, publicScope } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
 import { describe, expect, it } from 'vitest';
 import { ingestImage } from '../src/index.ts';
@@ -16,25 +16,25 @@ describe('the ingest of a raw image', () => {
 
   it('signs the size and the hash of the image, and cuts any raw form every 64 KiB', async () => {
     const [rawImageOf, raw] = [keyOf(randomBytes(1000)), randomBytes(200_001)];
-    const source = { ref, rawImageOf, domain: publicDomain, bytes: streamOf(raw) };
+    const source = { ref, rawImageOf, dedupScope: publicScope, bytes: streamOf(raw) };
     const { record, manifest } = await ingestImage(createTestNode(), source);
     expect(imageKeyOf(record)).toEqual(rawImageKey(rawImageOf));
-    expect(manifest).toMatchObject({ imageBytes: raw.length, hash: undefined, cutter: { name: 'fixed-64k' } });
+    expect(manifest).toMatchObject({ imageBytes: raw.length, hash: undefined, chunker: { name: 'fixed-64k' } });
   });
 
-  it.each([publicDomain, domain('project:a')])('caches nothing for a raw image of the domain %s', async (owner) => {
+  it.each([publicScope, dedupScope('project:a')])('caches nothing for a raw image of the domain %s', async (owner) => {
     const raw = randomBytes(3 * 65_536);
     raw.writeUInt16BE(0x55aa, 510);
     const [node, rawImageOf] = [createTestNode(), keyOf(raw)];
-    const image = await ingestImage(node, { ...rawImageOf, hash: 'sha512', domain: owner, bytes: streamOf(raw) });
-    const rawImage = await ingestImage(node, { ref, rawImageOf, domain: owner, bytes: streamOf(raw) });
+    const image = await ingestImage(node, { ...rawImageOf, hash: 'sha512', dedupScope: owner, bytes: streamOf(raw) });
+    const rawImage = await ingestImage(node, { ref, rawImageOf, dedupScope: owner, bytes: streamOf(raw) });
     expect(rawImage.manifest.packs).toEqual(image.manifest.packs);
     expect(rawImage.manifest.secrets).toEqual(image.manifest.secrets);
   });
 
   it('refuses to publish it under the name of the image', async () => {
     const raw = randomBytes(512);
-    const source = { ref: anyRef, rawImageOf: keyOf(raw), domain: publicDomain, bytes: streamOf(raw) };
+    const source = { ref: anyRef, rawImageOf: keyOf(raw), dedupScope: publicScope, bytes: streamOf(raw) };
     await expect(ingestImage(createTestNode(), source)).rejects.toThrow(TypeError);
   });
 });

@@ -1,5 +1,5 @@
 // The selections that work on runs give the same ranges as a test of each chunk.
-import { addChunk, createChunkSet, createManifestBuilder, fixed64k, hasChunk, publicDomain } from '@quarry/content';
+import { addChunk, createChunkSet, createManifestBuilder, fixed64k, hasChunk, publicScope } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
@@ -12,7 +12,7 @@ const anyRuns = fc.array(fc.tuple(fc.nat(CHUNKS - 1), fc.integer({ min: 1, max: 
 
 test('absent chunks, and chunks outside of other ranges, are found for any runs', () => {
   const property = fc.property(anyRuns, anyRuns, anyRuns, anyRuns, (extents, presentRuns, wanted, others) => {
-    const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+    const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (const [first, count] of [[0, CHUNKS], ...extents] as const) {
       for (let chunk = first; chunk < Math.min(CHUNKS, first + count); chunk += 1) builder.addChunk(id, chunk, CHUNK);
       if (first % 2 === 1) builder.addZeros(CHUNK);

@@ -1,4 +1,4 @@
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import type { Origin, ZeroRun } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { expect, test } from 'vitest';
@@ -50,7 +50,7 @@ test.each([
     };
     const described = await origin.describe(imageRef(anyRef));
     const hash = 'sha256' as const;
-    const source = { ref: anyRef, domain: publicDomain, bytes: streamOf(image), imageBytes: image.length, hash };
+    const source = { ref: anyRef, dedupScope: publicScope, bytes: streamOf(image), imageBytes: image.length, hash };
     const sparse = await ingestImage(createTestNode(), { ...source, ...(await openSparse(origin, described, {})) });
     const whole = await ingestImage(createTestNode(), source);
     expect(sparse.manifest).toEqual(whole.manifest);

@@ -22,7 +22,7 @@ const MAX_KEY_BYTES = 128;
 const MIN_DISTINCT_BYTES = 16;
 const WHAT = 'the cluster key';
 // A group may read the file, because services often receive secrets that way.
-const RULES = { what: WHAT, forbiddenMode: 0o027, remedy: 'run "chmod 640" on it' };
+const RULES = { what: WHAT, forbiddenMode: 0o027, fix: 'run "chmod 640" on it' };
 
 /**
  * Creates a key in its text form, `quarry-cluster-key-v1:<base64url of 32 bytes>`. `random` must be the system's,

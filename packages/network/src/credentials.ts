@@ -16,7 +16,7 @@ export interface Credentials {
 
 const PREFIX = 'quarry-host-key-v1:';
 const PUBLIC_KEY_BYTES = 32;
-const RULES = { what: 'the key of this host', forbiddenMode: 0o027, remedy: 'run "chmod 600" on it' };
+const RULES = { what: 'the key of this host', forbiddenMode: 0o027, fix: 'run "chmod 600" on it' };
 
 /** The credentials of a host that has the cluster key, as each seeder does. */
 export async function certify(identity: Identity, facts: CertifiedFacts, clusterKey: Signer): Promise<Credentials> {

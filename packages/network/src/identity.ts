@@ -21,7 +21,7 @@ const WHAT = 'the identity of this host';
 const RULES = {
   what: WHAT,
   forbiddenMode: 0o077,
-  remedy: 'run "chmod 600" on it, and replace it if another user may have read it',
+  fix: 'run "chmod 600" on it, and replace it if another user may have read it',
 };
 
 /** Creates an identity in memory. `random` must be the system's, except in tests. */

@@ -13,7 +13,7 @@ import type { Clock, AbortOptions } from '@quarry/runtime';
 import { parseAddress, peerIdOf } from './addresses.ts';
 import { closed, remoteHost } from './cluster-noise.ts';
 import { withDeadline } from './deadlines.ts';
-import { dialError } from './dialler.ts';
+import { dialError } from './dialer.ts';
 import { openHandshakeFrames } from './handshake-frames.ts';
 import type { Identity } from './identity.ts';
 import { joinAnswer, joinRequest } from './join-messages.ts';

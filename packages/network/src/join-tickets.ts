@@ -33,7 +33,7 @@ const TERMS_BYTES = 1 + TIME_BYTES;
 const MAC_BYTES = 16;
 export const ticketBytes: number = TERMS_BYTES + MAC_BYTES;
 
-const RULES = { what: 'the key for join tokens', forbiddenMode: 0o077, remedy: 'run "quarry join --revoke"' };
+const RULES = { what: 'the key for join tokens', forbiddenMode: 0o077, fix: 'run "quarry join --revoke"' };
 
 /** The role that a host gets for this ticket. */
 export function roleOfTicket(ticket: Uint8Array): Role {

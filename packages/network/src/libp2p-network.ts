@@ -22,7 +22,7 @@ import { createConnectionGater } from './connection-gater.ts';
 import { createLibp2pNode, stopNode } from './create-libp2p-node.ts';
 import type { Credentials } from './credentials.ts';
 import { withDeadline } from './deadlines.ts';
-import { bannedError, createDialler } from './dialler.ts';
+import { bannedError, createDialer } from './dialer.ts';
 import type { Traffic } from './frames.ts';
 import { createHandshakeQueue } from './handshake-queue.ts';
 import type { HostsByAddress } from './handshake-queue.ts';
@@ -111,7 +111,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
   node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
 
-  const dialler = createDialler({ ...deps, node, peers, certificateOf, isBanned, closing }, options);
+  const dialler = createDialer({ ...deps, node, peers, certificateOf, isBanned, closing }, options);
   const incompatible = createIncompatiblePeers(deps);
   peers.listen({ peerDisconnected: incompatible.forget });
   const { markUsed } = dialler;

@@ -12,7 +12,7 @@ export interface SecretFileRules {
   readonly what: string;
   /** Permission bits that must not be set, and what the operator should do if they are. */
   readonly forbiddenMode: number;
-  readonly remedy: string;
+  readonly fix: string;
 }
 
 /** Reads a small secret. Undefined if there is no such file. Throws SWARM_BAD_IDENTITY for all other errors. */
@@ -23,7 +23,7 @@ export async function readSecretFile(path: string, rules: SecretFileRules): Prom
     if ((mode & rules.forbiddenMode) !== 0) {
       throw new SwarmError(
         'SWARM_BAD_IDENTITY',
-        `other users may read or write ${rules.what} in ${path} (mode ${(mode & 0o777).toString(8)}): ${rules.remedy}`,
+        `other users may read or write ${rules.what} in ${path} (mode ${(mode & 0o777).toString(8)}): ${rules.fix}`,
         { details: { path, mode: mode & 0o777 } },
       );
     }

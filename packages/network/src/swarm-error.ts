@@ -4,7 +4,7 @@ export type SwarmErrorCode =
   /** No reachable host has the chunks, and nothing arrived for `limits.giveUpMs`. */
   | 'SWARM_NO_SOURCE'
   /** Probes show that this host gets no data from other hosts. `quarry doctor` names the reason. */
-  | 'SWARM_CUT_OFF'
+  | 'SWARM_PARTITIONED'
   /** A host sent a message that does not follow the protocol. */
   | 'SWARM_BAD_MESSAGE'
   /** A host declared or sent more data than allowed. */

@@ -3,7 +3,7 @@ import { createSeededRandom, createVirtualClock, silentLogger, systemRandom } fr
 import { describe, expect, test } from 'vitest';
 import type { VirtualClock } from '@quarry/runtime';
 import { createIdentity } from '../src/identity.ts';
-import { keepDialling } from '../src/keep-dialling.ts';
+import { keepDialing } from '../src/keep-dialing.ts';
 import type { SwarmError } from '../src/swarm-error.ts';
 import { connected, disconnected, startNode } from './nodes.ts';
 
@@ -49,7 +49,7 @@ describe('dialling on', () => {
     const unreachable = new Map<string, SwarmError>();
     const ending = new AbortController();
     let lost = Promise.withResolvers<void>();
-    const done = keepDialling(
+    const done = keepDialing(
       {
         clock,
         random: createSeededRandom(3),

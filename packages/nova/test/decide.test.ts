@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { domain, imageRef } from '@quarry/content';
+import { dedupScope, imageRef } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import { expect, onTestFinished, test } from 'vitest';
 import { findBaseObstacle, findObstacle, isStale } from '../src/prepare/decide.ts';
@@ -12,7 +12,7 @@ import { createNovaHost, instance } from './support/nova-host.ts';
 
 const snapshot: GlanceImage = {
   ref: imageRef('7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e'),
-  domain: domain('project:p1'),
+  dedupScope: dedupScope('project:p1'),
   baseImage: imageRef('99999999-8888-7777-6666-555555555555'),
   instance,
   name: 'web-1-shelved',

@@ -1,7 +1,7 @@
 // A snapshot whose chunks only Glance has. Its store has no ranges, and its file has the clusters in reverse order.
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { domain, rawImageRef, imageKeyOf, imageRef } from '@quarry/content';
+import { dedupScope, rawImageRef, imageKeyOf, imageRef } from '@quarry/content';
 import { findRawImage, openImageFile } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { findAbsentRanges, ingestImage, publishRawImage } from '@quarry/image';
@@ -19,7 +19,7 @@ import { openDiskWriter } from '../src/writer/open-disk-writer.ts';
 import { openGlanceFallback } from '../src/prepare/glance-fallback.ts';
 import { createBaseImages } from '../src/prepare/base-images.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
-import type { PreparerRoom } from '../src/prepare/preparer-deps.ts';
+import type { PreparerSpace } from '../src/prepare/preparer-deps.ts';
 import { provideBaseFile } from '../src/prepare/provide-base-file.ts';
 import { createNovaHost, instance, writerDeps, snapshot } from './support/nova-host.ts';
 import { preparerDepsOf } from './support/preparer-deps.ts';
@@ -35,11 +35,16 @@ const fileBytes = writeQcow2({ virtualBytes: disk.length, clusters, tablesAfter:
 /** `isConverted`: the raw image has packs of its own, as that of a compressed image. */
 async function sign(isConverted: boolean) {
   const seeder = createTestNode();
-  const source = { ref: imageRef(snapshot), domain: domain('project:p1'), imageBytes: fileBytes.length };
+  const source = { ref: imageRef(snapshot), dedupScope: dedupScope('project:p1'), imageBytes: fileBytes.length };
   const file = await ingestImage(seeder, { ...source, bytes: streamOf(fileBytes), hash: 'sha512' });
   const key = imageKeyOf(file.record) ?? expect.unreachable();
   const read = async (offset: number, length: number) => fileBytes.subarray(offset, offset + length);
-  const converted = { ref: rawImageRef(key.ref), domain: source.domain, bytes: streamOf(disk), rawImageOf: key };
+  const converted = {
+    ref: rawImageRef(key.ref),
+    dedupScope: source.dedupScope,
+    bytes: streamOf(disk),
+    rawImageOf: key,
+  };
   const converter = { ...createTestNode(), signer: seeder.signer };
   const rawImage = isConverted
     ? (await ingestImage(converter, converted)).manifest
@@ -55,7 +60,7 @@ async function sign(isConverted: boolean) {
   return { seeder, peers, complete: [seeder, converter], image, file: file.manifest };
 }
 
-async function start({ isConverted = false, room = {} as Partial<PreparerRoom> } = {}) {
+async function start({ isConverted = false, space = {} as Partial<PreparerSpace> } = {}) {
   const { seeder, peers, complete, image, file } = await sign(isConverted);
   const host = await createNovaHost();
   const { instancesPath, baseDirectory } = host.nova;
@@ -80,7 +85,7 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
   const settings = { instancesPath, isLazy: false, readTimeoutMs: 1000 };
   const usual = preparerDepsOf(node, { writer, settings, lazyFiles: { open: async () => ({ name: 'lazy' }) } });
   const reads = { openOriginRead: async () => ({ take, release() {} }) };
-  const deps = { ...usual, reads, room: { ...usual.room, ...room } };
+  const deps = { ...usual, reads, space: { ...usual.space, ...space } };
   const rawImage = (await findRawImage(deps, image, { searchMs: 0 })) ?? expect.unreachable();
   const wanted = { image, origin, rawImage, lazyObstacle: undefined };
   const unshelve = { ...wanted, instance, baseImage: undefined };
@@ -99,14 +104,14 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
 
 const ONE_COPY = { requests: 1, limitedBytes: fileBytes.length };
 
-test.for([true, false])('a disk takes one request within the limit. The cache has room: %s', async (hasRoom) => {
-  const { deps, prepare, counts } = await start({ room: hasRoom ? {} : { reserveInCache: async () => undefined } });
+test.for([true, false])('a disk takes one request within the limit. The cache has room: %s', async (hasSpace) => {
+  const { deps, prepare, counts } = await start({ space: hasSpace ? {} : { reserveInCache: async () => undefined } });
   await prepare(async ({ isLazy }, { batches }) => {
-    expect(isLazy).toBe(hasRoom);
+    expect(isLazy).toBe(hasSpace);
     expect((await readBatches(batches)).equals(disk)).toBe(true);
   });
   expect(counts).toEqual(ONE_COPY);
-  if (!hasRoom) expect(deps.cache.usage().cachedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
+  if (!hasSpace) expect(deps.cache.usage().cachedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
 });
 
 test('the base file of a private image takes one request within the limit', async () => {
@@ -134,7 +139,7 @@ test('a read of Glance goes on to its end after its fetch has ended', async () =
 
 test.for([
   ['compressed', { isConverted: true }],
-  ['no space', { room: { fitsOnDisk: async () => false } }],
+  ['no space', { space: { fitsOnDisk: async () => false } }],
 ] as const)('a disk is declined before Glance is read: %s', async ([reason, conditions]) => {
   const { prepare, counts } = await start(conditions);
   await expect(prepare(vi.fn())).rejects.toThrow(reason);

@@ -11,7 +11,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { domain, rawImageRef, imageRef } from '@quarry/content';
+import { dedupScope, rawImageRef, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
@@ -46,7 +46,7 @@ import { preparerDepsOf } from './support/preparer-deps.ts';
 const CLUSTER = 65536;
 const MIB = 2 ** 20;
 const { signal } = new AbortController();
-const project = domain('project:p1');
+const project = dedupScope('project:p1');
 
 /** The base image: data and zeros, cluster by cluster. */
 function baseImageOf(bytes: number, seed: number): Buffer {
@@ -121,7 +121,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const hash = { algorithm: 'sha512', value: id.slice(0, 8).repeat(16) } as const;
     return {
       ref: imageRef(id),
-      domain: project,
+      dedupScope: project,
       name: id,
       baseImage: undefined,
       instance: undefined,
@@ -136,7 +136,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   function publish(id: string, bytes: Buffer): Promise<FoundManifest> {
     const { ref, imageBytes, hash } = imageOf(id);
     const rawImageOf = { ref, imageBytes, hash };
-    return ingestImage(seeder, { ref: rawImageRef(ref), domain: project, bytes: streamOf(bytes), rawImageOf });
+    return ingestImage(seeder, { ref: rawImageRef(ref), dedupScope: project, bytes: streamOf(bytes), rawImageOf });
   }
 
   /**
@@ -144,7 +144,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
    * `lazy`, plain files stand for those that FUSE would show.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
-    const { baseImage, isLazy = false, isGone = false, hasRoom = true, beforePass, error } = conditions;
+    const { baseImage, isLazy = false, isGone = false, hasSpace = true, beforePass, error } = conditions;
     const rawImage = await publish(snapshot, disk);
     const contents = new Map([[rawImage.manifest.id, disk]]);
     if (baseImage) contents.set((await publish(baseImageId, baseImage)).manifest.id, baseImage);
@@ -163,8 +163,8 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
       await beforePass?.(rawImage.manifest);
       return await usual.baseDigests.read(path, options);
     };
-    const room = hasRoom ? usual.room : { ...usual.room, reserveInCache: async () => undefined };
-    const deps = { ...usual, room, baseDigests: { ...usual.baseDigests, read } };
+    const space = hasSpace ? usual.space : { ...usual.space, reserveInCache: async () => undefined };
+    const deps = { ...usual, space, baseDigests: { ...usual.baseDigests, read } };
     const plan = { image: imageOf(snapshot), rawImage, instance, baseImage: isGone ? undefined : imageOf(baseImageId) };
     return await placeDisk(
       { ...deps, baseImages: createBaseImages(deps) },
@@ -223,7 +223,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   test.for([
     ['a lazy base file', { isLazy: true }, true],
     ['a whole base file', { isLazy: false }, true],
-    ['no room in the cache', { isLazy: true, hasRoom: false }, true],
+    ['no room in the cache', { isLazy: true, hasSpace: false }, true],
     ['a base image that no seeder has signed', { isLazy: true }, false],
   ] as const)('gets its changes before the pass over the base file, with %s', async ([, conditions, isSigned]) => {
     const baseImage = noise(2 * MIB, 18);
@@ -337,7 +337,7 @@ interface Conditions {
   readonly baseImage?: Buffer;
   readonly isLazy?: boolean;
   readonly isGone?: boolean;
-  readonly hasRoom?: boolean;
+  readonly hasSpace?: boolean;
   /** The answer of the writer. */
   readonly error?: Error;
   /** Delays the pass over the base file. Gets the manifest of the snapshot. */

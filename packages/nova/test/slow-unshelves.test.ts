@@ -5,7 +5,7 @@ import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { NovaInstance } from '../src/nova-api.ts';
 import { refusedBySetting } from '../src/writer/disk-writer.ts';
-import { asErrorOfBaseImage, REMEDIES, slowBecause } from '../src/slow/causes.ts';
+import { asErrorOfBaseImage, FIXES, slowBecause } from '../src/slow/causes.ts';
 import { decideCause, type CauseFacts } from '../src/slow/decide-cause.ts';
 import { findLastingCauses } from '../src/doctor/lasting-causes.ts';
 
@@ -63,8 +63,8 @@ test.for<[string, Partial<CauseFacts>]>([
   expect(decideCause({ ...usual, ...changes })).toBeUndefined();
 });
 
-const ended = (slow: SlowUnshelve | undefined, domain = 'a') =>
-  ({ via: 'gateway', result: 'ok', beganAtMs: 0, slowUnshelve: slow && { ...slow, domain } }) as const;
+const ended = (slow: SlowUnshelve | undefined, dedupScope = 'a') =>
+  ({ via: 'gateway', result: 'ok', beganAtMs: 0, slowUnshelve: slow && { ...slow, dedupScope } }) as const;
 
 test.for<[string, Partial<CauseFacts>]>([
   ['revokes her token', novaFails('NOVA_API_REFUSED', 401)],
@@ -91,5 +91,5 @@ test('a cause that hits two projects warns until a disk is prepared, and for a d
 
 test('the manual lists each cause', () => {
   const page = readFileSync(new URL('../../../docs/troubleshooting.md', import.meta.url), 'utf8');
-  expect(Object.keys(REMEDIES).filter((cause) => !page.includes(`\`${cause}\``))).toEqual([]);
+  expect(Object.keys(FIXES).filter((cause) => !page.includes(`\`${cause}\``))).toEqual([]);
 });

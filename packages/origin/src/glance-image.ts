@@ -1,10 +1,10 @@
 /** What an origin makes of Glance's record of an image. */
-import { parseGlanceRecord, type GlanceRecord, type ImageRef, type OriginImage } from '@quarry/content';
+import { parseGlanceMetadata, type GlanceMetadata, type ImageRef, type OriginImage } from '@quarry/content';
 import { OriginError } from './options.ts';
 
-/** @throws OriginError ORIGIN_BAD_ANSWER if `json` is not the record of this image */
-export function recordOf(json: unknown, ref: ImageRef): GlanceRecord {
-  const record = parseGlanceRecord(json);
+/** @throws OriginError ORIGIN_BAD_RESPONSE if `json` is not the record of this image */
+export function recordOf(json: unknown, ref: ImageRef): GlanceMetadata {
+  const record = parseGlanceMetadata(json);
   if (!record) throw notARecord('the record has no id');
   if (record.ref !== ref) throw notARecord(`asked for ${ref}, it is that of ${record.ref}`);
   return record;
@@ -14,11 +14,11 @@ export function recordOf(json: unknown, ref: ImageRef): GlanceRecord {
  * Returns the image of a record.
  * @throws OriginError if its data cannot be read in this status
  */
-export function imageOf(record: GlanceRecord): OriginImage {
-  const { ref, name, status, imageBytes, hash, format, tags, isOfUser, domain: whose, problem } = record;
+export function imageOf(record: GlanceMetadata): OriginImage {
+  const { ref, name, status, imageBytes, hash, format, tags, isOfUser, dedupScope: whose, problem } = record;
   const details = { ref, status };
   if (problem !== undefined && (status === 'active' || status === 'unknown'))
-    throw new OriginError('ORIGIN_BAD_ANSWER', `image ${ref} cannot be used: ${problem}`, { details });
+    throw new OriginError('ORIGIN_BAD_RESPONSE', `image ${ref} cannot be used: ${problem}`, { details });
   switch (status) {
     case 'active':
       if (imageBytes === undefined) throw notARecord(`image ${ref} is active, but has no size`);
@@ -31,7 +31,7 @@ export function imageOf(record: GlanceRecord): OriginImage {
         baseImage: record.baseImage,
         imageBytes,
         hash,
-        domain: whose,
+        dedupScope: whose,
         format,
         version: versionOf(record, imageBytes),
       };
@@ -56,14 +56,14 @@ export function checksumIn(version: string): string | undefined {
  * The version contains os_hash_algo, os_hash_value and size, and not the id, because users can choose the id of a new
  * image.
  */
-function versionOf({ hash, checksum, createdAt }: GlanceRecord, imageBytes: number): string {
+function versionOf({ hash, checksum, createdAt }: GlanceMetadata, imageBytes: number): string {
   const content = hash ? `${hash.algorithm}=${hash.value}` : `created=${createdAt.replaceAll(/\s/g, '')}`;
   return `${content};size=${imageBytes}${checksum === undefined ? '' : `;md5=${checksum}`}`;
 }
 
 export function notARecord(why: string): OriginError {
   return new OriginError(
-    'ORIGIN_BAD_ANSWER',
+    'ORIGIN_BAD_RESPONSE',
     `the answer is not a Glance image record: ${why}. Check that the URL is the one of Glance`,
     {
       details: { why },

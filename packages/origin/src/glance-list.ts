@@ -1,4 +1,4 @@
-import { parseGlanceRecord, type GlanceRecord, type ListOptions } from '@quarry/content';
+import { parseGlanceMetadata, type GlanceMetadata, type ListOptions } from '@quarry/content';
 import { notARecord } from './glance-image.ts';
 import { originDefaults, OriginError } from './options.ts';
 
@@ -20,7 +20,7 @@ export async function* listGlanceRecords(
   getPage: GetPage,
   filter: Readonly<Record<string, string>>,
   onSkipped: ListOptions['onSkipped'],
-): AsyncGenerator<GlanceRecord, void, undefined> {
+): AsyncGenerator<GlanceMetadata, void, undefined> {
   const seen = new Set<string>();
   // The time of creation never changes, so changes during the list do not move images between pages.
   const all = { ...filter, member_status: 'all', sort_key: 'created_at', sort_dir: 'asc' };
@@ -38,7 +38,7 @@ async function* listVisibilities(
   getPage: GetPage,
   query: Readonly<Record<string, string>>,
   onSkipped: ListOptions['onSkipped'],
-): AsyncGenerator<GlanceRecord, void, undefined> {
+): AsyncGenerator<GlanceMetadata, void, undefined> {
   try {
     yield* listPages(getPage, { ...query, visibility: 'all' }, onSkipped);
   } catch (error) {
@@ -53,7 +53,7 @@ async function* listPages(
   getPage: GetPage,
   query: Readonly<Record<string, string>>,
   onSkipped: ListOptions['onSkipped'],
-): AsyncGenerator<GlanceRecord, void, undefined> {
+): AsyncGenerator<GlanceMetadata, void, undefined> {
   const followed = new Set<string>();
   let spare: string[] = [];
   let marker: string | undefined;
@@ -72,7 +72,7 @@ async function* listPages(
     }
     const { images, next } = parsePage(json);
     for (const image of images) {
-      const record = parseGlanceRecord(image);
+      const record = parseGlanceMetadata(image);
       if (!record) {
         onSkipped?.({ name: 'an image has no id', reason: notARecord('the record has no id').message });
         continue;
@@ -90,7 +90,7 @@ async function* listPages(
 }
 
 function mayBeTooLarge({ code, canRetry, details: { status } }: OriginError): boolean {
-  return canRetry ? !BUSY.includes(status) : code === 'ORIGIN_BAD_ANSWER' && status === undefined;
+  return canRetry ? !BUSY.includes(status) : code === 'ORIGIN_BAD_RESPONSE' && status === undefined;
 }
 
 /** `next` is the marker of the next page. The rest of Glance's link is not used, because proxies rewrite links. */

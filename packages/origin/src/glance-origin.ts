@@ -1,5 +1,5 @@
 import { isGlanceId } from '@quarry/content';
-import type { GlanceRecord, ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
+import type { GlanceMetadata, ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
 import { listGlanceRecords } from './glance-list.ts';
@@ -22,7 +22,7 @@ export interface GlanceOriginDeps {
 /** Glance, read with the token of this process. */
 export interface GlanceOrigin extends Origin {
   /** The record of one image in any status. Rejects like `describe` if Glance does not show it. */
-  showRecord(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlanceListing>;
+  showMetadata(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlanceListing>;
   /** Finds out whether Glance has an image, even if the token may not see it. Rejects if no answer shows that. */
   presenceOf(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlancePresence>;
   /**
@@ -36,7 +36,7 @@ export interface GlanceOrigin extends Origin {
 
 /** A record, and its image if that is readable. */
 export interface GlanceListing {
-  readonly record: GlanceRecord;
+  readonly record: GlanceMetadata;
   readonly image: OriginImage | undefined;
 }
 
@@ -93,7 +93,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
     if (response.status !== httpStatus.ok) throw await failed(response, what, { url: client.url });
     return await readJson(response, what, 'Glance');
   };
-  const show = async (ref: ImageRef, call: Call): Promise<GlanceRecord> => {
+  const show = async (ref: ImageRef, call: Call): Promise<GlanceMetadata> => {
     checkId(ref);
     return recordOf(await getJson(`/${ref}`, `image ${ref} of Glance`, call), ref);
   };
@@ -105,7 +105,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   return {
     kind,
     describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
-    showRecord: (ref, { signal } = {}) => scope.run(signal, async (call) => listingOf(await show(ref, call))),
+    showMetadata: (ref, { signal } = {}) => scope.run(signal, async (call) => listingOf(await show(ref, call))),
     presenceOf: (ref, { signal } = {}) =>
       scope.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
     list: ({ signal, onSkipped } = {}) =>
@@ -166,7 +166,7 @@ function confirmsVersion(response: HttpResponse, image: OriginImage): boolean {
   return true;
 }
 
-function listingOf(record: GlanceRecord): GlanceListing {
+function listingOf(record: GlanceMetadata): GlanceListing {
   const canBeRead = record.status === 'active' && record.problem === undefined;
   return { record, image: canBeRead ? imageOf(record) : undefined };
 }

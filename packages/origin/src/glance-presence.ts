@@ -9,7 +9,7 @@
  *
  * An image that only the policy `get_image` hides is a valid marker too. Its 404 has another text.
  */
-import { isGlanceId, publicDomain } from '@quarry/content';
+import { isGlanceId, publicScope } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
 import { recordOf } from './glance-image.ts';
 import { httpStatus, type HttpResponse } from './http-client.ts';
@@ -46,8 +46,8 @@ export async function findPresence(
   };
 
   const presenceIn = async (response: HttpResponse): Promise<GlancePresence> => {
-    const { status, hash, domain } = recordOf(await readJson(response, what, 'Glance'), ref);
-    if (status === 'deactivated' && domain !== publicDomain) return { kind: 'locked' };
+    const { status, hash, dedupScope } = recordOf(await readJson(response, what, 'Glance'), ref);
+    if (status === 'deactivated' && dedupScope !== publicScope) return { kind: 'locked' };
     return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
   };
 

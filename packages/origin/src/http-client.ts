@@ -30,7 +30,7 @@ export interface HttpResponse {
 export interface HttpClient {
   readonly url: string;
   /**
-   * Resolves after the headers, with any status. Rejects with ORIGIN_UNAVAILABLE, ORIGIN_STALLED or ORIGIN_BAD_ANSWER.
+   * Resolves after the headers, with any status. Rejects with ORIGIN_UNAVAILABLE, ORIGIN_STALLED or ORIGIN_BAD_RESPONSE.
    */
   request(request: HttpRequest, call: Call): Promise<HttpResponse>;
   close(): Promise<void>;
@@ -181,7 +181,7 @@ function requestError(cause: unknown, origin: string, { what, call, isNotHttp }:
   const code = errorCode(cause) ?? '';
   const details = { origin, code };
   if (isNotHttp(cause))
-    return new OriginError('ORIGIN_BAD_ANSWER', `${what}: ${origin} is not an HTTP server`, { details, cause });
+    return new OriginError('ORIGIN_BAD_RESPONSE', `${what}: ${origin} is not an HTTP server`, { details, cause });
   if (TLS_ERROR.test(code)) {
     const message = `${what}: the certificate of ${origin} is not trusted (${code}). Check its name, its dates and its issuer`;
     return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause });
@@ -197,7 +197,7 @@ function bodyError(cause: unknown, receivedBytes: number, { what, call, isNotHtt
   const code = errorCode(cause) ?? '';
   const details = { receivedBytes, code };
   if (isNotHttp(cause))
-    return new OriginError('ORIGIN_BAD_ANSWER', `${what}: the body is not valid HTTP`, { details, cause });
+    return new OriginError('ORIGIN_BAD_RESPONSE', `${what}: the body is not valid HTTP`, { details, cause });
   const message = `${what}: the connection ended early, after ${receivedBytes} bytes (${code})`;
   return new OriginError('ORIGIN_TRUNCATED', message, { details, cause, canRetry: true });
 }
@@ -258,9 +258,9 @@ export function statusError(status: number, what: string, details: Readonly<Reco
         return error('ORIGIN_UNAVAILABLE', 'the server cannot answer now. Look at its log', true);
       if (status >= 300 && status < 400)
         return error(
-          'ORIGIN_BAD_ANSWER',
+          'ORIGIN_BAD_RESPONSE',
           'the server redirects to another URL. Quarry sends no token there: set the new URL',
         );
-      return error('ORIGIN_BAD_ANSWER', 'unexpected answer');
+      return error('ORIGIN_BAD_RESPONSE', 'unexpected answer');
   }
 }

@@ -47,7 +47,7 @@ export type OriginErrorCode =
   /** The origin cannot be reached, is overloaded or failed (5xx, 429). Try again later. */
   | 'ORIGIN_UNAVAILABLE'
   /** The answer does not follow the protocol, or is a redirect. Quarry follows no redirects. */
-  | 'ORIGIN_BAD_ANSWER'
+  | 'ORIGIN_BAD_RESPONSE'
   /** The URL of the origin cannot be used. */
   | 'ORIGIN_BAD_URL'
   /** The credentials cannot be read, are incomplete, or other users can read them. */

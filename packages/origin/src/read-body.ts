@@ -106,7 +106,7 @@ function checkContentRange(source: BodySource, response: HttpResponse, offset: n
     throw sizeChanged(source, Number(total));
   if (Number(first) !== offset || Number(last) !== offset + length - 1) {
     const message = `${what}: requested ${length} bytes at ${offset}, but the server sent ${JSON.stringify(answered)}`;
-    throw new OriginError('ORIGIN_BAD_ANSWER', message, { details: { ref: image.ref, offset, length, answered } });
+    throw new OriginError('ORIGIN_BAD_RESPONSE', message, { details: { ref: image.ref, offset, length, answered } });
   }
   source.check(response);
 }
@@ -123,7 +123,7 @@ function checkEncoding({ image, what }: BodySource, response: HttpResponse): voi
   const encoding = response.header('content-encoding') ?? 'identity';
   if (encoding === 'identity') return;
   const message = `${what}: the server compresses it (${encoding}). Disable that for images`;
-  throw new OriginError('ORIGIN_BAD_ANSWER', message, { details: { ref: image.ref, encoding } });
+  throw new OriginError('ORIGIN_BAD_RESPONSE', message, { details: { ref: image.ref, encoding } });
 }
 
 function sizeChanged({ image, what }: BodySource, actual: number): OriginError {
@@ -185,11 +185,11 @@ export function plain(response: HttpResponse, what: string): HttpResponse {
   };
 }
 
-/** `server` names what should have answered, for the message. @throws OriginError ORIGIN_BAD_ANSWER */
+/** `server` names what should have answered, for the message. @throws OriginError ORIGIN_BAD_RESPONSE */
 export async function readJson(response: HttpResponse, what: string, server: 'Glance' | 'Keystone'): Promise<unknown> {
   const { maxRecordBytes } = originDefaults;
   const bad = (why: string, cause?: unknown): OriginError =>
-    new OriginError('ORIGIN_BAD_ANSWER', `${what}: ${why}. Check that the URL is the one of ${server}`, { cause });
+    new OriginError('ORIGIN_BAD_RESPONSE', `${what}: ${why}. Check that the URL is the one of ${server}`, { cause });
   const parts: Uint8Array[] = [];
   let bytes = 0;
   for await (const part of withShortStrings(plain(response, what).read())) {

@@ -2,7 +2,7 @@
 import type { ServerResponse } from 'node:http';
 import { gzipSync } from 'node:zlib';
 import { expect, test } from 'vitest';
-import { glanceId, glanceRecord } from './support/glance-like.ts';
+import { glanceId, glanceMetadata } from './support/glance-like.ts';
 import { BYTES, failureOf, originAt, withData } from './support/glance-subject.ts';
 import { startHttpServer } from './support/http-server.ts';
 import { readAll } from './support/scratch.ts';
@@ -10,7 +10,7 @@ import { readAll } from './support/scratch.ts';
 type Image = Record<string, unknown>;
 type Send = (response: ServerResponse, json: string, page: readonly Image[]) => void;
 
-const usual = glanceRecord('', BYTES);
+const usual = glanceMetadata('', BYTES);
 const imagesOf = (count: number, facts: (i: number) => Image = () => ({})): Image[] =>
   Array.from({ length: count }, (_, i) => ({ ...usual, id: glanceId(i), ...facts(i) }));
 

@@ -5,7 +5,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { QUEUED_TIMEOUTS } from '../src/call-scope.ts';
 import { createGlanceOrigin, type GlanceOriginOptions, originDefaults } from '../src/index.ts';
-import { createGlanceLike, glanceRecord } from './support/glance-like.ts';
+import { createGlanceLike, glanceMetadata } from './support/glance-like.ts';
 import {
   BYTES,
   ID,
@@ -24,13 +24,13 @@ import { serveBytes } from './support/serve-bytes.ts';
 describe('what Glance answers with', () => {
   test.for([
     [204, 'ORIGIN_NO_DATA', false],
-    [302, 'ORIGIN_BAD_ANSWER', false],
-    [400, 'ORIGIN_BAD_ANSWER', false],
+    [302, 'ORIGIN_BAD_RESPONSE', false],
+    [400, 'ORIGIN_BAD_RESPONSE', false],
     [401, 'ORIGIN_UNAUTHORIZED', false],
     [403, 'ORIGIN_FORBIDDEN', false],
     [404, 'ORIGIN_NOT_FOUND', false],
     [410, 'ORIGIN_GONE', false],
-    [418, 'ORIGIN_BAD_ANSWER', false],
+    [418, 'ORIGIN_BAD_RESPONSE', false],
     [429, 'ORIGIN_UNAVAILABLE', true],
     [500, 'ORIGIN_UNAVAILABLE', true],
     [502, 'ORIGIN_UNAVAILABLE', true],
@@ -55,7 +55,7 @@ describe('what Glance answers with', () => {
     const { origin, image } = await withData((_, response) =>
       response.writeHead(307, { location: `${elsewhere.url}/v2/images/${ID}/file` }).end(),
     );
-    expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+    expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
     expect(elsewhere.requests).toEqual([]);
   });
 
@@ -88,7 +88,7 @@ describe('a connection to Glance', () => {
     `HTTP/1.1 200 OK\r\nX: ${'x'.repeat(100_000)}`,
   ])('that speaks another protocol is a bad answer (%#)', async (text) => {
     const { origin } = originAt(await startRawServer((socket) => socket.write(text)));
-    expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+    expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
   test.for([
@@ -98,7 +98,7 @@ describe('a connection to Glance', () => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(200, {
         'content-length': BYTES.length,
-        'content-md5': glanceRecord(ID, BYTES).checksum as string,
+        'content-md5': glanceMetadata(ID, BYTES).checksum as string,
       });
       response.write(BYTES.subarray(0, 70_000), () => cut(response));
     });
@@ -184,8 +184,8 @@ describe('a connection to Glance', () => {
   });
 
   test('bytes after a body do not become the answer to the next request', async () => {
-    const body = JSON.stringify(glanceRecord(ID, BYTES));
-    const forged = JSON.stringify(glanceRecord(ID, BYTES.subarray(1)));
+    const body = JSON.stringify(glanceMetadata(ID, BYTES));
+    const forged = JSON.stringify(glanceMetadata(ID, BYTES.subarray(1)));
     const head = (length: number): string => `HTTP/1.1 200 OK\r\nContent-Length: ${length}\r\n\r\n`;
     const server = await startRawServer((socket) =>
       socket.write(`${head(body.length)}${body}${head(forged.length)}${forged}`),
@@ -227,7 +227,7 @@ describe('a body', () => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(200, { 'content-encoding': 'compress' }).end(BYTES);
     });
-    expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+    expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
   test('with the checksum of another image is a changed image', async () => {
@@ -239,7 +239,7 @@ describe('a body', () => {
   });
 
   test('without a checksum is that of the image if the record still says the same', async () => {
-    let record = glanceRecord(ID, BYTES);
+    let record = glanceMetadata(ID, BYTES);
     const server = await startHttpServer((request, response) => {
       if (request.url?.endsWith('/file')) serveBytes(request, response, BYTES);
       else response.end(JSON.stringify(record));
@@ -256,7 +256,7 @@ describe('a body', () => {
       response.writeHead(206, { 'content-range': `bytes 0-9/${BYTES.length}` }).end(BYTES.subarray(0, 10));
     });
     const reading = readAll(origin.open(image, { offset: 5, length: 10 }));
-    expect(await failureOf(reading)).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+    expect(await failureOf(reading)).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
   test('of a part of an image of another size is a changed image', async () => {
@@ -346,7 +346,7 @@ describe('a token', () => {
 
 describe('a URL of Glance', () => {
   test.for(['', '/', '/v2', '/v2/', '/image', '/image/v2/'])('may end with %j', async (path) => {
-    const server = await startHttpServer((_, response) => response.end(JSON.stringify(glanceRecord(ID, BYTES))));
+    const server = await startHttpServer((_, response) => response.end(JSON.stringify(glanceMetadata(ID, BYTES))));
     const { origin } = originAt(server, { url: server.url + path });
     await origin.describe(REF);
     expect(server.requests[0]?.url).toBe(`${path.startsWith('/image') ? '/image' : ''}/v2/images/${ID}`);
@@ -384,7 +384,7 @@ describe('a URL of Glance', () => {
 });
 
 async function imageLike(): Promise<OriginImage> {
-  const { origin } = await withRecord(glanceRecord(ID, BYTES));
+  const { origin } = await withRecord(glanceMetadata(ID, BYTES));
   return await origin.describe(REF);
 }
 

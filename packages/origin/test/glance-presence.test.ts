@@ -5,7 +5,7 @@ import { imageRef } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { createGlanceOrigin } from '../src/glance-origin.ts';
-import { glanceId, glanceRecord } from './support/glance-like.ts';
+import { glanceId, glanceMetadata } from './support/glance-like.ts';
 
 test.for([
   [1, 'present'],
@@ -17,7 +17,7 @@ test.for([
     if (url.includes('marker=')) return void response.writeHead(url.endsWith(id) ? 200 : 400).end();
     shows += 1;
     response.writeHead(shows > misses ? 200 : 404, { 'content-type': 'application/json', connection: 'close' });
-    response.end(JSON.stringify(glanceRecord(id, new Uint8Array(1))));
+    response.end(JSON.stringify(glanceMetadata(id, new Uint8Array(1))));
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

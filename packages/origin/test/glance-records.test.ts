@@ -2,7 +2,7 @@ import type { SkippedItem } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import { originDefaults } from '../src/index.ts';
 import type { GlanceListing } from '../src/index.ts';
-import { glanceId, glanceRecord } from './support/glance-like.ts';
+import { glanceId, glanceMetadata } from './support/glance-like.ts';
 import { BYTES, ID, REF, SECRET, failureOf, originAt, withRecord } from './support/glance-subject.ts';
 import { startHttpServer } from './support/http-server.ts';
 
@@ -16,7 +16,7 @@ describe('a record', () => {
     ['deleted', 'ORIGIN_GONE'],
     ['pending_delete', 'ORIGIN_GONE'],
   ] as const)('of an image that is %s is %s', async ([status, code]) => {
-    const { origin } = await withRecord({ ...glanceRecord(ID, BYTES), status, size: null });
+    const { origin } = await withRecord({ ...glanceMetadata(ID, BYTES), status, size: null });
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code });
   });
 
@@ -27,7 +27,7 @@ describe('a record', () => {
     ['blake2b', 128, 'blake2b512'],
   ] as const)('with a %s binds the content', async ([os_hash_algo, digits, algorithm]) => {
     const { origin } = await withRecord({
-      ...glanceRecord(ID, BYTES),
+      ...glanceMetadata(ID, BYTES),
       os_hash_algo,
       os_hash_value: 'AB'.repeat(digits / 2),
     });
@@ -45,7 +45,7 @@ describe('a record', () => {
   ])(
     'without a hash that is one (%s) describes an image without a hash, of some version',
     async ([algorithm, value]) => {
-      const record = { ...glanceRecord(ID, BYTES), os_hash_algo: algorithm, os_hash_value: value };
+      const record = { ...glanceMetadata(ID, BYTES), os_hash_algo: algorithm, os_hash_value: value };
       const { origin } = await withRecord(record);
       const image = await origin.describe(REF);
       expect(image).toMatchObject({ hash: undefined, imageBytes: BYTES.length, format: 'qcow2', name: 'vm-shelved' });
@@ -55,12 +55,12 @@ describe('a record', () => {
   );
 
   test('without a name is called by its id', async () => {
-    const { origin } = await withRecord({ ...glanceRecord(ID, BYTES), name: null });
+    const { origin } = await withRecord({ ...glanceMetadata(ID, BYTES), name: null });
     expect((await origin.describe(REF)).name).toBe(ID);
   });
 
   test.for([
-    ['of another image', { ...glanceRecord(glanceId(2), BYTES) }],
+    ['of another image', { ...glanceMetadata(glanceId(2), BYTES) }],
     ['without an id', { status: 'active' }],
     ['without a status', { id: ID }],
     ['that is active and has no size', { id: ID, status: 'active' }],
@@ -70,7 +70,7 @@ describe('a record', () => {
     ['that is nothing', null],
   ] as const)('%s is a bad answer', async ([, record]) => {
     const { origin } = await withRecord(record as object);
-    expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+    expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
   test.for([
@@ -78,16 +78,19 @@ describe('a record', () => {
     ['without an end', `[${'0,'.repeat(originDefaults.maxRecordBytes / 2)}0]`],
   ] as const)('that is %s is a bad answer', async ([, body]) => {
     const { origin } = originAt(await startHttpServer((_, response) => response.end(body)));
-    expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+    expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 });
 
 describe('a list', () => {
   test('follows its pages and passes over what is not active', async () => {
     const pages: Record<string, unknown>[] = [
-      { images: [glanceRecord(glanceId(1), BYTES), glanceRecord(glanceId(2), BYTES)], next: `/v2/images?marker=2` },
-      { images: [{ ...glanceRecord(glanceId(3), BYTES), status: 'queued', size: null }], next: '/v2/images?marker=3' },
-      { images: [glanceRecord(glanceId(4), BYTES)], next: '/v2/images?marker=4' },
+      { images: [glanceMetadata(glanceId(1), BYTES), glanceMetadata(glanceId(2), BYTES)], next: `/v2/images?marker=2` },
+      {
+        images: [{ ...glanceMetadata(glanceId(3), BYTES), status: 'queued', size: null }],
+        next: '/v2/images?marker=3',
+      },
+      { images: [glanceMetadata(glanceId(4), BYTES)], next: '/v2/images?marker=4' },
       { images: [] },
       { images: [] },
     ];
@@ -103,11 +106,11 @@ describe('a list', () => {
   });
 
   test('leaves out records that cannot be used, names them, and goes on', async () => {
-    const good = [1, 2].map((n) => glanceRecord(glanceId(n), BYTES));
+    const good = [1, 2].map((n) => glanceMetadata(glanceId(n), BYTES));
     const images = [
       good[0],
-      { ...glanceRecord(glanceId(3), BYTES), name: 'no-size', size: null },
-      { ...glanceRecord(glanceId(4), BYTES), name: 'odd-owner', visibility: 'private', owner: 'team@example.org' },
+      { ...glanceMetadata(glanceId(3), BYTES), name: 'no-size', size: null },
+      { ...glanceMetadata(glanceId(4), BYTES), name: 'odd-owner', visibility: 'private', owner: 'team@example.org' },
       { name: 'no-id' },
       null,
       good[1],
@@ -131,12 +134,12 @@ describe('a list', () => {
   });
 
   test.for(['//elsewhere/', '/v2/tasks?', '/v2/images/../../x?'])('is not followed to %s', async (next) => {
-    const page = { images: [glanceRecord(ID, BYTES)], next };
+    const page = { images: [glanceMetadata(ID, BYTES)], next };
     const { origin, server } = originAt(await startHttpServer((_, response) => response.end(JSON.stringify(page))));
     const listing = (async () => {
       for await (const _ of origin.list());
     })();
-    expect(await failureOf(listing)).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+    expect(await failureOf(listing)).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
     expect(server.requests).toHaveLength(1);
   });
 });

@@ -3,7 +3,7 @@ import { imageRef } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
 import { afterEach, expect, test } from 'vitest';
 import { createGlanceOrigin, type GlanceOrigin } from '../src/index.ts';
-import { glanceId, glanceRecord } from './support/glance-like.ts';
+import { glanceId, glanceMetadata } from './support/glance-like.ts';
 import { startHttpServer } from './support/http-server.ts';
 import { serveBytes } from './support/serve-bytes.ts';
 
@@ -21,7 +21,7 @@ async function glance(record: object, token?: string): Promise<GlanceOrigin> {
   const server = await startHttpServer((request, response) => {
     if (token !== undefined && request.headers['x-auth-token'] !== token) return void response.writeHead(404).end();
     if (request.url?.endsWith('/file')) return serveBytes(request, response, BYTES, {});
-    response.end(JSON.stringify({ ...glanceRecord(ID, BYTES), ...record }));
+    response.end(JSON.stringify({ ...glanceMetadata(ID, BYTES), ...record }));
   });
   const origin = createGlanceOrigin({ clock: systemClock, token: async () => 'own-token' }, { url: server.url });
   closers.push(
@@ -38,21 +38,21 @@ test.for([
   [{ visibility: 'private', owner: 'a1b2' }, 'project:a1b2'],
   [{ visibility: 'shared', owner: null }, 'project:unowned'],
   [{ owner: 'a1b2' }, 'project:a1b2'],
-] as const)('an image with %j is of the domain %s', async ([record, domain]) => {
+] as const)('an image with %j is of the domain %s', async ([record, dedupScope]) => {
   const origin = await glance(record);
-  expect((await origin.describe(REF)).domain).toBe(domain);
+  expect((await origin.describe(REF)).dedupScope).toBe(dedupScope);
 });
 
 test('an owner that no domain can be named after is no answer of Glance', async () => {
   const origin = await glance({ visibility: 'private', owner: 'a b\n' });
-  await expect(origin.describe(REF)).rejects.toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+  await expect(origin.describe(REF)).rejects.toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
 });
 
 test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(
   'the record of an image that is %s is shown, and has an image only if that can be read',
   async (status) => {
     const origin = await glance({ status }, 'own-token');
-    const { record, image } = await origin.showRecord(REF);
+    const { record, image } = await origin.showMetadata(REF);
     expect(record).toMatchObject({ ref: REF, status, imageBytes: BYTES.length });
     expect(image).toEqual(status === 'active' ? await origin.describe(REF) : undefined);
   },
@@ -60,8 +60,8 @@ test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(
 
 test('no record is shown for a hidden image, in place of another image, or for a name that is no id', async () => {
   const hiding = await glance({}, 'theirs');
-  await expect(hiding.showRecord(REF)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
+  await expect(hiding.showMetadata(REF)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
   const origin = await glance({});
-  await expect(origin.showRecord(imageRef(glanceId(2)))).rejects.toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
-  await expect(origin.showRecord(imageRef('../tasks'))).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
+  await expect(origin.showMetadata(imageRef(glanceId(2)))).rejects.toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
+  await expect(origin.showMetadata(imageRef('../tasks'))).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
 });

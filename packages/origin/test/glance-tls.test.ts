@@ -12,7 +12,7 @@ import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { createGlanceOrigin } from '../src/index.ts';
-import { glanceId, glanceRecord } from './support/glance-like.ts';
+import { glanceId, glanceMetadata } from './support/glance-like.ts';
 
 const ID = glanceId(1);
 describeWith(['openssl'], 'a Glance behind TLS', () => {
@@ -39,7 +39,7 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
     execFileSync('openssl', ['req', '-x509', ...kind, ...name], { stdio: 'ignore' });
     ca = readFileSync(certificate, 'utf8');
     server = https.createServer({ key: readFileSync(key), cert: ca }, (_, response) =>
-      response.end(JSON.stringify(glanceRecord(ID, Buffer.from('bytes')))),
+      response.end(JSON.stringify(glanceMetadata(ID, Buffer.from('bytes')))),
     );
     server.listen(0, '127.0.0.1');
     await once(server, 'listening');

@@ -2,7 +2,7 @@ import { chmod, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { authorityFileOf, readCredentials } from '../src/index.ts';
+import { caFileOf, readCredentials } from '../src/index.ts';
 
 const PASSWORD = "hunter2's $HOME";
 const LINES = `# of the seeder
@@ -68,8 +68,8 @@ export OS_CACERT=${path}
       identity: { password: { user } },
       scope: { project: { name: 'admin' } },
     });
-    expect(authorityFileOf(path, {})).toBe(path);
-    expect(authorityFileOf('env', { OS_CACERT: '/not/on/this/host' })).toBeUndefined();
+    expect(caFileOf(path, {})).toBe(path);
+    expect(caFileOf('env', { OS_CACERT: '/not/on/this/host' })).toBeUndefined();
   });
 
   test.each([

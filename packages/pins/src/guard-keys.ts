@@ -1,5 +1,5 @@
 /** The request for a pin of a private image contains the key of that image. So each request passes this wrapper. */
-import { asImage, publicDomain } from '@quarry/content';
+import { asImage, publicScope } from '@quarry/content';
 import type { ImageRef, PeerId } from '@quarry/content';
 import { NOT_APPROVED } from './groups.ts';
 import type { HostGroups } from './groups.ts';
@@ -22,7 +22,7 @@ export interface KeyGuardDeps {
  */
 export function guardKeys(deps: KeyGuardDeps, requestPins: RequestPins): RequestPins {
   const findObstacle = (host: PeerId, { record, shelvedOn }: WantedPin): string | undefined => {
-    if (record.domain === publicDomain) return undefined;
+    if (record.dedupScope === publicScope) return undefined;
     if (!deps.isSeeder) return 'only a seeder can request such a pin. Run the command on a seeder';
     return shelvedOn?.host === host || deps.hostList.groupOf(host) !== undefined ? undefined : NOT_APPROVED;
   };
@@ -35,7 +35,7 @@ export function guardKeys(deps: KeyGuardDeps, requestPins: RequestPins): Request
       if (reason === undefined) add.push(pin);
       else refused.push(refusedStatus({ ...nameOfPin(pin), requester: '' }, reason));
     }
-    const withKeys = add.filter(({ record }) => record.domain !== publicDomain);
+    const withKeys = add.filter(({ record }) => record.dedupScope !== publicScope);
     await Promise.all(withKeys.map(({ owner, record }) => deps.recordKey(host, asImage(record).ref, owner)));
     const answer = await requestPins(host, { ...request, add }, options);
     return { ...answer, pins: [...refused, ...answer.pins] };

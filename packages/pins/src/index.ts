@@ -9,15 +9,15 @@
  * ends and lists pins (`pin-calls.ts`). The request contains the key of the image, so it passes `guard-keys.ts`, which
  * checks that the host is approved, and logs it. `groups.ts` decides in which group a private image belongs.
  *
- * A seeder ranks the copies of all shelved snapshots (`shelved/rank-copies.ts`), decides which host keeps which
- * (`shelved/decide-copies.ts`), and moves the hosts towards that in a loop (`shelved/shelved-copies.ts`).
+ * A seeder ranks the copies of all shelved snapshots (`shelved/rank-replicas.ts`), decides which host keeps which
+ * (`shelved/decide-replicas.ts`), and moves the hosts towards that in a loop (`shelved/shelved-replicas.ts`).
  *
  * A recent snapshot that no host has needs one more step. The seeder repeats the decision as if it had read all such
  * snapshots (`shelved/decide-reads.ts`). It then reads those that would get a place, one after another
  * (`shelved/seeder-reads.ts`). The real decision now sees a sender, and makes the pins.
  */
 export { chooseHosts, type PrefetchTargets } from './cluster/decide-hosts.ts';
-export { countCopies, findUncopied } from './cluster/find-uncopied.ts';
+export { countReplicas, findUnreplicated } from './cluster/find-unreplicated.ts';
 export { createTask, followPins, isOpenTask, removePins, type PinTask } from './cluster/follow-pins.ts';
 export { createLazyPins, type LazyPin } from './cluster/lazy-pins.ts';
 export { DEFAULT_GROUP, findGroupObstacle, type ChosenHost, type HostGroups } from './groups.ts';
@@ -31,12 +31,12 @@ export type { RequestPins } from './pin-calls.ts';
 export type { HostStates, Moves } from './shelved/find-moves.ts';
 export { isOnHosts } from './shelved/is-on-hosts.ts';
 export { createReadiness, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
-export { ShelvedCopies } from './shelved/shelved-copies.ts';
+export { ShelvedReplicas } from './shelved/shelved-replicas.ts';
 export { isShelvedName } from './shelved/snapshots.ts';
 export {
   unreadyReasons,
   type SnapshotForecast,
-  type UnaskedReads,
+  type BackgroundReads,
   type Unready,
   type UnreadyReason,
 } from './shelved/forecast.ts';

@@ -74,8 +74,8 @@ function serveCalls({ network, trustsPeer, clock }: PinCallsDeps, answer: Answer
     const request = pinRequest.decode(bytes);
     if (!isTrusted) charge(peer, request.add.length + request.remove.length);
     const from = { peer, isTrusted };
-    const { pins, ...room } = await answer(request, from, { signal });
-    return pinAnswer.encode({ pins: pins.slice(0, MAX_LISTED_PINS).map(withShortReason), ...room });
+    const { pins, ...capacity } = await answer(request, from, { signal });
+    return pinAnswer.encode({ pins: pins.slice(0, MAX_LISTED_PINS).map(withShortReason), ...capacity });
   });
 }
 

@@ -55,7 +55,7 @@ const pinStatus = pb.message<PinStatus>('PinStatus', {
 
 export const pinAnswer: Message<PinAnswer> = pb.message<PinAnswer>('PinAnswer', {
   pins: [1, pb.repeated(pinStatus, MAX_LISTED_PINS)],
-  roomBytes: [2, pb.optional(pb.uint())],
-  roomWithBasesBytes: [3, pb.optional(pb.uint())],
+  capacityBytes: [2, pb.optional(pb.uint())],
+  capacityWithBasesBytes: [3, pb.optional(pb.uint())],
   isVacating: [4, pb.optional(pb.bool)],
 });

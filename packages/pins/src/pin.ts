@@ -99,16 +99,16 @@ export interface PinAnswer {
   /** The named pins that exist or were refused, in any order. */
   readonly pins: readonly PinStatus[];
   /** In a listing for a seeder: the size that all copies of shelved snapshots may have. */
-  readonly roomBytes?: number | undefined;
-  /** Like `roomBytes`, for the copies together with the packs of their base images. `pins.maxBytes` does not limit it. */
-  readonly roomWithBasesBytes?: number | undefined;
-  /** With `roomBytes`: whether the copies should move, because the host is being drained or its cache has failed. */
+  readonly capacityBytes?: number | undefined;
+  /** Like `capacityBytes`, for the copies together with the packs of their base images. `pins.maxBytes` does not limit it. */
+  readonly capacityWithBasesBytes?: number | undefined;
+  /** With `capacityBytes`: whether the copies should move, because the host is being drained or its cache has failed. */
   readonly isVacating?: boolean | undefined;
 }
 
 /** A host with a small cache keeps only the changes of a snapshot. They spare the store most. */
-export function keepsBase(baseBytes: number, roomWithBasesBytes: number): boolean {
-  return baseBytes <= roomWithBasesBytes / 2;
+export function keepsBase(baseBytes: number, capacityWithBasesBytes: number): boolean {
+  return baseBytes <= capacityWithBasesBytes / 2;
 }
 
 export function nameOfPin({ owner, record }: Pick<WantedPin, 'owner' | 'record'>): PinName {

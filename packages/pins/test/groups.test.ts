@@ -5,7 +5,7 @@ import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { DEFAULT_GROUP, findGroupObstacle } from '../src/groups.ts';
 import { pinRequest } from '../src/pin-messages.ts';
-import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
+import { ShelvedReplicas } from '../src/shelved/shelved-replicas.ts';
 import { createWorld, imageOf, listedOf, WITHOUT_STORE, trust, rawImageOf, wanted } from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
@@ -78,23 +78,23 @@ test('a key reaches only approved hosts in the group of the host that has shelve
         if (group === undefined || !shelves.get(image)?.groups.has(group)) leaks.push(`${image} on ${node.peer}`);
       });
     }
-    const startCopies = () => {
+    const startReplicas = () => {
       const lifecycle = createLifecycle();
-      const copies = new ShelvedCopies({
+      const copies = new ShelvedReplicas({
         ...seeder,
         describe: (image) => ({ ...listedOf(web), ref: image }),
         reportOffer() {},
         trust,
-        hosts: world.copyHosts,
+        hosts: world.replicaHosts,
         isDeciding: () => true,
-        wantedCopies: () => 2,
+        wantedReplicas: () => 2,
         ...WITHOUT_STORE,
         listedHosts: () => [...world.groups.keys()] as PeerId[],
       });
       void copies.run(lifecycle);
       return { copies, lifecycle };
     };
-    let running = startCopies();
+    let running = startReplicas();
 
     for (const { kind, host, group, pauseMs } of steps) {
       const node = nodes[host] as Host;
@@ -119,7 +119,7 @@ test('a key reaches only approved hosts in the group of the host that has shelve
         if (holders.length > 0 && !obstacle) await seeder.request(node, { add: [wanted('prefetch', web)] });
       } else if (kind === 'restart') {
         await running.lifecycle.close();
-        running = startCopies();
+        running = startReplicas();
         await world.clock.advance(610_000);
       }
       if (kind === 'drain') node.state.isDraining = true;

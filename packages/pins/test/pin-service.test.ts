@@ -211,9 +211,9 @@ describe('space', () => {
     const { seeder, node, run } = await start();
     node.state.beforeFetch = hang;
     await seeder.request(node, { add: [wanted('prefetch', web)] });
-    await run(node.pins().makeRoom(3 * PACK_BYTES));
+    await run(node.pins().makeSpace(3 * PACK_BYTES));
     expect(node.pins().list()).toHaveLength(1);
-    await run(node.pins().makeRoom(2 * PACK_BYTES));
+    await run(node.pins().makeSpace(2 * PACK_BYTES));
     expect(await seeder.request(node, { add: [wanted('prefetch', web, DAY_MS)] })).toMatchObject([
       { state: 'refused', reason: 'this host needed the disk space' },
     ]);

@@ -3,8 +3,16 @@
  * chunk from a library of all packs.
  */
 import { generateKeyPairSync, sign } from 'node:crypto';
-import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, rawImageRef, imageRef } from '@quarry/content';
-import { publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
+import {
+  chunksOf,
+  createManifestBuilder,
+  digestHex,
+  dedupScope,
+  fixed64k,
+  rawImageRef,
+  imageRef,
+} from '@quarry/content';
+import { publicScope, signImageRecord, verifyImageRecord } from '@quarry/content';
 import type { ChunkSet, ImageRecord, Manifest, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
@@ -27,7 +35,7 @@ export const CHUNK = 65_536;
 export const PACK_CHUNKS = 4;
 export const PACK_BYTES = PACK_CHUNKS * CHUNK;
 export const DAY_MS = 86_400_000;
-const PROJECT = domain('project:a');
+const PROJECT = dedupScope('project:a');
 const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
 
 export function createSigner(): Signer {
@@ -43,7 +51,7 @@ export const trust = { keys: [seederKey.publicKey] };
 
 /** Packs 0 to 3 are public, and 4 to 11 are private. */
 const library = Array.from({ length: 12 }, (_, seed) =>
-  samplePack({ seed, chunkCount: PACK_CHUNKS, chunkBytes: () => CHUNK, domain: seed < 4 ? publicDomain : PROJECT }),
+  samplePack({ seed, chunkCount: PACK_CHUNKS, chunkBytes: () => CHUNK, dedupScope: seed < 4 ? publicScope : PROJECT }),
 );
 const sampleOf = (pack: PackId | number) =>
   library.find(({ descriptor }, seed) => descriptor.id === pack || seed === pack) as (typeof library)[number];
@@ -53,8 +61,8 @@ const manifests = new Map<string, Manifest>();
 
 /** A signed image of these whole packs. */
 export async function imageOf(name: string, seeds: readonly number[], signer = seederKey): Promise<FoundManifest> {
-  const owner = seeds.some((seed) => seed >= 4) ? PROJECT : publicDomain;
-  const builder = createManifestBuilder({ domain: owner, cutter: fixed64k });
+  const owner = seeds.some((seed) => seed >= 4) ? PROJECT : publicScope;
+  const builder = createManifestBuilder({ dedupScope: owner, chunker: fixed64k });
   for (const { descriptor } of seeds.map(sampleOf)) {
     for (let chunk = 0; chunk < PACK_CHUNKS; chunk += 1) builder.addChunk(descriptor.id, chunk, CHUNK);
     if (descriptor.secret) builder.addSecret(descriptor.id, descriptor.secret);
@@ -62,7 +70,13 @@ export async function imageOf(name: string, seeds: readonly number[], signer = s
   const hash = { algorithm: 'sha256', value: digestHex(Buffer.from(name)) } as const;
   const manifest = builder.build(name.startsWith('raw-image:') ? {} : { hash });
   manifests.set(manifest.id, manifest);
-  const fields = { ref: imageRef(name), domain: owner, imageBytes: manifest.imageBytes, hash, manifest: manifest.id };
+  const fields = {
+    ref: imageRef(name),
+    dedupScope: owner,
+    imageBytes: manifest.imageBytes,
+    hash,
+    manifest: manifest.id,
+  };
   return { record: await signImageRecord({ ...fields, publishedAtMs: 0 }, signer), manifest };
 }
 
@@ -70,7 +84,13 @@ export async function imageOf(name: string, seeds: readonly number[], signer = s
 export async function rawImageOf({ record }: FoundManifest, seeds: readonly number[]): Promise<FoundManifest> {
   const ref = rawImageRef(record.ref);
   const { manifest } = await imageOf(ref, seeds);
-  const fields = { ref, domain: record.domain, imageBytes: record.imageBytes, hash: record.hash, publishedAtMs: 0 };
+  const fields = {
+    ref,
+    dedupScope: record.dedupScope,
+    imageBytes: record.imageBytes,
+    hash: record.hash,
+    publishedAtMs: 0,
+  };
   return { record: await signImageRecord({ ...fields, manifest: manifest.id }, seederKey), manifest };
 }
 
@@ -95,7 +115,7 @@ function isValid(record: ImageRecord): boolean {
   }
 }
 
-/** The parts of `ShelvedCopiesDeps` for a seeder that begins no copy at the store. */
+/** The parts of `ShelvedReplicasDeps` for a seeder that begins no copy at the store. */
 export const WITHOUT_STORE = {
   snapshots: () => [],
   swarm: { seedersFor: () => [], askSeeder: () => Promise.reject(new Error('there is no seeder')) },
@@ -299,9 +319,9 @@ export function createWorld() {
   };
   const peersOf = (role: string): PeerId[] =>
     [...members.values()].flatMap((one) => (one.role === role ? one.peer : []));
-  const copyHosts = () =>
+  const replicaHosts = () =>
     peersOf('node').map((peer) => ({ peer, zone: members.get(peer)?.zone ?? '', group: hostList.groupOf(peer) }));
-  return { clock, add, run, members, groups, expelled, copyHosts, peersOf, tombstones, holdings, handlers, signing };
+  return { clock, add, run, members, groups, expelled, replicaHosts, peersOf, tombstones, holdings, handlers, signing };
 }
 
 function isWhole(cache: PackCache, pack: PackId): boolean {

@@ -17,7 +17,7 @@ async function countDeliveries(readMs: number, refusedCount = 0): Promise<number
   const beganAtMs = new Map<ImageRef, number>();
   const askSeeder = async (_: PeerId, { key: { ref } }: SignRequest): Promise<SignAnswer> => {
     if (refused.some((key) => key.ref === ref) && beganAtMs.delete(ref))
-      return { state: 'refused', reason: 'it does not fit', obstacle: 'no-room', workedBytes: 0 };
+      return { state: 'refused', reason: 'it does not fit', obstacle: 'no-capacity', workedBytes: 0 };
     const atMs = beganAtMs.get(ref) ?? clock.now();
     beganAtMs.set(ref, atMs);
     return { state: clock.now() >= atMs + readMs ? 'signed' : 'working', reason: '', workedBytes: 0 };

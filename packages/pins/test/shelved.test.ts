@@ -8,7 +8,7 @@ import { sliceRanges } from '../src/host/fill-work.ts';
 import { pinAnswer, pinRequest } from '../src/pin-messages.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
 import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
-import { ShelvedCopies, type Offer, type ShelvedCopiesDeps } from '../src/shelved/shelved-copies.ts';
+import { ShelvedReplicas, type Offer, type ShelvedReplicasDeps } from '../src/shelved/shelved-replicas.ts';
 import {
   createWorld,
   DAY_MS,
@@ -35,27 +35,27 @@ async function start(zones: readonly string[]) {
   const reported: Offer[] = [];
   const settings = { copies: 2, isDeciding: true };
   let readings = 0;
-  const deps: ShelvedCopiesDeps = {
+  const deps: ShelvedReplicasDeps = {
     ...seeder,
     // A real clock never gives the same time twice.
     clock: { ...world.clock, now: () => world.clock.now() + (readings += 1) / 1e9 },
     trust,
-    hosts: world.copyHosts,
+    hosts: world.replicaHosts,
     describe: (image) => ({ ...listedOf(web), ref: image, createdAtMs: createdAtMs.get(image) }),
     isDeciding: () => settings.isDeciding,
     reportOffer: (offer) => void reported.push(offer),
-    wantedCopies: () => settings.copies,
+    wantedReplicas: () => settings.copies,
     ...WITHOUT_STORE,
     listedHosts: () => nodes.map(({ peer }) => peer),
   };
   let running = createLifecycle();
   onTestFinished(() => running.close());
-  let copies = new ShelvedCopies(deps);
+  let copies = new ShelvedReplicas(deps);
   void copies.run(running);
   const restartSeeder = async (): Promise<void> => {
     await running.close();
     running = createLifecycle();
-    copies = new ShelvedCopies(deps);
+    copies = new ShelvedReplicas(deps);
     void copies.run(running);
   };
   const shelve = async (host: Host, image: FoundManifest): Promise<void> => {
@@ -138,7 +138,7 @@ describe('the seeder', () => {
     settings.isDeciding = false;
     const lifecycle = createLifecycle();
     onTestFinished(() => lifecycle.close());
-    const deciding = new ShelvedCopies({ ...deps, isDeciding: () => true });
+    const deciding = new ShelvedReplicas({ ...deps, isDeciding: () => true });
     void deciding.run(lifecycle);
     await clock.advance(5000);
     await shelve(nodes[0], web);
@@ -155,7 +155,7 @@ describe('the seeder', () => {
       settings.isDeciding = false;
       groups.set('n3', undefined);
       const first = createLifecycle();
-      const deciding = new ShelvedCopies({ ...deps, isDeciding: () => true });
+      const deciding = new ShelvedReplicas({ ...deps, isDeciding: () => true });
       void deciding.run(first);
       await clock.advance(20_000);
       await shelve(nodes[0], web);
@@ -185,7 +185,7 @@ describe('the seeder', () => {
     groups.set('n3', 'default');
     let isKnown = false;
     const describe: typeof deps.describe = (image) => (isKnown ? deps.describe(image) : undefined);
-    const other = new ShelvedCopies({ ...deps, describe, isDeciding: () => true });
+    const other = new ShelvedReplicas({ ...deps, describe, isDeciding: () => true });
     const lifecycle = createLifecycle();
     onTestFinished(() => lifecycle.close());
     void other.run(lifecycle);
@@ -335,9 +335,9 @@ describe('the seeder', () => {
     expect([nodes[0].content()[4], nodes[1].content()[4]]).toEqual([undefined, undefined]);
   });
 
-  test.for([1, 2])('leaves a copy that cannot move on a drained host, with %i wanted', async (wantedCopies) => {
+  test.for([1, 2])('leaves a copy that cannot move on a drained host, with %i wanted', async (wantedReplicas) => {
     const { nodes, shelve, hostsOf, clock, settings, copies } = await start(['a', 'b']);
-    settings.copies = wantedCopies;
+    settings.copies = wantedReplicas;
     nodes[1].state.maxPinnedBytes = 1;
     await shelve(nodes[0], web);
     nodes[0].state.isDraining = true;
@@ -423,8 +423,8 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     hasWholeCopy: () => false,
     describe: () => undefined,
     snapshots: () => [listedOf(web)],
-    explain: () => ({ reason: 'copying' }),
-    unaskedReads: () => ({ bytes: 0, bytesPerSecond: 0 }),
+    explain: () => ({ reason: 'replicating' }),
+    backgroundReads: () => ({ bytes: 0, bytesPerSecond: 0 }),
     recentMs: WITHOUT_STORE.recentMs,
     requestForms: async () => new Set(['file']),
     isMakingRawImage: () => false,
@@ -473,7 +473,7 @@ describe('the count', async () => {
     const count = async (changes: Partial<ReadinessDeps>) => ({
       ...(await forecast(changes)),
       forecasts: undefined,
-      unaskedReads: undefined,
+      backgroundReads: undefined,
     });
     return { ...world, seeder, node, count, forecast };
   }
@@ -543,7 +543,7 @@ describe('the count', async () => {
     await Promise.all([seeder.download(base), node.download(base)]);
     const counted = await count({
       snapshots: () => [{ ...listedOf(web), baseImage: base.record.ref }],
-      describe: () => ({ ...listedOf(base), domain: web.record.domain }),
+      describe: () => ({ ...listedOf(base), dedupScope: web.record.dedupScope }),
     });
     expect(counted).toEqual({ ...ready, caveat: expect.stringContaining('quarry prefetch retired') });
   });
@@ -552,11 +552,11 @@ describe('the count', async () => {
     const { node, forecast, clock } = await startCounting();
     const reasonAt = async (days: number) => {
       const snapshots = () => [{ ...listedOf(web), createdAtMs: clock.wallMs() - days * DAY_MS }];
-      return (await forecast({ snapshots, explain: () => ({ reason: 'no-room' }) }))?.forecasts[0]?.unready?.reason;
+      return (await forecast({ snapshots, explain: () => ({ reason: 'no-capacity' }) }))?.forecasts[0]?.unready?.reason;
     };
     expect([await reasonAt(29), await reasonAt(31)]).toEqual([undefined, undefined]);
     await node.cache.evict(0);
-    expect([await reasonAt(29), await reasonAt(31)]).toEqual(['no-room', 'old']);
+    expect([await reasonAt(29), await reasonAt(31)]).toEqual(['no-capacity', 'old']);
   });
 
   test('says that there may be more snapshots, unless the seeder has a recent list', async () => {

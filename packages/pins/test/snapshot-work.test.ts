@@ -22,7 +22,7 @@ async function start() {
     status,
     pin: () => seeder.request(host, { add: [wanted('shelve', file, Infinity)] }),
     signRawImage: () => world.signing.rawImages.push(rawImage.record),
-    expectWholeCopy: async (): Promise<void> => {
+    expectCompleteReplica: async (): Promise<void> => {
       expect(status()).toMatchObject({ state: 'complete', reason: '', presentBytes: 3 * PACK_BYTES });
       expect(Object.keys(host.content())).toEqual(['0', '4', '5', '6']);
       expect([...(await host.cache.pins()).values()]).toEqual([[4, 5, 6, 0].map(packId)]);
@@ -38,19 +38,19 @@ test.for([
 ] as const)(
   'a copy soon gets a raw image that takes the seeder %i ms, and is %s until then',
   async ([delayMs, state]) => {
-    const { signing, clock, pin, status, signRawImage, expectWholeCopy } = await start();
+    const { signing, clock, pin, status, signRawImage, expectCompleteReplica } = await start();
     signing.answer = () => 'working';
     await pin();
     await clock.advance(delayMs);
     expect(status()?.state).toBe(state);
     signRawImage();
     await clock.advance(15_000);
-    await expectWholeCopy();
+    await expectCompleteReplica();
   },
 );
 
 test('a copy is whole after a restart without a seeder', async () => {
-  const { signing, clock, host, seeder, pin, signRawImage, expectWholeCopy } = await start();
+  const { signing, clock, host, seeder, pin, signRawImage, expectCompleteReplica } = await start();
   signRawImage();
   await pin();
   await seeder.stop();
@@ -58,11 +58,11 @@ test('a copy is whole after a restart without a seeder', async () => {
   signing.rawImages = [];
   await host.start();
   await clock.advance(0);
-  await expectWholeCopy();
+  await expectCompleteReplica();
 });
 
 test('a copy without a raw image stays complete, asks rarely, and never makes the seeder read the store', async () => {
-  const { signing, clock, pin, status, signRawImage, expectWholeCopy } = await start();
+  const { signing, clock, pin, status, signRawImage, expectCompleteReplica } = await start();
   const requests: { readonly kind: string; readonly state: string | undefined }[] = [];
   await pin();
   signing.answer = (kind) => {
@@ -76,7 +76,7 @@ test('a copy without a raw image stays complete, asks rarely, and never makes th
   expect(requests.length).toBeLessThan(50);
   signRawImage();
   await clock.advance(2 * HOUR_MS);
-  await expectWholeCopy();
+  await expectCompleteReplica();
 });
 
 test.for([
@@ -85,7 +85,7 @@ test.for([
 ] as const)(
   'a copy keeps the file while its raw image has no %s, and gets the raw image later',
   async ([, obstacle]) => {
-    const { clock, host, pin, status, signRawImage, expectWholeCopy } = await start();
+    const { clock, host, pin, status, signRawImage, expectCompleteReplica } = await start();
     Object.assign(host.state, obstacle);
     signRawImage();
     await pin();
@@ -93,12 +93,12 @@ test.for([
     expect(host.state.noSourceReports).toBe(0);
     Object.assign(host.state, { maxPinnedBytes: Infinity, isSourceLost: false });
     await clock.advance(60_000);
-    await expectWholeCopy();
+    await expectCompleteReplica();
   },
 );
 
 test('a copy keeps only its changes while its base image would take most of the room, and says so', async () => {
-  const { clock, host, pin, status, signRawImage, expectWholeCopy } = await start();
+  const { clock, host, pin, status, signRawImage, expectCompleteReplica } = await start();
   host.state.maxWithBasesBytes = 1.9 * PACK_BYTES;
   signRawImage();
   await pin();
@@ -106,7 +106,7 @@ test('a copy keeps only its changes while its base image would take most of the 
   expect(Object.keys(host.content())).toEqual(['4', '5', '6']);
   host.state.maxWithBasesBytes = Infinity;
   await clock.advance(60_000);
-  await expectWholeCopy();
+  await expectCompleteReplica();
 });
 
 test('a new copy has its base file read in advance, and the base image stays when the snapshot goes', async () => {

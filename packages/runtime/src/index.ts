@@ -24,7 +24,7 @@ export {
 } from './files.ts';
 export type { FileHole, FileRange } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
-export { readAuthorities, secureContextOf } from './host-authorities.ts';
+export { readCaCertificates, secureContextOf } from './ca-certificates.ts';
 export { isCertificateError } from './is-certificate-error.ts';
 export { decompressed, isCompression } from './decompressed.ts';
 export { moveToFront } from './move-to-front.ts';

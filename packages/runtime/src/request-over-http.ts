@@ -3,7 +3,7 @@ import process from 'node:process';
 import type { Readable } from 'node:stream';
 import type { ConnectionOptions } from 'node:tls';
 import type Undici from 'undici';
-import { secureContextOf } from './host-authorities.ts';
+import { secureContextOf } from './ca-certificates.ts';
 
 export interface HttpRequestOptions {
   /** Default: GET. */

@@ -13,20 +13,20 @@ export async function* withShortStrings(json: AsyncIterable<Uint8Array>): AsyncG
   let stringBytes = -1;
   /** Remaining bytes of an escape sequence, or -1 directly after its backslash. */
   let escapeBytes = 0;
-  let isCut = false;
+  let isTruncated = false;
   const isKept = (byte: number): boolean => {
     if (stringBytes < 0) stringBytes = byte === QUOTE ? 0 : -1;
     else if (escapeBytes === 0 && byte === QUOTE) {
       stringBytes = -1;
-      isCut = false;
+      isTruncated = false;
     } else {
       stringBytes += 1;
-      if (escapeBytes === 0) isCut = stringBytes > MAX_STRING_BYTES;
+      if (escapeBytes === 0) isTruncated = stringBytes > MAX_STRING_BYTES;
       if (escapeBytes < 0) escapeBytes = byte === LETTER_U ? 4 : 0;
       else if (escapeBytes > 0) escapeBytes -= 1;
       else if (byte === BACKSLASH) escapeBytes = -1;
     }
-    return !isCut;
+    return !isTruncated;
   };
   for await (const part of json) {
     const kept = new Uint8Array(part.length);

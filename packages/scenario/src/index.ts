@@ -1,6 +1,6 @@
 /**
  * Storms as declarative files. `loadScenario` reads a file (format/). `expandScenario` creates a `Storm` for the
- * programs that run it (expand/). `boundOf` computes the minimum time. docs/simulator-and-storm.md describes
+ * programs that run it (expand/). `boundOf` computes the minimum time. docs/load-harness.md describes
  * the files.
  */
 export type * from './storm.ts';

@@ -63,16 +63,16 @@ export interface Postponement {
   /** The room that is missing. Undefined: the image is not needed now. */
   readonly missingBytes?: number | undefined;
   /** See `SignOptions`. */
-  readonly minRoomBytes?: number | undefined;
+  readonly minSpaceBytes?: number | undefined;
   readonly wallMs: number;
 }
 
 export function afterPostponement(image: WatchedImage, why: Postponement): WatchedImage {
-  const { reason, missingBytes, minRoomBytes = image.minRoomBytes, wallMs } = why;
+  const { reason, missingBytes, minSpaceBytes = image.minSpaceBytes, wallMs } = why;
   const isNeeded = image.isAwaited === true || shareOwnerOf(image) === undefined;
-  const problem = isNeeded && missingBytes !== undefined ? 'no-room' : undefined;
+  const problem = isNeeded && missingBytes !== undefined ? 'no-capacity' : undefined;
   const notBeforeMs = isPrivate(image) ? wallMs + POSTPONED_MS : 0;
-  return { ...image, stage: 'skipped', reason, problem, minRoomBytes, notBeforeMs, attempts: 0, isAwaited: false };
+  return { ...image, stage: 'skipped', reason, problem, minSpaceBytes, notBeforeMs, attempts: 0, isAwaited: false };
 }
 
 /** Whether a record is older than the data that the seeder has seen, because a replica of Glance's database lags. */
@@ -96,21 +96,21 @@ export function evaluated(
 ): WatchedImage {
   const isRequested = asked.isRequested || (known?.isRequested === true && known.content === listed.content);
   const { isSelected, isTaken, rule, priority, reason } = evaluateImage(policy, listed, wallMs, isRequested);
-  const { ref, name, imageBytes = 0, content = '', hash, domain, visibility, owner, updatedAtMs } = listed;
-  const facts = { ref, name, rule, priority, imageBytes, content, hash, domain, visibility, owner, updatedAtMs };
-  const isSame = known?.content === content && known.domain === domain;
+  const { ref, name, imageBytes = 0, content = '', hash, dedupScope, visibility, owner, updatedAtMs } = listed;
+  const facts = { ref, name, rule, priority, imageBytes, content, hash, dedupScope, visibility, owner, updatedAtMs };
+  const isSame = known?.content === content && known.dedupScope === dedupScope;
   const base: WatchedImage = {
     ...facts,
     baseImage: listed.baseImage,
     format: listed.format,
     createdAtMs: listed.createdAtMs,
-    minRoomBytes: isSame ? known.minRoomBytes : undefined,
+    minSpaceBytes: isSame ? known.minSpaceBytes : undefined,
     stage: 'skipped',
     reason,
     isRequested,
     isTaken,
     shelvedOn: known?.shelvedOn,
-    unaskedBytes: known?.content === content ? known.unaskedBytes : undefined,
+    backgroundBytes: known?.content === content ? known.backgroundBytes : undefined,
     seeded: known?.seeded,
     queuedAtMs: known?.queuedAtMs ?? wallMs,
     attempts: known?.attempts ?? 0,
@@ -123,7 +123,7 @@ export function evaluated(
     return { ...base, problem, reason: 'Glance has no hash of it that Quarry can check' };
   }
   const { seeded } = base;
-  const isHere = seeded !== undefined && seeded.content === content && seeded.domain === domain;
+  const isHere = seeded !== undefined && seeded.content === content && seeded.dedupScope === dedupScope;
   if (isHere) return { ...base, stage: 'seeded', attempts: 0 };
   const reasonToWait = settling.reasonToWait(listed, wallMs);
   if (reasonToWait !== undefined) return { ...base, reason: reasonToWait, attempts: 0 };

@@ -1,5 +1,5 @@
-import { publicDomain } from '@quarry/content';
-import type { Domain, ImageHash, ImageRef } from '@quarry/content';
+import { publicScope } from '@quarry/content';
+import type { DedupScope, ImageHash, ImageRef } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import { finite, fromJson, textAs } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
@@ -25,7 +25,7 @@ export interface ListedImage {
   /** As in OriginImage. */
   readonly format?: string | undefined;
   /** Undefined if the store does not know the owner. */
-  readonly domain: Domain | undefined;
+  readonly dedupScope: DedupScope | undefined;
   /** `public`, `community`, `shared` or `private`. Undefined if the store does not know it. */
   readonly visibility: string | undefined;
   /** Id of the project. */
@@ -50,7 +50,7 @@ export interface ListedImage {
 export type WatchStage = 'queued' | 'seeded' | 'skipped';
 
 /** Why an image is skipped although hosts need it. `quarry status` warns of these. */
-export type WatchProblem = 'no-room' | 'no-hash';
+export type WatchProblem = 'no-capacity' | 'no-hash';
 
 /** An image of the store as in the last list, and its state here. */
 export interface WatchedImage {
@@ -66,7 +66,7 @@ export interface WatchedImage {
   /** As in ListedImage, but empty if there is no data. */
   readonly content: string;
   readonly hash?: ImageHash | undefined;
-  readonly domain: Domain | undefined;
+  readonly dedupScope: DedupScope | undefined;
   readonly visibility: string | undefined;
   readonly owner?: string | undefined;
   readonly baseImage?: ImageRef | undefined;
@@ -84,7 +84,7 @@ export interface WatchedImage {
   /** See `PolicyDecision`. */
   readonly isTaken?: boolean | undefined;
   /** Bytes of this content that seeders have read from the store while no download waited. Only for private images. */
-  readonly unaskedBytes?: number | undefined;
+  readonly backgroundBytes?: number | undefined;
   /** Where the instance of this snapshot was shelved. It outlives the pins, so that a new copy stays in its group. */
   readonly shelvedOn?: { readonly host: string; readonly group: string } | undefined;
   /** Whether a download waits for the image. It ends when the image leaves the queue. */
@@ -102,22 +102,22 @@ export interface WatchedImage {
   /** Unix time before which it is not read again. */
   readonly notBeforeMs: number;
   /** See `SignOptions`. */
-  readonly minRoomBytes?: number | undefined;
+  readonly minSpaceBytes?: number | undefined;
 }
 
 /** A seeder keeps all chunks of other images. Those of a private image are an ordinary cache. */
-export function isPrivate({ domain = publicDomain }: { readonly domain?: Domain | undefined }): boolean {
-  return domain !== publicDomain;
+export function isPrivate({ dedupScope = publicScope }: { readonly dedupScope?: DedupScope | undefined }): boolean {
+  return dedupScope !== publicScope;
 }
 
 /** A read that breaks off may be repeated, until the store has sent the size of the image. */
-export function wasReadUnasked({ unaskedBytes = 0, imageBytes }: WatchedImage): boolean {
-  return unaskedBytes > 0 && unaskedBytes >= imageBytes;
+export function wasReadInBackground({ backgroundBytes = 0, imageBytes }: WatchedImage): boolean {
+  return backgroundBytes > 0 && backgroundBytes >= imageBytes;
 }
 
 export interface SeededContent {
   readonly content: string;
-  readonly domain: Domain | undefined;
+  readonly dedupScope: DedupScope | undefined;
   readonly atMs: number;
 }
 
@@ -157,15 +157,15 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   stage: v.picklist(['queued', 'seeded', 'skipped']),
   rule: orNone(v.string()),
   hash: v.optional(v.looseObject({ algorithm: textAs<ImageHash['algorithm']>(), value: v.string() })),
-  domain: orNone(textAs<Domain>()),
+  dedupScope: orNone(textAs<DedupScope>()),
   visibility: orNone(v.string()),
   owner: v.optional(v.string()),
   createdAtMs: v.optional(finite),
   isRequested: v.optional(v.boolean()),
-  unaskedBytes: v.optional(finite),
+  backgroundBytes: v.optional(finite),
   shelvedOn: v.optional(v.object({ host: v.string(), group: v.string() })),
   updatedAtMs: orNone(finite),
-  seeded: orNone(v.object({ content: v.string(), domain: orNone(textAs<Domain>()), atMs: finite })),
+  seeded: orNone(v.object({ content: v.string(), dedupScope: orNone(textAs<DedupScope>()), atMs: finite })),
 });
 
 const stateSchema = v.object({

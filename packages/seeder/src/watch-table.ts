@@ -3,7 +3,7 @@
  * delete. The caller reports results, and saves the state after each of them. After a crash, the next list leads to the
  * same decisions.
  */
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { evictedFor, followsBase, shareOwnerOf } from './fair-share.ts';
@@ -54,8 +54,8 @@ export interface WatchTable {
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Queues a postponed image again, because a host has room for it. */
   resume(ref: ImageRef, wallMs: number): void;
-  /** Adds to `WatchedImage.unaskedBytes`. */
-  readUnasked(ref: ImageRef, bytes: number): void;
+  /** Adds to `WatchedImage.backgroundBytes`. */
+  readInBackground(ref: ImageRef, bytes: number): void;
   noteShelvedOn(ref: ImageRef, shelvedOn: WatchedImage['shelvedOn']): void;
   /** Reports that the last host has stopped waiting for the image. */
   left(ref: ImageRef): void;
@@ -124,9 +124,10 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
         const known = images.get(image.ref);
         if (isOutdated(image, known)) continue;
         const now = evaluated(image, known, { policy, settling, wallMs, isRequested: false });
-        if (known?.seeded && image.status === 'deactivated' && image.domain !== publicDomain) deactivated.push(known);
+        if (known?.seeded && image.status === 'deactivated' && image.dedupScope !== publicScope)
+          deactivated.push(known);
         if (!known) added += 1;
-        else if (now.content !== known.content || now.domain !== known.domain || now.stage !== known.stage)
+        else if (now.content !== known.content || now.dedupScope !== known.dedupScope || now.stage !== known.stage)
           changed += 1;
         put(now);
       }
@@ -143,9 +144,9 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       const known = images.get(ref);
       if (known?.stage === 'skipped' && known.notBeforeMs > 0) put(queuedWith(known, 'a host will keep it', wallMs));
     },
-    readUnasked(ref, bytes) {
+    readInBackground(ref, bytes) {
       const known = images.get(ref);
-      if (known) put({ ...known, unaskedBytes: Math.min(known.imageBytes, (known.unaskedBytes ?? 0) + bytes) });
+      if (known) put({ ...known, backgroundBytes: Math.min(known.imageBytes, (known.backgroundBytes ?? 0) + bytes) });
     },
     noteShelvedOn: (ref, shelvedOn) => change(images.get(ref), { shelvedOn }),
     late(ref, wallMs) {
@@ -171,8 +172,8 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     seeded(read, wallMs) {
       const known = images.get(read.ref);
       if (!known) return;
-      const seeded = { content: read.content, domain: read.domain, atMs: wallMs };
-      const isLatest = known.content === read.content && known.domain === read.domain;
+      const seeded = { content: read.content, dedupScope: read.dedupScope, atMs: wallMs };
+      const isLatest = known.content === read.content && known.dedupScope === read.dedupScope;
       put({
         ...known,
         seeded,
@@ -190,11 +191,8 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       const known = images.get(ref);
       if (!known) return;
       const without = { ...known, seeded: undefined };
-      put(
-        known.stage === 'seeded'
-          ? queuedWith(without, 'chunks of it are missing in the cache of this seeder', wallMs)
-          : without,
-      );
+      if (known.stage !== 'seeded') return put(without);
+      put(queuedWith(without, 'chunks of it are missing in the cache of this seeder', wallMs));
     },
     postponed: (ref, why) => postpone(index, ref, why),
     evict: (bytes, reason) => evict(index, OF_OPERATOR, bytes, reason),
@@ -252,7 +250,7 @@ function postpone(index: ImageIndex, ref: ImageRef, why: Postponement): readonly
   // A private image needs its room for minutes. The evicted image would then be read again.
   const evicted = isPrivate(known) ? [] : evict(index, known, why.missingBytes ?? 0, why.reason);
   const postponed = afterPostponement(known, why);
-  index.put(evicted.length === 0 ? postponed : { ...known, minRoomBytes: postponed.minRoomBytes });
+  index.put(evicted.length === 0 ? postponed : { ...known, minSpaceBytes: postponed.minSpaceBytes });
   return evicted;
 }
 

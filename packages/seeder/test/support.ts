@@ -1,4 +1,4 @@
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import type { ListedImage } from '../src/index.ts';
 import type { ReadSlots } from '../src/next-image.ts';
 
@@ -12,7 +12,7 @@ export function listedImage(name: string, facts: Partial<ListedImage> = {}): Lis
     status: 'active',
     imageBytes: 1000,
     content: `sha512=${name}`,
-    domain: publicDomain,
+    dedupScope: publicScope,
     visibility: 'public',
     owner: 'alpha',
     tags: [],

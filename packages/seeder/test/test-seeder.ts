@@ -55,7 +55,7 @@ export function createTestSeeder(settings: Settings = {}) {
     async requestManifest(peer, record, { signal }) {
       await waitFor(hostOf(peer), 'manifest', signal);
       const manifest = await hostOf(peer)?.catalog.findManifest(record.manifest);
-      return manifest?.domain === record.domain ? manifest : undefined;
+      return manifest?.dedupScope === record.dedupScope ? manifest : undefined;
     },
     async requestDescriptor(peer, pack, { signal }) {
       await waitFor(hostOf(peer), 'descriptor', signal);

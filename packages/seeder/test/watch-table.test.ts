@@ -1,4 +1,4 @@
-import { domain } from '@quarry/content';
+import { dedupScope } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import {
   createWatchTable,
@@ -47,7 +47,7 @@ describe('a table of a watched store', () => {
     const outcome = table.list(
       [
         { ...first, content: 'sha512=other' },
-        { ...second, domain: domain('project:alpha'), visibility: 'private' },
+        { ...second, dedupScope: dedupScope('project:alpha'), visibility: 'private' },
         { ...third, tags: ['new'], updatedAtMs: 2000 },
         ...others,
       ],

@@ -60,7 +60,7 @@ Examples:
 Exit codes: ${Object.values(exitCodes)
   .map(({ code, doc }) => `${code} ${doc}`)
   .join('; ')}.
-docs/simulator-and-storm.md explains the results, and how to write a scenario.`;
+docs/load-harness.md explains the results, and how to write a scenario.`;
 
 function simulateCommand(): Command {
   const count = wholeNumber(1, 1e9);
@@ -69,7 +69,7 @@ function simulateCommand(): Command {
       'Simulates many hosts that download images at once, with the real decisions of the tracker. Compares the time with the lower bound.',
     )
     .addOption(
-      new Option('--scenario <name|file>', 'one of --list, or a TOML file (docs/simulator-and-storm.md)').conflicts([
+      new Option('--scenario <name|file>', 'one of --list, or a TOML file (docs/load-harness.md)').conflicts([
         'chaos',
         'runs',
         'from',

@@ -3,13 +3,13 @@ import { expect, test } from 'vitest';
 import { promisedFields } from '../src/reports.ts';
 import { traceKinds } from '../src/trace.ts';
 
-const page = readFileSync(new URL('../../../docs/simulator-and-storm.md', import.meta.url), 'utf8');
+const page = readFileSync(new URL('../../../docs/load-harness.md', import.meta.url), 'utf8');
 
-test('docs/simulator-and-storm.md explains every field of --json, in order', () => {
+test('docs/load-harness.md explains every field of --json, in order', () => {
   const first = [...page.matchAll(/^\| `(\w+)` \|/gm)].map(([, name]) => name);
   expect(first.filter((name) => promisedFields.some((field) => field === name))).toEqual(promisedFields);
 });
 
-test('docs/simulator-and-storm.md explains every lane of a trace', () => {
+test('docs/load-harness.md explains every lane of a trace', () => {
   for (const kind of traceKinds) expect(page).toContain(`\`${kind}\``);
 });

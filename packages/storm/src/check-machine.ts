@@ -3,8 +3,8 @@ import { limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import { baseOf, chunksOf } from './source-images.ts';
-import type { StormMode } from './source-images.ts';
-import { StormError } from './storm-error.ts';
+import type { LoadTestMode } from './source-images.ts';
+import { LoadTestError } from './load-test-error.ts';
 import { findCommand } from './toolkit/processes.ts';
 
 const MIB = 2 ** 20;
@@ -12,7 +12,7 @@ const MIB = 2 ** 20;
 const HOST_BYTES = { image: 60 * MIB, file: 60 * MIB, disk: 120 * MIB } as const;
 
 /** Debian's packages, by the programs that they contain. */
-function packagesFor({ content }: Storm, { until }: StormMode): Readonly<Record<string, string>> {
+function packagesFor({ content }: Storm, { until }: LoadTestMode): Readonly<Record<string, string>> {
   return {
     ...(until === 'disk' && { 'qemu-img': 'qemu-utils', openssl: 'openssl', flock: 'util-linux' }),
     ...(content === 'ext4' && {
@@ -25,7 +25,7 @@ function packagesFor({ content }: Storm, { until }: StormMode): Readonly<Record<
 }
 
 /** Estimates the disk space: the images in Glance, the file of each unshelve, and what Quarry caches for them. */
-function diskBytesFor(storm: Storm, { until }: StormMode): number {
+function diskBytesFor(storm: Storm, { until }: LoadTestMode): number {
   const sizes = storm.images.map(({ runs }) => limits.fixedChunkBytes * chunksOf(runs));
   const stored = new Map(
     storm.unshelves.map(({ host, image }) => [`${host} ${baseOf(storm, image) ?? image}`, sizes[image] ?? 0]),
@@ -35,8 +35,8 @@ function diskBytesFor(storm: Storm, { until }: StormMode): number {
   return sum(sizes) + received + (until === 'disk' ? 2 : 1) * sum(stored.values());
 }
 
-/** Checks programs, memory and the space in `directory`. @throws StormError STORM_IMPOSSIBLE_HERE */
-export async function checkMachine(storm: Storm, mode: StormMode, directory: string): Promise<void> {
+/** Checks programs, memory and the space in `directory`. @throws LoadTestError STORM_IMPOSSIBLE_HERE */
+export async function checkMachine(storm: Storm, mode: LoadTestMode, directory: string): Promise<void> {
   const missing = Object.entries(packagesFor(storm, mode)).filter(([program]) => !findCommand(program));
   if (missing.length > 0) {
     const programs = missing.map(([program]) => program);
@@ -58,5 +58,5 @@ export async function checkMachine(storm: Storm, mode: StormMode, directory: str
 }
 
 function refuse(need: string): never {
-  throw new StormError('STORM_IMPOSSIBLE_HERE', `this storm needs ${need}`);
+  throw new LoadTestError('STORM_IMPOSSIBLE_HERE', `this storm needs ${need}`);
 }

@@ -1,7 +1,7 @@
 import type { Abortable } from '@quarry/runtime';
 import type { StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { Bottleneck } from '@quarry/summaries';
-import type { StormGlance } from './glance/storm-glance.ts';
+import type { LoadTestGlance } from './glance/load-test-glance.ts';
 import type { Site } from './site.ts';
 import type { RunningDaemon } from './toolkit/start-daemon.ts';
 
@@ -72,7 +72,7 @@ export type HostSources = Readonly<Record<'local' | 'peer' | 'seeder' | 'origin'
 
 /** What a contestant works with: the site, with a directory, a lifecycle and a Glance of its own. */
 export interface Stage extends Site {
-  readonly glance: StormGlance;
+  readonly glance: LoadTestGlance;
   /** More arguments for the daemon of a host. `script` is the program. */
   readonly nodeFlags?: (host: number, script: string) => readonly string[];
 }

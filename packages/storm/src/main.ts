@@ -24,16 +24,16 @@ import { createQuarry } from './contestants/quarry.ts';
 import { untilDisk } from './contestants/until-disk.ts';
 import { monthCli } from './month/month-cli.ts';
 import { textReport } from './run/reports.ts';
-import { runStorm } from './run/run-storm.ts';
-import { isGood } from './run/storm-result.ts';
+import { runLoadTest } from './run/run-load-test.ts';
+import { isGood } from './run/load-test-result.ts';
 import { onSite } from './site.ts';
 import { baseOf } from './source-images.ts';
-import { cannotWrite, StormError } from './storm-error.ts';
-import { stormReport } from './watch/storm-report.ts';
+import { cannotWrite, LoadTestError } from './load-test-error.ts';
+import { loadTestReport } from './watch/load-test-report.ts';
 import { watched } from './watch/watch-storm.ts';
 import type { Recording } from './watch/watch-storm.ts';
 
-interface StormOptions {
+interface LoadTestOptions {
   readonly scenario?: string;
   readonly hosts?: number;
   readonly seed: number;
@@ -57,17 +57,17 @@ const otherNames = `${otherContestants.map(({ name }) => name).join(', ')}, or a
 const LINK = '20Mbit/s';
 const SCALE = '1/32';
 /** The defaults if no scenario is named. */
-const MISSION: Partial<StormOptions> = {
+const MISSION: Partial<LoadTestOptions> = {
   scenario: 'mission',
   until: 'disk',
   against: against('direct'),
-  report: 'storm-report.html',
+  report: 'load-test-report.html',
 };
 
 const text = `
 Without --scenario, the storm is "--scenario mission --until disk --against direct": 25 hosts shelve 300 instances, and other
 hosts unshelve them, first with Quarry and then with Glance alone. That needs 5 GiB of memory, 15 GiB of disk space, and two cores.
-It prints the address of a console that shows the storm, and writes its report to storm-report.html.
+It prints the address of a console that shows the storm, and writes its report to load-test-report.html.
 
 Everything runs on this machine: each host is a network namespace with a link of limited speed and a real daemon. At the end,
 each image is compared with its source, byte by byte. All hosts share the processors of this machine, so links and images are
@@ -90,12 +90,12 @@ Examples:
 Exit codes: ${Object.values(exitCodes)
   .map(({ code, doc }) => `${code} ${doc}`)
   .join('; ')}.
-docs/simulator-and-storm.md explains the results, and how to write a scenario.`;
+docs/load-harness.md explains the results, and how to write a scenario.`;
 
-function stormCommand(): Command {
+function loadTestCommand(): Command {
   return new Command('storm')
     .description('Plays a storm with real daemons on links of limited speed. Needs Linux and root.')
-    .option('--scenario <name|file>', 'a name from --list, or a TOML file (docs/simulator-and-storm.md)')
+    .option('--scenario <name|file>', 'a name from --list, or a TOML file (docs/load-harness.md)')
     .option('--hosts <n>', 'number of hosts. Default: as in the scenario', wholeNumber(1, 250))
     .option('--against <names>', `compare with ${otherNames}`, against, [])
     .option('--seed <n>', 'start value of the random numbers', seedNumber, 1)
@@ -126,10 +126,10 @@ function stormCommand(): Command {
 }
 
 /** Runs `npm run storm` with these arguments, and returns the exit code. */
-export async function stormCli(words: readonly string[], context: CommandContext): Promise<number> {
+export async function loadTestCli(words: readonly string[], context: CommandContext): Promise<number> {
   if (words[0] === 'month') return await monthCli(words.slice(1), context);
   const { out, err } = context;
-  const program = stormCommand().configureOutput({
+  const program = loadTestCommand().configureOutput({
     writeOut: (written) => void out.write(written),
     writeErr: (written) => void err.write(written),
   });
@@ -138,13 +138,13 @@ export async function stormCli(words: readonly string[], context: CommandContext
     if (program.getOptionValue('scenario') === undefined)
       for (const [name, value] of Object.entries(MISSION))
         if (program.getOptionValueSource(name) !== 'cli') program.setOptionValue(name, value);
-    return await run(program.opts<StormOptions>(), context);
+    return await run(program.opts<LoadTestOptions>(), context);
   } catch (error) {
     return reportError('storm', error, context, ['STORM_PART_FAILED']);
   }
 }
 
-async function run(options: StormOptions, context: CommandContext): Promise<number> {
+async function run(options: LoadTestOptions, context: CommandContext): Promise<number> {
   const { scenario, hosts, seed, scale, json, report, logs } = options;
   const link = options.link === 'file' ? undefined : options.link;
   if (options.list) {
@@ -162,7 +162,7 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
   const isCompressed = options.compressed === true;
   if (isCompressed && (options.until !== 'disk' || !isEachDownloadNew(storm))) {
     const message = '--compressed needs --until disk, and a scenario with only new images, such as same-image';
-    throw new StormError('STORM_BAD_ARGUMENT', message);
+    throw new LoadTestError('STORM_BAD_ARGUMENT', message);
   }
   const chosen = [createQuarry(undefined, options.until === 'file' ? 'file' : 'gateway'), ...options.against];
   const recordings = new Map<string, Recording>();
@@ -171,11 +171,11 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
   );
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
   const result = await onSite(storm, { ...deps, until: options.until, isCompressed }, (site) =>
-    runStorm(site, { contestants, logs: logs && resolve(logs) }),
+    runLoadTest(site, { contestants, logs: logs && resolve(logs) }),
   );
   const code = await print(result, textReport(result), isGood(result));
   if (report !== undefined) {
-    const page = await buildReport(stormReport(result, storm.origin.budgetBytesPerSecond, recordings));
+    const page = await buildReport(loadTestReport(result, storm.origin.budgetBytesPerSecond, recordings));
     await writeFile(report, page).catch(cannotWrite(report));
     context.err.write(`The report is in ${resolve(report)}\n`);
   }
@@ -195,12 +195,15 @@ function against(value: string): readonly Contestant[] {
   return [...new Set(value.split(',').map((name) => name.trim()))].map((wanted) => {
     const found = otherContestants.find(({ name }) => name === wanted);
     if (found) return found;
-    throw new StormError('STORM_BAD_ARGUMENT', `there is no contestant "${wanted}": ${otherNames}. Quarry always runs`);
+    throw new LoadTestError(
+      'STORM_BAD_ARGUMENT',
+      `there is no contestant "${wanted}": ${otherNames}. Quarry always runs`,
+    );
   });
 }
 
 // If this program is killed, the next run removes what is left.
 if (import.meta.main)
   await runProgram((signal) =>
-    stormCli(process.argv.slice(2), { out: process.stdout, err: process.stderr, clock: systemClock, signal }),
+    loadTestCli(process.argv.slice(2), { out: process.stdout, err: process.stderr, clock: systemClock, signal }),
   );

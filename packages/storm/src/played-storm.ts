@@ -7,9 +7,9 @@ import { formatBytes } from '@quarry/runtime';
 import { boundOf } from '@quarry/scenario';
 import type { Bound, Storm, StormPack, StormRun, StormUnshelve } from '@quarry/scenario';
 import { chunksOf } from './source-images.ts';
-import type { SourceImage, SourceImages, StormMode } from './source-images.ts';
+import type { SourceImage, SourceImages, LoadTestMode } from './source-images.ts';
 
-interface Played extends Pick<StormMode, 'until'> {
+interface Played extends Pick<LoadTestMode, 'until'> {
   readonly storm: Storm;
   readonly images: SourceImages;
 }

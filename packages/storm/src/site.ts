@@ -5,20 +5,20 @@ import { createLifecycle, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import type { ProgressLine, Storm } from '@quarry/scenario';
 import { checkMachine } from './check-machine.ts';
-import { harnessPrefix, stalePrefixes, whyNoStormNetwork } from './network/namespaces.ts';
-import { createStormNetwork } from './network/storm-network.ts';
-import type { StormNetwork } from './network/storm-network.ts';
+import { harnessPrefix, stalePrefixes, whyNoTestNetwork } from './network/namespaces.ts';
+import { createTestNetwork } from './network/test-network.ts';
+import type { TestNetwork } from './network/test-network.ts';
 import { withFiles } from './played-storm.ts';
 import { makeSourceImages } from './source-images.ts';
-import type { SourceImages, StormMode } from './source-images.ts';
-import { StormError } from './storm-error.ts';
+import type { SourceImages, LoadTestMode } from './source-images.ts';
+import { LoadTestError } from './load-test-error.ts';
 
 /** The images and the network of a storm. */
-export interface Site extends StormMode {
+export interface Site extends LoadTestMode {
   /** The storm, with the chunks of the real files in its images. */
   readonly storm: Storm;
   readonly images: SourceImages;
-  readonly network: StormNetwork;
+  readonly network: TestNetwork;
   /** For all files. The path is short, so that unix sockets fit. */
   readonly directory: string;
   readonly clock: Clock;
@@ -33,15 +33,15 @@ export interface Site extends StormMode {
 
 const PROGRESS_MS = 20_000;
 
-/** Calls `play` with the site of a storm, and removes the site afterwards. @throws StormError */
+/** Calls `play` with the site of a storm, and removes the site afterwards. @throws LoadTestError */
 export async function onSite<T>(
   storm: Storm,
-  deps: StormMode & { readonly clock: Clock; readonly line: ProgressLine; readonly signal: AbortSignal },
+  deps: LoadTestMode & { readonly clock: Clock; readonly line: ProgressLine; readonly signal: AbortSignal },
   play: (site: Site) => Promise<T>,
 ): Promise<T> {
   const { clock, line, signal, until, isCompressed } = deps;
-  const why = whyNoStormNetwork();
-  if (why !== undefined) throw new StormError('STORM_IMPOSSIBLE_HERE', why);
+  const why = whyNoTestNetwork();
+  if (why !== undefined) throw new LoadTestError('STORM_IMPOSSIBLE_HERE', why);
   const startedMs = clock.now();
   let latest: string | undefined;
   const note = (text: string): void => {
@@ -70,7 +70,7 @@ export async function onSite<T>(
     const onMade = (count: number): void => progress(`${count} of ${storm.images.length} images are made`);
     const options = { ...mode, directory: join(directory, 'images'), seed: storm.seed, signal, onMade };
     const images = await makeSourceImages(storm, options);
-    const network = await createStormNetwork({ clock, lifecycle, note }, { storm, signal });
+    const network = await createTestNetwork({ clock, lifecycle, note }, { storm, signal });
     const tools = { directory, clock, lifecycle, signal, note, progress };
     return await play({ ...mode, ...tools, storm: withFiles(storm, images.files), images, network });
   } finally {

@@ -40,14 +40,14 @@ export interface SourceImage {
 }
 
 /** What hosts do with the images. */
-export interface StormMode {
+export interface LoadTestMode {
   /** An unshelve ends with the gateway's last byte (default), with the end of `quarry fetch`, or with a ready disk. */
   readonly until?: 'image' | 'file' | 'disk' | undefined;
   /** Glance has compressed qcow2 files, as distributions make them. Needs qemu-img. */
   readonly isCompressed?: boolean | undefined;
 }
 
-export interface SourceImagesOptions extends StormMode, Abortable {
+export interface SourceImagesOptions extends LoadTestMode, Abortable {
   /** Created if missing. */
   readonly directory: string;
   /** 32 bits. */

@@ -127,14 +127,14 @@ export interface MemberSummary {
   readonly zone: string;
   readonly role: 'node' | 'seeder';
   /** `silent`: absent. `passing`: the host only passes Nova's requests on to Glance. */
-  readonly state: OwnState | 'banned' | 'silent' | 'passing';
+  readonly state: OwnState | 'banned' | 'silent' | 'passthrough';
   /** Why it is banned. */
   readonly reason?: string;
   /** The figures that the member reported. Null: none. */
-  readonly figures: MemberFigures | null;
+  readonly stats: MemberStats | null;
 }
 
-export interface MemberFigures {
+export interface MemberStats {
   readonly state: OwnState;
   readonly version: string;
   readonly atMs: number;
@@ -238,7 +238,7 @@ export interface UnshelveCause {
   /** A clause without a full stop. */
   readonly reason: string;
   /** One or more sentences. */
-  readonly remedy: string;
+  readonly fix: string;
 }
 
 export interface DownloadExplanation extends DownloadSummary {
@@ -281,7 +281,7 @@ export interface ImageListing {
   /** The id, if the image has no name. */
   readonly name: string;
   readonly imageBytes: number;
-  readonly domain: string;
+  readonly dedupScope: string;
   readonly hash?: string | undefined;
   readonly publisher: string;
   readonly isTrusted: boolean;
@@ -381,12 +381,12 @@ export interface ShelvedSummary {
   /** Why the other snapshots are not ready. Warnings come first, then the reason with the most snapshots. */
   readonly reasons: readonly UnreadySummary[];
   /** This seeder's reads of snapshots for which no download has waited: their sum since its start, and their rate. */
-  readonly unaskedReads: { readonly bytes: number; readonly bytesPerSecond: number };
+  readonly backgroundReads: { readonly bytes: number; readonly bytesPerSecond: number };
 }
 
 /** The shelved snapshots that are not ready for one reason. */
 export interface UnreadySummary {
-  /** A stable word, such as `no-room`. */
+  /** A stable word, such as `no-capacity`. */
   readonly reason: string;
   readonly snapshots: number;
   /** The sum of what each of these snapshots would read from the store. */
@@ -395,7 +395,7 @@ export interface UnreadySummary {
   readonly isWarning: boolean;
   /** The reason and its remedy, in whole sentences. */
   readonly message: string;
-  readonly remedy: string;
+  readonly fix: string;
 }
 
 export interface ShelvedSample extends Pick<ShelvedSummary, 'recentSnapshots' | 'readyRecentSnapshots' | 'storeBytes'> {

@@ -11,7 +11,7 @@
  * reached. The tracker saves nothing: the hosts send their state again, and running streams continue. That includes
  * the signed settings, so two seeders agree, and a restored seeder needs only its key.
  */
-export type { DataProblem, HostEntry, Member, PassingReason, Role } from './members/member.ts';
+export type { DataProblem, HostEntry, Member, PassthroughReason, Role } from './members/member.ts';
 export { channelNumbers } from './service.ts';
 export type * from './service.ts';
 export type * from './segments/fetcher-port.ts';
@@ -40,6 +40,6 @@ export { dataProblems, memberMessage } from './members/member.ts';
 export { openTracker } from './open-tracker.ts';
 export type { OpenedTracker, TrackerDeps } from './open-tracker.ts';
 export { createFetcher } from './segments/fetcher.ts';
-export type { SchedulerFigures } from './scheduler/scheduler-port.ts';
+export type { SchedulerStats } from './scheduler/scheduler-port.ts';
 export { serveSegments } from './scheduler/segment-service.ts';
 export type { SegmentService } from './scheduler/segment-service.ts';

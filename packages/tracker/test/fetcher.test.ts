@@ -35,7 +35,7 @@ describe('a fetch', () => {
     );
     expect(reports).toEqual(nodes.map(() => complete));
     expect(seeder.sentPieces).toBe(PIECES);
-    expect(nodes.reduce((sum, { fetcher }) => sum + fetcher.figures().receivedBySource.seeder, 0)).toBe(
+    expect(nodes.reduce((sum, { fetcher }) => sum + fetcher.stats().receivedBySource.seeder, 0)).toBe(
       pack.bytes.length,
     );
   });
@@ -126,7 +126,7 @@ describe('a fetch', () => {
           return isComplete(first, set);
         });
         expect(await settle(fetches, 8000)).toEqual(wants.map(() => true));
-        expect(first.fetcher.figures()).toMatchObject({ fetches: 0, streams: 0 });
+        expect(first.fetcher.stats()).toMatchObject({ fetches: 0, streams: 0 });
       }),
       { numRuns: propertyRuns(15) },
     );

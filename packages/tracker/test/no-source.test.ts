@@ -20,7 +20,7 @@ test('a fetch reports that it has no source, again and again until each segment 
   await clock.advance(2000);
   expect(seen.reports).toBe(8);
   (await start('h', { isFull: true })).sends = 1000;
-  for (let tick = 0; tick < 160 && node.fetcher.figures().unavailableSegments > 0; tick += 1) await clock.advance(250);
+  for (let tick = 0; tick < 160 && node.fetcher.stats().unavailableSegments > 0; tick += 1) await clock.advance(250);
   seen.reports = 0;
   expect(fetch.state).toBe('running');
   await clock.advance(40_000);

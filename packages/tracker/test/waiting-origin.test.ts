@@ -91,7 +91,7 @@ test('a fetch that replaces another one does not blame the holder, and reads not
 test.each([
   ['seeder', true],
   ['node', false],
-] as const)('a %s as the tracker can claim for long that an image spreads: %s', async (role, isBelieved) => {
+] as const)('a %s as the tracker can claim for long that an image spreads: %s', async (role, isTrustedHost) => {
   const { add, start, clock } = createFetchCluster();
   const liar = add('a', { role });
   const notice = { cancelled: [], assigned: [], unavailable: [], isSpreading: true };
@@ -103,5 +103,5 @@ test.each([
   watch(fetcher.fetch(chunksFrom(0, 8), { onSpread: () => void (lastMs = clock.now()) }));
   await clock.advance(20_000);
   expect(lastMs).toBeGreaterThan(4000);
-  expect(lastMs > 10_000).toBe(isBelieved);
+  expect(lastMs > 10_000).toBe(isTrustedHost);
 });

@@ -12,5 +12,5 @@ test('a fetch ends when something else writes the segments of its stalled stream
   await clock.advance(500);
   for (const piece of pack.pieces()) await host.cache.writePiece(piece);
   await clock.advance(10_000);
-  expect([fetch.state, host.fetcher.figures().streams]).toEqual(['done', 0]);
+  expect([fetch.state, host.fetcher.stats().streams]).toEqual(['done', 0]);
 });

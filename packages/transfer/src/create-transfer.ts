@@ -94,9 +94,9 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
       hosts = next;
       threads.broadcast({ kind: 'hosts', hosts });
     },
-    figures: () => ({
-      ...traffic.figures(),
-      ...client.figures(),
+    stats: () => ({
+      ...traffic.stats(),
+      ...client.stats(),
       connections: sumOf(allCounters, CONNECTIONS),
       refusedConnections: sumOf(allCounters, REFUSED) + clients.refused(),
     }),

@@ -9,7 +9,7 @@ import { openLibp2p, runJob } from './run-job.ts';
 import type { ClientDeps, ClientState, Stream } from './run-job.ts';
 import { segmentKey } from './segment-layout.ts';
 import type { JobResult } from './thread-protocol.ts';
-import type { TransferFigures, TransferService } from './transfer-service.ts';
+import type { TransferStats, TransferService } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
@@ -19,7 +19,7 @@ export interface SegmentClient extends Pick<TransferService, 'receive' | 'probe'
   handleThreadExit(thread: TransferThread): void;
   /** Ends the streams from a peer as `failed`. */
   disconnect(peer: PeerId): void;
-  figures(): Pick<TransferFigures, 'badPieces' | 'receivedStreams' | 'fallbacks'>;
+  stats(): Pick<TransferStats, 'badPieces' | 'receivedStreams' | 'fallbacks'>;
   /** Ends all streams as `aborted`, and resolves when their chunks are present. */
   close(): Promise<void>;
 }
@@ -96,7 +96,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
     disconnect(peer) {
       for (const { request, stop } of running.keys()) if (request.source.peer === peer) stop.abort(DISCONNECTED);
     },
-    figures: () => ({ badPieces: state.badPieces, fallbacks: state.fallbacks, receivedStreams: running.size }),
+    stats: () => ({ badPieces: state.badPieces, fallbacks: state.fallbacks, receivedStreams: running.size }),
     async close() {
       closing.abort();
       for (const { stop } of running.keys()) stop.abort();

@@ -2,7 +2,7 @@ import type { PeerId } from '@quarry/content';
 import { setRecent } from '@quarry/runtime';
 import { countOf, createCounters, PLAIN_BYTES, WIRE_PLAIN, WIRE_ZSTD } from './counters.ts';
 import type { Counters } from './counters.ts';
-import type { Traffic, TransferFigures } from './transfer-service.ts';
+import type { Traffic, TransferStats } from './transfer-service.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
 /** Adds up the counters of all streams. */
@@ -11,10 +11,7 @@ export interface TrafficTable {
   begin(stream: Stream): { readonly counters: Counters; end(): void };
   /** The plain bytes that all streams have sent and received. */
   plainBytes(): number;
-  figures(): Omit<
-    TransferFigures,
-    'badPieces' | 'receivedStreams' | 'connections' | 'fallbacks' | 'refusedConnections'
-  >;
+  stats(): Omit<TransferStats, 'badPieces' | 'receivedStreams' | 'connections' | 'fallbacks' | 'refusedConnections'>;
 }
 
 interface Stream {
@@ -68,7 +65,7 @@ export function createTrafficTable(isOtherZone: (peer: PeerId) => boolean): Traf
         bytes += countOf(counters, PLAIN_BYTES) - countOf(counted, PLAIN_BYTES);
       return bytes;
     },
-    figures() {
+    stats() {
       for (const counters of running.keys()) update(counters);
       const { plain, zstd, decoded, crossZone, bulk, libp2p } = totals;
       return {

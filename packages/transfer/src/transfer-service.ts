@@ -8,7 +8,7 @@ export interface TransferService extends Transfer {
   setRates(rates: TransferRates): void;
   /** Names the addresses whose handshakes a flood must not delay. */
   setHosts(hosts: HostsByAddress): void;
-  figures(): TransferFigures;
+  stats(): TransferStats;
   /** Requests a block of zeros on the route that a stream would take. Takes at most a few seconds, and never rejects. */
   probe(source: SegmentSource, options: Abortable): Promise<ProbeResult>;
   /** Closes all connections and streams of a peer now. Call it when `admits` has become false for the peer. */
@@ -73,7 +73,7 @@ export interface Traffic {
 }
 
 /** Totals since the start, including running streams. Sizes are those on the wire, without encryption. */
-export interface TransferFigures extends Traffic {
+export interface TransferStats extends Traffic {
   readonly sentByEncoding: Readonly<Record<Encoding, number>>;
   readonly receivedByEncoding: Readonly<Record<Encoding, number>>;
   readonly sentPlainBytes: number;

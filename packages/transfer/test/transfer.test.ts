@@ -7,7 +7,7 @@ import type { Duplex } from 'node:stream';
 import { execFileSync } from 'node:child_process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib';
-import { domain, makePackProof } from '@quarry/content';
+import { dedupScope, makePackProof } from '@quarry/content';
 import type { SendQuota } from '@quarry/content';
 import type { SamplePack } from '@quarry/content/sample-pack';
 import { createSeededRandom } from '@quarry/runtime';
@@ -31,7 +31,7 @@ import { sampleImage } from '../../cache/test/sample-image.ts';
 
 const ALL = range(0, 8);
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
-const PROJECT = domain('project:0123456789abcdef0123456789abcdef');
+const PROJECT = dedupScope('project:0123456789abcdef0123456789abcdef');
 
 /** The quota of host `a`. While it is limited, it admits only what the test has added. `takes`: which were urgent. */
 const budget = {
@@ -96,7 +96,7 @@ describe('segments', () => {
     const wireBytes = results.reduce((sum, result) => sum + result.wireBytes, 0);
     expect(wireBytes - pack.bytes.length).toBeLessThan(100);
     const traffic = { sentBytes: 0, receivedBytes: wireBytes };
-    expect(b.transfer.figures()).toMatchObject({
+    expect(b.transfer.stats()).toMatchObject({
       ...traffic,
       bulk: traffic,
       peers: new Map([[a.peer, traffic]]),
@@ -107,7 +107,7 @@ describe('segments', () => {
       receivedStreams: 0,
     });
     const sent = { sentBytes: wireBytes, sentPlainBytes: pack.bytes.length, crossZoneSentBytes: 0 };
-    expect(a.transfer.figures()).toMatchObject(sent);
+    expect(a.transfer.stats()).toMatchObject(sent);
   });
 
   test('any mask delivers exactly its missing chunks', async () => {
@@ -159,9 +159,9 @@ describe('segments', () => {
     const packs = [1, 2].map(() => newPack({ chunkBytes: () => 16_384 }));
     const source = await rawServer(async ({ pack: id }, socket) => {
       const answer = chunks(packs.find(({ descriptor }) => descriptor.id === id) as SamplePack, 0, 8);
-      const before = b.transfer.figures().receivedBytes;
+      const before = b.transfer.stats().receivedBytes;
       socket.write(answer.subarray(0, 100));
-      await until(() => b.transfer.figures().receivedBytes > before);
+      await until(() => b.transfer.stats().receivedBytes > before);
       await sleep(50);
       socket.write(answer.subarray(100));
     });
@@ -183,12 +183,12 @@ describe('segments', () => {
       const result = await streams[i]?.done;
       expect(result).toMatchObject({ outcome: 'complete', plainBytes: pack.bytes.length });
       expect(result?.wireBytes).toBeLessThan(0.9 * pack.bytes.length);
-      expect(host.transfer.figures()).toMatchObject({
+      expect(host.transfer.stats()).toMatchObject({
         sentBytes: result?.wireBytes,
         sentPlainBytes: pack.bytes.length,
       });
     }
-    expect(relay.transfer.figures().receivedByEncoding).toEqual(seeder.transfer.figures().sentByEncoding);
+    expect(relay.transfer.stats().receivedByEncoding).toEqual(seeder.transfer.stats().sentByEncoding);
     expect(await c.chunksOf(pack)).toEqual(ALL);
   });
 
@@ -211,7 +211,7 @@ describe('streams that are still running', () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 3));
     const last = await a.receive(c, pack);
-    await until(() => c.transfer.figures().servedStreams === 1);
+    await until(() => c.transfer.stats().servedStreams === 1);
     const streams = [last, await c.receive(b, pack), await b.receive(source, pack)];
     await until(() => last.receivedBytes() === pack.run(0, 3).length);
     // Neither the end of the grace time nor a recalled grant ends an answer whose chunks are arriving.
@@ -377,7 +377,7 @@ describe('damage', () => {
 
 describe('access', () => {
   test('a private pack needs a proof for this connection, and is otherwise like an unknown pack', async () => {
-    const [pack, unknown] = [newPack({ domain: PROJECT }), newPack()];
+    const [pack, unknown] = [newPack({ dedupScope: PROJECT }), newPack()];
     await a.put(pack);
     expect(await fetchFrom(a, pack)).toMatchObject({ outcome: 'complete' });
 
@@ -390,24 +390,24 @@ describe('access', () => {
       { pack: id, proof: makePackProof(secret, { requester: b.peer, server: a.peer }) },
       { pack: id, proof: makePackProof(secret, { requester: own.identity.peerId, server: c.peer }) },
     ];
-    await until(() => a.transfer.figures().servedStreams === 0);
+    await until(() => a.transfer.stats().servedStreams === 0);
     const answers = requests.map(async (request) => {
       const client = await rawClient(a, Promise.resolve(own));
       client.socket.write(encodeRequest(request));
       return { bytes: await client.read(4), atMs: a.clock.now() };
     });
-    await until(() => a.transfer.figures().servedStreams === requests.length);
+    await until(() => a.transfer.stats().servedStreams === requests.length);
     await a.clock.advance(2000);
     for (const answer of answers) expect(await answer).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
   });
 
   test('a client needs a certificate of the cluster, and the private key of its id', async () => {
-    const before = a.transfer.figures().refusedConnections;
+    const before = a.transfer.stats().refusedConnections;
     await expect(
       connectRaw({ ...(await newCredentials(newClusterKey())), cluster: a.deps.cluster }, a),
     ).rejects.toThrow();
     await expect(connectRaw({ ...(await newCredentials()), certificate: b.deps.certificate }, a)).rejects.toThrow();
-    await until(() => a.transfer.figures().refusedConnections === before + 2);
+    await until(() => a.transfer.stats().refusedConnections === before + 2);
   });
 
   test('a server gets no request without the public key of the cluster and the private key of its id', async () => {
@@ -513,19 +513,19 @@ describe('limits', () => {
     onTestFinished(() => c.transfer.setRates(NO_LIMITS));
     const client = await rawClient(c);
     client.socket.write(encodeRequest({ pack: pack.descriptor.id }));
-    await until(() => c.transfer.figures().servedStreams === 1);
+    await until(() => c.transfer.stats().servedStreams === 1);
     await rawClient(c); // the grant reaches the thread before this handshake ends
     client.socket.destroy();
-    await until(() => c.transfer.figures().servedStreams === 0);
+    await until(() => c.transfer.stats().servedStreams === 0);
   });
 
   test('a seeder sends exactly the bytes that its quota admits', async () => {
     const pack = newPack();
     await a.put(pack);
-    const before = a.transfer.figures().sentBytes;
+    const before = a.transfer.stats().sentBytes;
     limitQuota(10_000);
     const stream = await b.receive(a, pack);
-    await until(() => a.transfer.figures().sentBytes - before === 10_000);
+    await until(() => a.transfer.stats().sentBytes - before === 10_000);
     budget.bytes = 1e6;
     expect((await stream.done).wireBytes).toBe(10_000 + 1e6 - budget.bytes);
   });
@@ -555,8 +555,8 @@ describe('limits', () => {
     await modest.read(1);
     for (const { socket } of greedy) socket.write(request);
     await modest.read(60_000);
-    const { sentBytes = 0 } = c.transfer.figures().peers.get((await credentials).identity.peerId) ?? {};
-    const { sentBytes: modestBytes = 0 } = c.transfer.figures().peers.get((await own).identity.peerId) ?? {};
+    const { sentBytes = 0 } = c.transfer.stats().peers.get((await credentials).identity.peerId) ?? {};
+    const { sentBytes: modestBytes = 0 } = c.transfer.stats().peers.get((await own).identity.peerId) ?? {};
     expect(sentBytes).toBeLessThan(3 * modestBytes);
   });
 
@@ -591,12 +591,10 @@ describe('limits', () => {
     const host = name.startsWith('up') ? a : b;
     const pack = newPack({ chunkBytes: () => 100_000 });
     await a.put(pack);
-    const before = b.transfer.figures().receivedBytes;
+    const before = b.transfer.stats().receivedBytes;
     host.transfer.setRates({ ...NO_LIMITS, [name]: 1 });
     const stream = await b.receive(a, pack);
-    await until(() =>
-      host === a ? a.transfer.figures().servedStreams > 0 : b.transfer.figures().receivedBytes > before,
-    );
+    await until(() => (host === a ? a.transfer.stats().servedStreams > 0 : b.transfer.stats().receivedBytes > before));
     host.transfer.setRates(NO_LIMITS);
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });
@@ -610,18 +608,18 @@ describe('routes', () => {
     await c.put(pack);
     b.transfer.disconnect(c.peer);
     const source = withAddresses(c, 'no address', '[::1]:1', `127.0.0.1:${a.port}`, `:${c.port}`);
-    const before = b.transfer.figures().fallbacks;
+    const before = b.transfer.stats().fallbacks;
     expect(await fetchFrom(source, pack)).toMatchObject({ outcome: 'complete' });
-    expect(b.transfer.figures().fallbacks).toBe(before);
+    expect(b.transfer.stats().fallbacks).toBe(before);
   });
 
   test('the name of a data port is resolved', async () => {
     const pack = newPack();
     await c.put(pack);
     b.transfer.disconnect(c.peer);
-    const before = b.transfer.figures().fallbacks;
+    const before = b.transfer.stats().fallbacks;
     expect(await fetchFrom(withAddresses(c, `localhost:${c.port}`), pack)).toMatchObject({ outcome: 'complete' });
-    expect(b.transfer.figures().fallbacks).toBe(before);
+    expect(b.transfer.stats().fallbacks).toBe(before);
   });
 
   test('a silent data port is tried once, and libp2p carries the data', async () => {
@@ -633,24 +631,24 @@ describe('routes', () => {
     await c.put(pack);
     b.transfer.disconnect(c.peer);
     const source = withAddresses(c, `:${(silent.address() as AddressInfo).port}`);
-    const before = b.transfer.figures().fallbacks;
+    const before = b.transfer.stats().fallbacks;
     for (const segment of [0, 1]) await fetchFrom(source, pack, { segment });
     expect(await b.chunksOf(pack)).toEqual(range(0, 16));
-    expect([sockets.length, b.transfer.figures().fallbacks - before]).toEqual([1, 2]);
-    expect(b.transfer.figures().libp2p.receivedBytes).toBe(c.transfer.figures().libp2p.sentBytes);
+    expect([sockets.length, b.transfer.stats().fallbacks - before]).toEqual([1, 2]);
+    expect(b.transfer.stats().libp2p.receivedBytes).toBe(c.transfer.stats().libp2p.sentBytes);
   });
 
   test('hosts without a data port exchange private packs over libp2p, until one is closed', async () => {
     const off = await startHost({ listen: [] });
     const source = await startHost({ listen: [] });
-    const [pack, endless] = [newPack({ domain: PROJECT }), newPack()];
+    const [pack, endless] = [newPack({ dedupScope: PROJECT }), newPack()];
     await source.put(pack);
     const child = await b.receive(off, pack);
     await (await off.receive(source, pack)).done;
     expect(await child.done).toMatchObject({ outcome: 'complete' });
-    expect([off.transfer.addresses(), off.transfer.figures()]).toMatchObject([[], { connections: 0, fallbacks: 0 }]);
+    expect([off.transfer.addresses(), off.transfer.stats()]).toMatchObject([[], { connections: 0, fallbacks: 0 }]);
     const streams = [await off.receive(source, endless), await b.receive(off, endless)];
-    await until(() => off.transfer.figures().servedStreams > 0);
+    await until(() => off.transfer.stats().servedStreams > 0);
     await off.close();
     expect(await Promise.all(streams.map(async ({ done }) => (await done).outcome))).toEqual(['aborted', 'failed']);
     await source.close();
@@ -684,12 +682,12 @@ describe('a probe', () => {
   const abortOptions = { signal: new AbortController().signal };
 
   test('passes on the data port, also while the quota has no bytes, and counts as no image data', async () => {
-    const before = b.transfer.figures().receivedBytes;
+    const before = b.transfer.stats().receivedBytes;
     [budget.isLimited, budget.bytes] = [true, 0];
     budget.onChange();
     onTestFinished(() => ((budget.isLimited = false), budget.onChange()));
     expect(await b.transfer.probe(a.source, abortOptions)).toBe('ok');
-    expect(b.transfer.figures().receivedBytes).toBe(before);
+    expect(b.transfer.stats().receivedBytes).toBe(before);
   });
 
   test('tells a closed data port from none, and finds the port again at once', async () => {

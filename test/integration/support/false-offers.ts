@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { createManifestBuilder, createPackDescriptor, digestOf, encodeManifest } from '@quarry/content';
 import { encodePackDescriptor, fixed64k, packSalt, signImageRecord } from '@quarry/content';
-import type { Domain, ImageRecord, Manifest, PackDescriptor } from '@quarry/content';
+import type { DedupScope, ImageRecord, Manifest, PackDescriptor } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { systemClock } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
@@ -17,8 +17,8 @@ export async function askSeeder(host: HostileHost, seeder: Member, request: Sign
 }
 
 /** A record with the host's own signature, which states that the image has this manifest. */
-export function signAs(host: HostileHost, { key }: GlanceImage, { id, domain }: Manifest): Promise<ImageRecord> {
-  return signImageRecord({ ...key, domain, manifest: id, publishedAtMs: systemClock.wallMs() }, host.identity);
+export function signAs(host: HostileHost, { key }: GlanceImage, { id, dedupScope }: Manifest): Promise<ImageRecord> {
+  return signImageRecord({ ...key, dedupScope, manifest: id, publishedAtMs: systemClock.wallMs() }, host.identity);
 }
 
 /** Offers the manifest for the image. The result counts the requests for the manifest. */
@@ -41,7 +41,7 @@ export function pretendBlocks(
   host: HostileHost & Session,
   { key }: GlanceImage,
   blocks: readonly Uint8Array[],
-  { domain, known = [] }: { readonly domain: Domain; readonly known?: readonly PackDescriptor[] },
+  { dedupScope, known = [] }: { readonly dedupScope: DedupScope; readonly known?: readonly PackDescriptor[] },
 ): Manifest {
   const digests = Buffer.concat(blocks.map((block) => digestOf(block)));
   const salt = packSalt(
@@ -49,8 +49,8 @@ export function pretendBlocks(
     digests,
     known.flatMap(({ secret }) => secret ?? []),
   );
-  const pack = createPackDescriptor({ domain, digests, lengths: blocks.map(({ length }) => length), salt });
-  const builder = createManifestBuilder({ domain, cutter: fixed64k, hash: key.hash });
+  const pack = createPackDescriptor({ dedupScope, digests, lengths: blocks.map(({ length }) => length), salt });
+  const builder = createManifestBuilder({ dedupScope, chunker: fixed64k, hash: key.hash });
   for (const [at, { length }] of blocks.entries()) builder.addChunk(pack.id, at, length);
   builder.addSecret(pack.id, pack.secret as Uint8Array);
   host.answer('descriptor', () => encodePackDescriptor(pack));

@@ -18,7 +18,7 @@ export interface Seeder {
   seed(image: string, options: { readonly getsRawImage: boolean }): Promise<void>;
   hasRawImage(image: string): Promise<boolean>;
   /** Number of images that hosts or the watch had it sign since its start, by the source of the manifest. */
-  countSigned(): Promise<Record<'offered' | 'adopted' | 'cut', number>>;
+  countSigned(): Promise<Record<'offered' | 'adopted' | 'chunked', number>>;
   kill: Member['kill'];
   /** Starts the seeder, if it does not run. */
   start(moreFlags?: readonly string[]): Promise<void>;
@@ -71,9 +71,11 @@ export async function startGlanceSeeder(
     hasRawImage,
     async countSigned() {
       const text = await member.client.call(showMetrics);
-      const count = (way: string): number =>
-        Number(new RegExp(`^quarry_watch_signed_images_total\\{way="${way}"\\} (\\d+)$`, 'm').exec(text)?.[1] ?? 0);
-      return { offered: count('offered'), adopted: count('adopted'), cut: count('cut') };
+      const count = (method: string): number =>
+        Number(
+          new RegExp(`^quarry_watch_signed_images_total\\{method="${method}"\\} (\\d+)$`, 'm').exec(text)?.[1] ?? 0,
+        );
+      return { offered: count('offered'), adopted: count('adopted'), chunked: count('chunked') };
     },
     async kill(signal) {
       await member.kill(signal);

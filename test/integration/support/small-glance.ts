@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { imageRef } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
-import { glanceRecord } from '../../../packages/origin/test/support/glance-like.ts';
+import { glanceMetadata } from '../../../packages/origin/test/support/glance-like.ts';
 import { digestOf, serveBytes } from '../../../packages/origin/test/support/serve-bytes.ts';
 
 export interface GlanceImage {
@@ -37,7 +37,7 @@ export function newImage(mebibytes: number, visibility: GlanceImage['visibility'
 export async function startSmallGlance(images: readonly GlanceImage[], onUpload?: (bytes: Buffer) => void) {
   const entries = new Map(
     images.map(({ id, bytes, visibility, fields }) => {
-      const record = { ...glanceRecord(id, bytes), visibility, owner: 'a', ...fields };
+      const record = { ...glanceMetadata(id, bytes), visibility, owner: 'a', ...fields };
       return [id, { bytes, record, reads: 0 }];
     }),
   );
@@ -63,7 +63,7 @@ export async function startSmallGlance(images: readonly GlanceImage[], onUpload?
       return void buffer(request).then((bytes) => {
         onUpload?.(bytes);
         entry.bytes = bytes;
-        Object.assign(entry.record, glanceRecord(id, bytes), { disk_format: 'raw' });
+        Object.assign(entry.record, glanceMetadata(id, bytes), { disk_format: 'raw' });
         response.writeHead(204).end();
       });
     if (request.headers['x-auth-token'] === LISTING_TOKEN) return void response.writeHead(403).end();
@@ -83,7 +83,7 @@ export async function startSmallGlance(images: readonly GlanceImage[], onUpload?
       const bytes = Buffer.alloc(0);
       const queued = { status: 'queued', size: null, checksum: null, os_hash_algo: null, os_hash_value: null };
       const fields = { visibility: 'private', owner: 'a', disk_format: 'raw', image_type: 'snapshot' } as const;
-      entries.set(id, { bytes, record: { ...glanceRecord(id, bytes), ...queued, ...fields }, reads: 0 });
+      entries.set(id, { bytes, record: { ...glanceMetadata(id, bytes), ...queued, ...fields }, reads: 0 });
       return id;
     },
     change: ({ id }: Pick<GlanceImage, 'id'>, fields: GlanceImage['fields']): void =>

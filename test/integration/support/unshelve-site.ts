@@ -59,7 +59,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   // The host that unshelves must not get a copy in advance.
   const seeder = await startGlanceSeeder(cluster, glance.url, {
     token: identity.token,
-    flags: ['--shelved-copies=1'],
+    flags: ['--shelved-replicas=1'],
   });
   const shelving = await startGatewayNode(cluster, 'shelving', glance.url, seeder.joining);
 

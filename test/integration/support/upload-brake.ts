@@ -26,18 +26,18 @@ export async function startUploadBrake(port: number, atBytes: number): Promise<U
     let tail = '';
     for await (const block of client as AsyncIterable<Buffer>) {
       if (!isPaused && block.toString('latin1', 0, 4) === 'PUT ') leftBytes = atBytes;
-      const passing = block.subarray(0, leftBytes);
+      const passthrough = block.subarray(0, leftBytes);
       tail = (tail + block.subarray(-LAST_CHUNK.length).toString('latin1')).slice(-LAST_CHUNK.length);
       const isMoment = leftBytes !== undefined && (leftBytes <= block.length || tail === LAST_CHUNK);
       isPaused ||= isMoment;
-      await new Promise((resolve) => server.write(passing, resolve));
-      if (leftBytes !== undefined) leftBytes -= passing.length;
+      await new Promise((resolve) => server.write(passthrough, resolve));
+      if (leftBytes !== undefined) leftBytes -= passthrough.length;
       if (!isMoment) continue;
       leftBytes = undefined;
       held.resolve();
       await released.promise.then((how) => {
         if (how === 'reset') client.resetAndDestroy();
-        else server.write(block.subarray(passing.length));
+        else server.write(block.subarray(passthrough.length));
       });
     }
   };

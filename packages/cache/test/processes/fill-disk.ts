@@ -90,7 +90,7 @@ async function withReserve(): Promise<unknown> {
 }
 
 /** Writes twice the size of the disk, and returns the free space afterwards. */
-async function withRoomForOthers(): Promise<unknown> {
+async function withSpaceForOthers(): Promise<unknown> {
   const cache = await opened({ reserveBytes: 0, reservePart: 0.25 });
   const filled = await fill(cache.packs);
   const { bavail, blocks } = await statfs(mount);
@@ -102,7 +102,7 @@ async function withRoomForOthers(): Promise<unknown> {
   await rm(join(mount, 'cache'), { recursive: true });
   return {
     filled,
-    hasRoomForOthers: bavail >= 0.2 * blocks,
+    hasSpaceForOthers: bavail >= 0.2 * blocks,
     isAllRight: present > 0 && present === right,
     held: held.code,
   };
@@ -198,7 +198,7 @@ function never(): never {
 
 console.log(
   JSON.stringify({
-    withRoomForOthers: await withRoomForOthers(),
+    withSpaceForOthers: await withSpaceForOthers(),
     onFullDisk: await onFullDisk(),
     withReserve: await withReserve(),
     withoutReserve: await withoutReserve(),

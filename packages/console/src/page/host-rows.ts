@@ -18,7 +18,7 @@ export function hostRows(members: readonly MemberSummary[], list: readonly Liste
     const { peer, name, zone, role } = listed;
     const member = rows.get(peer);
     const state = listed.state === 'removed' ? 'removed' : (member?.state ?? 'silent');
-    rows.set(peer, { figures: null, ...member, peer, host: member?.host || name, zone, role, state, listed });
+    rows.set(peer, { stats: null, ...member, peer, host: member?.host || name, zone, role, state, listed });
   }
   return [...rows.values()].sort((a, b) => urgencyOf(b) - urgencyOf(a));
 }

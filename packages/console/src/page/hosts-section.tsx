@@ -14,7 +14,7 @@ const LIST_EVERY_MS = 60_000;
 
 const nameOf = ({ host, peer }: HostRow): string => hostName({ host, node: peer });
 const groupOf = ({ role, listed }: HostRow): string => (role === 'node' && listed?.group) || '';
-const versionOf = ({ figures, listed }: HostRow): string => figures?.version || listed?.version || '';
+const versionOf = ({ stats, listed }: HostRow): string => stats?.version || listed?.version || '';
 
 const LIST_COLUMNS: readonly Column<HostRow>[] = [
   { title: 'Group', show: groupOf, by: groupOf },
@@ -38,21 +38,21 @@ const columnsFor = (tracker: string | null, hasList: boolean): readonly Column<H
   ...(hasList ? LIST_COLUMNS : []),
   {
     title: 'Cache',
-    show: ({ figures }) =>
-      figures &&
-      `${formatBytes(figures.presentBytes)}${figures.maxBytes > 0 ? ` (${formatPercent(figures.presentBytes / figures.maxBytes)})` : ''}`,
-    by: ({ figures }) => figures?.presentBytes ?? 0,
+    show: ({ stats }) =>
+      stats &&
+      `${formatBytes(stats.presentBytes)}${stats.maxBytes > 0 ? ` (${formatPercent(stats.presentBytes / stats.maxBytes)})` : ''}`,
+    by: ({ stats }) => stats?.presentBytes ?? 0,
   },
-  { title: 'Downloads', show: ({ figures }) => figures?.fetches, by: ({ figures }) => figures?.fetches ?? 0 },
+  { title: 'Downloads', show: ({ stats }) => stats?.fetches, by: ({ stats }) => stats?.fetches ?? 0 },
   {
     title: 'Receives',
-    show: ({ figures }) => figures && formatRate(figures.receivedBytesPerSecond),
-    by: ({ figures }) => figures?.receivedBytesPerSecond ?? 0,
+    show: ({ stats }) => stats && formatRate(stats.receivedBytesPerSecond),
+    by: ({ stats }) => stats?.receivedBytesPerSecond ?? 0,
   },
   {
     title: 'Sends',
-    show: ({ figures }) => figures && formatRate(figures.sentBytesPerSecond),
-    by: ({ figures }) => figures?.sentBytesPerSecond ?? 0,
+    show: ({ stats }) => stats && formatRate(stats.sentBytesPerSecond),
+    by: ({ stats }) => stats?.sentBytesPerSecond ?? 0,
   },
   { title: 'Version', show: versionOf, by: versionOf },
 ];
@@ -102,7 +102,7 @@ function ApprovalNotice(): VNode {
 
 /** The changes that an operator can make to a host. */
 function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; again: () => void }): VNode {
-  const { peer, role, state, reason, figures, listed } = member;
+  const { peer, role, state, reason, stats, listed } = member;
   const change = useChange(again);
   const name = nameOf(member);
   const node = isSelf ? {} : { node: peer };
@@ -122,7 +122,7 @@ function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; aga
         <code>{peer}</code>
       </p>
       {listed?.address && <p>Joined from {listed.address}</p>}
-      {figures && <p>Memory: {formatBytes(figures.rssBytes)}</p>}
+      {stats && <p>Memory: {formatBytes(stats.rssBytes)}</p>}
       {reason !== undefined && <p>Banned: {reason}</p>}
       <ReadOnly />
       <div class="tools">

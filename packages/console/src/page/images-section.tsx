@@ -18,7 +18,7 @@ const COLUMNS: readonly Column<ImageListing>[] = [
     by: ({ localBytes }) => localBytes ?? -1,
   },
   { title: 'Requests per day', show: ({ perDay }) => perDay.toFixed(1), by: ({ perDay }) => perDay },
-  { title: 'Owner', show: ({ domain }) => domain, by: ({ domain }) => domain },
+  { title: 'Owner', show: ({ dedupScope }) => dedupScope, by: ({ dedupScope }) => dedupScope },
   {
     title: 'Notes',
     show: ({ isPinned, isTrusted }) => [isPinned ? 'pinned' : '', isTrusted ? '' : 'not trusted'].join(' '),
@@ -39,7 +39,7 @@ export function ImagesSection(): VNode {
             rows={result}
             columns={COLUMNS}
             keyOf={({ image }) => image}
-            textOf={({ image, name, domain }) => `${image} ${name} ${domain}`}
+            textOf={({ image, name, dedupScope }) => `${image} ${name} ${dedupScope}`}
             chosen={chosen?.image}
             choose={setChosen}
           />

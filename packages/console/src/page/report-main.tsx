@@ -2,7 +2,7 @@
 import { render } from 'preact';
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { StormOutcome, StormReport } from '../report.ts';
+import type { StormOutcome, LoadTestReport } from '../report.ts';
 import { formatBytes, formatCount, formatElapsed } from './format.ts';
 import { slowestFirst } from './host-progress.ts';
 import { HostsChart } from './hosts-chart.tsx';
@@ -10,7 +10,7 @@ import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
 import { OriginChart } from './origin-chart.tsx';
 import { ceilingOf, stormVerdict } from './verdict.ts';
 
-function Report({ report }: { report: StormReport }): VNode {
+function Report({ report }: { report: LoadTestReport }): VNode {
   const { title, about, quarry, alone, store, frames } = report;
   const [chosen, setChosen] = useState(frames.length - 1);
   const atEnd = slowestFirst(frames.at(-1)?.hosts ?? []);
@@ -85,7 +85,7 @@ function ratioText(ratio: number, better: string, worse: string): string {
 
 const page = document.getElementById('page');
 if (page) {
-  const report = JSON.parse(document.getElementById('report')?.textContent ?? '') as StormReport;
+  const report = JSON.parse(document.getElementById('report')?.textContent ?? '') as LoadTestReport;
   document.title = `${report.title} · Quarry`;
   page.replaceChildren();
   render(<Report report={report} />, page);

@@ -63,7 +63,7 @@ function Picture({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number }): 
   );
 }
 
-function Reasons({ reasons, unaskedReads }: ShelvedSummary): VNode {
+function Reasons({ reasons, backgroundReads }: ShelvedSummary): VNode {
   return (
     <section class="card side">
       <h3>Why snapshots are not ready</h3>
@@ -71,20 +71,21 @@ function Reasons({ reasons, unaskedReads }: ShelvedSummary): VNode {
         <p class="empty">No snapshot needs the store.</p>
       ) : (
         <ul>
-          {reasons.map(({ reason, snapshots, storeBytes, isWarning, message, remedy }) => (
+          {reasons.map(({ reason, snapshots, storeBytes, isWarning, message, fix }) => (
             <li key={reason}>
               <p class="heading">
                 <b class={isWarning ? 'warning' : undefined}>{isWarning ? `! ${reason}` : reason}</b>
                 <span class="quiet">{`${counted(snapshots, 'snapshot')}, ${formatBytes(storeBytes)}`}</span>
               </p>
-              {message} {remedy}
+              {message} {fix}
             </li>
           ))}
         </ul>
       )}
-      {unaskedReads.bytes > 0 && (
+      {backgroundReads.bytes > 0 && (
         <p class="quiet">
-          Read unasked since the start: {formatBytes(unaskedReads.bytes)}, now {formatRate(unaskedReads.bytesPerSecond)}
+          Read unasked since the start: {formatBytes(backgroundReads.bytes)}, now{' '}
+          {formatRate(backgroundReads.bytesPerSecond)}
         </p>
       )}
     </section>

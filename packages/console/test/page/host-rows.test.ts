@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { contactText, hostRows, stateText } from '../../src/page/host-rows.ts';
 
 function member(peer: string, state: MemberSummary['state']): MemberSummary {
-  return { peer, host: peer, zone: 'rack-1', role: 'node', state, figures: null };
+  return { peer, host: peer, zone: 'rack-1', role: 'node', state, stats: null };
 }
 
 function listed(peer: string, state: ListedHost['state'], version = '0.1.0'): ListedHost {

@@ -42,7 +42,7 @@ function madeImage(random: Random): string {
 
 export function madeCluster(count: number, zones: number): ClusterSummary {
   const random = createSeededRandom(7);
-  const odd: readonly Exclude<MemberSummary['state'], 'passing'>[] = ['draining', 'paused', 'silent', 'banned'];
+  const odd: readonly Exclude<MemberSummary['state'], 'passthrough'>[] = ['draining', 'paused', 'silent', 'banned'];
   const members = Array.from({ length: count }, (_, index): MemberSummary => {
     const isSeeder = index < zones;
     const state = !isSeeder && random.next() < 0.04 ? (odd[Math.floor(random.next() * odd.length)] ?? 'ok') : 'ok';
@@ -53,7 +53,7 @@ export function madeCluster(count: number, zones: number): ClusterSummary {
       zone: `rack-${String((index % zones) + 1).padStart(2, '0')}`,
       role: isSeeder ? 'seeder' : 'node',
       state,
-      figures:
+      stats:
         state !== 'silent' && state !== 'banned'
           ? {
               state,
@@ -75,7 +75,7 @@ export function madeCluster(count: number, zones: number): ClusterSummary {
 
 /** The last member waits for approval. */
 export function madeHostList({ members }: ClusterSummary): readonly ListedHost[] {
-  return members.map(({ peer, host, role, zone, figures }, index): ListedHost => {
+  return members.map(({ peer, host, role, zone, stats }, index): ListedHost => {
     const isWaiting = index === members.length - 1;
     return {
       peer,
@@ -87,9 +87,9 @@ export function madeHostList({ members }: ClusterSummary): readonly ListedHost[]
       hasClusterKey: role === 'seeder',
       address: host,
       version: '0.1.0',
-      isConnected: figures !== null,
+      isConnected: stats !== null,
       lastContactMs: MADE_AT_MS,
-      keptBytes: figures && figures.presentBytes / 4,
+      keptBytes: stats && stats.presentBytes / 4,
     };
   });
 }
@@ -147,7 +147,9 @@ export function madeImages(count: number): readonly ImageListing[] {
       image,
       name: isPublic ? `debian-13-generic-${index}` : image,
       imageBytes: Math.round((1 + 39 * random.next()) * GIB),
-      domain: isPublic ? 'public' : `project:${Buffer.from(createSeededRandom(index % 17).bytes(16)).toString('hex')}`,
+      dedupScope: isPublic
+        ? 'public'
+        : `project:${Buffer.from(createSeededRandom(index % 17).bytes(16)).toString('hex')}`,
       publisher: madePeer(0),
       isTrusted: index % 41 !== 40,
       isPinned: isPublic,

@@ -1,5 +1,5 @@
 import type { BufferPool, AbortOptions } from '@quarry/runtime';
-import type { Domain, ImageRef } from '../ids.ts';
+import type { DedupScope, ImageRef } from '../ids.ts';
 import type { ImageHash } from '../image-key.ts';
 
 export interface OriginImage {
@@ -18,8 +18,8 @@ export interface OriginImage {
   /** The image from which a snapshot's instance was started (`base_image_ref`). A user can state any image. */
   readonly baseImage?: ImageRef | undefined;
   /** The domain of the image, if the origin states it. */
-  readonly domain?: Domain | undefined;
-  /** `raw`, `qcow2` and so on, as the origin states it. Never used to choose the cutter. */
+  readonly dedupScope?: DedupScope | undefined;
+  /** `raw`, `qcow2` and so on, as the origin states it. Never used to choose the chunker. */
   readonly format: string | undefined;
   /**
    * When the file was last written, in Unix milliseconds. Only for origins that do not state whether an image is
@@ -64,7 +64,7 @@ export interface ListOptions extends AbortOptions {
  *   implementation it rejects with ORIGIN_NO_RANGE, unless `canRange` was false before and the caller gives `onSkip`.
  *   A range outside of the image is a TypeError.
  * - Errors: ORIGIN_NOT_FOUND (404), ORIGIN_GONE (410), ORIGIN_UNAUTHORIZED (401), ORIGIN_FORBIDDEN (403),
- *   ORIGIN_NO_DATA (204), ORIGIN_UNAVAILABLE (5xx, refused or reset connections; can be retried), ORIGIN_BAD_ANSWER
+ *   ORIGIN_NO_DATA (204), ORIGIN_UNAVAILABLE (5xx, refused or reset connections; can be retried), ORIGIN_BAD_RESPONSE
  *   (anything else), ORIGIN_BAD_URL, ORIGIN_CLOSED.
  * - An origin does not retry. Retries and the budget are wrappers.
  */

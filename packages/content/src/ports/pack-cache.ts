@@ -1,7 +1,7 @@
 import type { AbortOptions } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { DigestRanges } from '../digest-ranges.ts';
-import type { Domain, PackId } from '../ids.ts';
+import type { DedupScope, PackId } from '../ids.ts';
 import type { PackAccess, PackDescriptor } from '../pack-descriptor.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
 import type { ChunkFiles } from './chunk-file.ts';
@@ -44,7 +44,7 @@ export interface PackCache {
   findChunks(
     digests: Uint8Array,
     options: {
-      readonly domains: readonly Domain[];
+      readonly scopes: readonly DedupScope[];
       readonly allowAbsent?: boolean;
       readonly where?: ((pack: PackId) => boolean) | undefined;
       readonly signal?: AbortSignal | undefined;

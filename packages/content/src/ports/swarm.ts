@@ -1,6 +1,6 @@
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
-import type { Domain, ImageRef, ManifestId, PackId } from '../ids.ts';
+import type { DedupScope, ImageRef, ManifestId, PackId } from '../ids.ts';
 import type { ImageHash, ImageKey } from '../image-key.ts';
 import type { ImageRecord } from '../image-record.ts';
 import type { Manifest } from '../manifest.ts';
@@ -36,7 +36,7 @@ export interface Swarm {
     options?: AbortOptions & {
       readonly imageBytes?: number | undefined;
       readonly hash?: ImageHash | undefined;
-      readonly domain?: Domain | undefined;
+      readonly dedupScope?: DedupScope | undefined;
       /** From a record of the image that a seeder has signed. */
       readonly secret?: Uint8Array | undefined;
     },
@@ -116,9 +116,9 @@ export type SeederObstacle =
   /** Raw images are turned off, or qemu-img is missing. */
   | 'no-raw-images'
   /** No download waits, and the seeder has tried in vain to make room for the image. */
-  | 'no-room'
+  | 'no-capacity'
   /** No download waits, and the seeder has already read the image unasked. */
-  | 'read-before'
+  | 'already-read'
   /** The state or the content of this image is the reason. */
   | 'image';
 

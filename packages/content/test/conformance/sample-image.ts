@@ -1,5 +1,5 @@
-import { fixed64k } from '../../src/cutter.ts';
-import { imageRef, publicDomain } from '../../src/ids.ts';
+import { fixed64k } from '../../src/chunker.ts';
+import { imageRef, publicScope } from '../../src/ids.ts';
 import type { ImageRecord } from '../../src/image-record.ts';
 import { limits } from '../../src/limits.ts';
 import { createManifestBuilder } from '../../src/manifest-builder.ts';
@@ -9,7 +9,7 @@ import { samplePack } from './sample-pack.ts';
 /** A small manifest with zeros and chunks. The same seed returns the same manifest. */
 export function sampleManifest(seed: number): Manifest {
   const { descriptor } = samplePack({ seed, chunkCount: 3 });
-  const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+  const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
   builder.addChunk(descriptor.id, 1, limits.fixedChunkBytes);
   builder.addZeros(limits.fixedChunkBytes * seed);
   builder.addChunk(descriptor.id, 0, 1000);
@@ -31,7 +31,7 @@ export function sampleRecord(options: SampleRecordOptions): ImageRecord {
   const manifest = sampleManifest(options.manifest ?? 1);
   return {
     ref: imageRef(options.ref ?? 'image'),
-    domain: publicDomain,
+    dedupScope: publicScope,
     imageBytes: manifest.imageBytes,
     hash: manifest.hash,
     manifest: manifest.id,

@@ -1,7 +1,7 @@
 import { createSeededRandom } from '@quarry/runtime';
 import { digestOf } from '../../src/digest.ts';
-import { publicDomain } from '../../src/ids.ts';
-import type { Domain } from '../../src/ids.ts';
+import { publicScope } from '../../src/ids.ts';
+import type { DedupScope } from '../../src/ids.ts';
 import { limits } from '../../src/limits.ts';
 import { createPackDescriptor } from '../../src/pack-codec.ts';
 import { chunkOffset, pieceChunks } from '../../src/pack-descriptor.ts';
@@ -14,7 +14,7 @@ export interface SamplePackOptions {
   readonly seed: number;
   /** Default: 11, which makes two whole pieces and a short one. */
   readonly chunkCount?: number;
-  readonly domain?: Domain;
+  readonly dedupScope?: DedupScope;
   /** Size of a chunk in plain bytes, by its number. Default: a few hundred bytes, with different sizes. */
   readonly chunkBytes?: (chunk: number) => number;
   /** If true, zstd compresses a chunk to half its size. Default: false. */
@@ -39,7 +39,7 @@ export function samplePack(options: SamplePackOptions): SamplePack {
   const {
     seed,
     chunkCount = 11,
-    domain = publicDomain,
+    dedupScope = publicScope,
     chunkBytes = (chunk) => 200 + 7 * chunk,
     isCompressible = false,
     shared = [],
@@ -53,8 +53,8 @@ export function samplePack(options: SamplePackOptions): SamplePack {
   };
   const chunks = [...shared, ...Array.from({ length: chunkCount }, (_, i) => chunkOf(chunkBytes(shared.length + i)))];
   const digests = Buffer.concat(chunks.map((chunk) => digestOf(chunk)));
-  const salt = domain === publicDomain ? undefined : Buffer.alloc(256, `sample salt of ${domain}`);
-  const descriptor = createPackDescriptor({ domain, digests, lengths: chunks.map((chunk) => chunk.length), salt });
+  const salt = dedupScope === publicScope ? undefined : Buffer.alloc(256, `sample salt of ${dedupScope}`);
+  const descriptor = createPackDescriptor({ dedupScope, digests, lengths: chunks.map((chunk) => chunk.length), salt });
   const bytes = Buffer.concat(chunks);
   const run = (firstChunk: number, count: number): Uint8Array =>
     bytes.subarray(chunkOffset(descriptor, firstChunk), chunkOffset(descriptor, firstChunk + count));

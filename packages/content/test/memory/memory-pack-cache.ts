@@ -42,13 +42,13 @@ function findCalls(
       const known = state.packs.get(pack);
       return known && packAccess(known.descriptor);
     },
-    async findChunks(digests, { domains, allowAbsent = false, where = () => true, signal }) {
+    async findChunks(digests, { scopes, allowAbsent = false, where = () => true, signal }) {
       state.enter(signal);
       if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');
       return Array.from({ length: digests.length / limits.digestBytes }, (_, i) =>
         state.findChunk(
           digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes),
-          domains,
+          scopes,
           allowAbsent,
           where,
         ),

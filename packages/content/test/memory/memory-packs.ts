@@ -1,5 +1,5 @@
 import { hasChunk, pieceMask } from '../../src/chunk-set.ts';
-import type { Domain, PackId } from '../../src/ids.ts';
+import type { DedupScope, PackId } from '../../src/ids.ts';
 import { chunkDigest, fullPieceMask } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import type { ChunkLocation } from '../../src/ports/pack-cache.ts';
@@ -67,7 +67,7 @@ export class MemoryPacks {
     this.hidden.delete(descriptor.id);
     this.packs.set(descriptor.id, again ?? createMemoryPack(descriptor, this.nextUse()));
     for (let chunk = 0; chunk < descriptor.chunkCount; chunk += 1) {
-      const key = locationKey(descriptor.domain, chunkDigest(descriptor, chunk));
+      const key = locationKey(descriptor.dedupScope, chunkDigest(descriptor, chunk));
       this.locations.set(key, [...(this.locations.get(key) ?? []), { pack: descriptor.id, chunk }]);
     }
     for (let piece = 0; again && piece < descriptor.pieceCount; piece += 1) {
@@ -79,7 +79,7 @@ export class MemoryPacks {
   forget(pack: MemoryPack): void {
     this.packs.delete(pack.descriptor.id);
     for (let chunk = 0; chunk < pack.descriptor.chunkCount; chunk += 1) {
-      const key = locationKey(pack.descriptor.domain, chunkDigest(pack.descriptor, chunk));
+      const key = locationKey(pack.descriptor.dedupScope, chunkDigest(pack.descriptor, chunk));
       const left = (this.locations.get(key) ?? []).filter((location) => location.pack !== pack.descriptor.id);
       if (left.length > 0) this.locations.set(key, left);
       else this.locations.delete(key);
@@ -89,11 +89,11 @@ export class MemoryPacks {
 
   findChunk(
     digest: Uint8Array,
-    domains: readonly Domain[],
+    scopes: readonly DedupScope[],
     allowAbsent: boolean,
     where: (pack: PackId) => boolean,
   ): ChunkLocation | undefined {
-    const found = domains.flatMap((domain) => this.locations.get(locationKey(domain, digest)) ?? []);
+    const found = scopes.flatMap((dedupScope) => this.locations.get(locationKey(dedupScope, digest)) ?? []);
     const present = found.find((location) => {
       const pack = this.packs.get(location.pack);
       return pack !== undefined && hasChunk(pack.present, location.chunk) && where(location.pack);
@@ -140,8 +140,8 @@ export class MemoryPacks {
   }
 }
 
-function locationKey(domain: Domain, digest: Uint8Array): string {
-  return `${domain} ${Buffer.from(digest.buffer, digest.byteOffset, digest.byteLength).toString('latin1')}`;
+function locationKey(dedupScope: DedupScope, digest: Uint8Array): string {
+  return `${dedupScope} ${Buffer.from(digest.buffer, digest.byteOffset, digest.byteLength).toString('latin1')}`;
 }
 
 export function sum(numbers: readonly number[]): number {

@@ -5,7 +5,7 @@ import { createRequestLimit, SwarmError } from '@quarry/network/messages';
 import { within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, Random } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
-import type { ProbeResult, TransferFigures, TransferService } from '@quarry/transfer';
+import type { ProbeResult, TransferStats, TransferService } from '@quarry/transfer';
 import { evaluateProbes, probeGroups } from './data-problems.ts';
 import type { DataFinding, Exchange } from './data-problems.ts';
 import { hostNames } from './member-names.ts';
@@ -21,7 +21,7 @@ export interface DataProbes {
 export interface DataProbesDeps {
   readonly network: Pick<Network, 'dial' | 'call' | 'handle'>;
   readonly transfer: Pick<TransferService, 'probe'> & {
-    figures(): Pick<TransferFigures, 'receivedPlainBytes' | 'receivedStreams' | 'fallbacks'>;
+    stats(): Pick<TransferStats, 'receivedPlainBytes' | 'receivedStreams' | 'fallbacks'>;
   };
   readonly self: Pick<Member, 'peer' | 'host' | 'zone'>;
   /** The other hosts with which this one may exchange data. It runs for each incoming probe. */
@@ -58,7 +58,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   const runRound = async (): Promise<boolean> => {
     const exchanges: Exchange[] = [];
     const passes = (side: 'received' | 'sent'): boolean => exchanges.some((each) => each[side] === 'ok');
-    const before = transfer.figures().receivedPlainBytes;
+    const before = transfer.stats().receivedPlainBytes;
     const hosts = deps.hosts();
     for (const group of probeGroups(hosts, { zone: self.zone, lastGood }, random)) {
       if (passes('received') && passes('sent')) break;
@@ -71,7 +71,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     lastGood = exchanges.find(({ received }) => received === 'ok')?.member.peer ?? lastGood;
     finding = evaluateProbes(exchanges, () => hostNames([{ ...self, addresses: [] }, ...hosts]));
     // A full link can lose a probe. Chunks that arrive are the better evidence.
-    if (finding?.problem === 'receives-nothing' && transfer.figures().receivedPlainBytes > before) finding = undefined;
+    if (finding?.problem === 'receives-nothing' && transfer.stats().receivedPlainBytes > before) finding = undefined;
     deps.onFinding(finding);
     return passes('received') && passes('sent');
   };
@@ -79,11 +79,11 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     let endedAtMs = -Infinity;
     let pauseMs = 0;
     let retryMs = RETRY.firstMs;
-    let last = transfer.figures();
+    let last = transfer.stats();
     let fallbacksAtLastRound = last.fallbacks;
     for (;;) {
       await clock.sleep(TICK_MS, { signal });
-      const now = transfer.figures();
+      const now = transfer.stats();
       const isReceiving = last.receivedStreams > 0 && now.receivedStreams > 0;
       const isStuck = isReceiving && now.receivedPlainBytes === last.receivedPlainBytes;
       const isEarly = !finding && (isStuck || now.fallbacks > fallbacksAtLastRound);

@@ -7,7 +7,7 @@ const MAX_NAMES = 10;
 
 interface OutageFacts {
   /** Including this host. */
-  readonly connected: readonly Pick<Member, 'peer' | 'host' | 'passingReason'>[];
+  readonly connected: readonly Pick<Member, 'peer' | 'host' | 'passthroughReason'>[];
   readonly absent: readonly Pick<Member, 'peer' | 'host' | 'role'>[];
   /** The hosts that wait for approval, connected or not. */
   readonly waiting: readonly Pick<Member, 'peer' | 'host'>[];
@@ -26,7 +26,7 @@ export function findOutages({ connected, absent, waiting }: OutageFacts): HostOu
   return [
     ...absent.map((member) => outageOf(member, `absent-${member.role}`)),
     ...waiting.map((member) => outageOf(member, 'waiting')),
-    ...connected.flatMap((member) => (member.passingReason ? outageOf(member, member.passingReason) : [])),
+    ...connected.flatMap((member) => (member.passthroughReason ? outageOf(member, member.passthroughReason) : [])),
   ].sort((a, b) => a.host.localeCompare(b.host, 'en', { numeric: true }));
 }
 
@@ -70,7 +70,7 @@ const TEXTS: readonly OutageText[] = [
   },
   {
     kind: 'gateway',
-    check: 'passing-hosts',
+    check: 'passthrough-hosts',
     singular: "host only passes Nova's requests on to Glance",
     plural: "hosts only pass Nova's requests on to Glance",
     advice:
@@ -78,7 +78,7 @@ const TEXTS: readonly OutageText[] = [
   },
   {
     kind: 'cache',
-    check: 'passing-hosts',
+    check: 'passthrough-hosts',
     singular: "host only passes Nova's requests on to Glance, because its cache disk fails",
     plural: "hosts only pass Nova's requests on to Glance, because their cache disks fail",
     advice: 'Run "quarry status" there for the error, and repair the disk.',

@@ -29,7 +29,7 @@ function matchMembers<Member extends KnownMember>(text: string, members: readonl
   if (exact.length > 0) return exact;
   const ways = [
     bestOfEachName(
-      members.filter(({ host = '' }) => [host, withoutDomain(host)].some((name) => isSameName(name, text))),
+      members.filter(({ host = '' }) => [host, withoutScope(host)].some((name) => isSameName(name, text))),
     ),
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
@@ -45,7 +45,7 @@ function matchMembers<Member extends KnownMember>(text: string, members: readonl
 export function isSameHostName(one: string, other: string): boolean {
   const first = one.toLowerCase();
   const second = other.toLowerCase();
-  return first === second || withoutDomain(first) === second || first === withoutDomain(second);
+  return first === second || withoutScope(first) === second || first === withoutScope(second);
 }
 
 function bestOfEachName<Member extends KnownMember>(members: readonly Member[]): readonly Member[] {
@@ -109,7 +109,7 @@ export function hostOfAddress(multiaddr: string): string {
 }
 
 /** An IP address, and a name with a port, stay as they are. */
-function withoutDomain(name: string): string {
+function withoutScope(name: string): string {
   return /^[\d.]+$|:/.test(name) ? name : name.replace(/[.].*/, '');
 }
 

@@ -1,11 +1,11 @@
-import type { MemberFigures, OwnState } from '@quarry/summaries';
+import type { MemberStats, OwnState } from '@quarry/summaries';
 import type { PackCache, PeerId } from '@quarry/content';
 import type { DownloadTable } from '@quarry/download/records';
 import { createRequestLimit } from '@quarry/network/messages';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { ControlSummary } from '../common/call-types.ts';
 import { version } from '../version.ts';
-import type { SwarmCounters, SwarmFigures } from '../common/swarm-figures.ts';
+import type { SwarmCounters, SwarmStats } from '../common/swarm-stats.ts';
 import type { RateRing } from './transfer-rates.ts';
 
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
@@ -62,7 +62,7 @@ export function createMemberReports(deps: { readonly clock: Clock; readonly trus
 }
 
 /** A few numbers about this node, for the console here and on other nodes. */
-export function createMemberFigures({
+export function createMemberStats({
   clock,
   cache,
   swarm,
@@ -74,12 +74,12 @@ export function createMemberFigures({
   readonly cacheMaxBytes: number;
   /** The state set by an operator. */
   readonly operator: () => Pick<ControlSummary, 'isPaused' | 'isDraining'>;
-  readonly swarm: { figures(): Pick<SwarmFigures, 'leaving'> };
+  readonly swarm: { stats(): Pick<SwarmStats, 'leaving'> };
   readonly downloads: Pick<DownloadTable, 'running'>;
   readonly rates: Pick<RateRing<keyof SwarmCounters>, 'rate'>;
-}): () => MemberFigures {
+}): () => MemberStats {
   return () => {
-    const { leaving } = swarm.figures();
+    const { leaving } = swarm.stats();
     const { isPaused, isDraining } = deps.operator();
     // a seeder that stops drains, too: it waits until other nodes have the chunks that only it has
     const unpausedState = isDraining || leaving !== undefined ? 'draining' : 'ok';

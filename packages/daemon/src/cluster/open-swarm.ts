@@ -18,7 +18,7 @@ import {
 import type { ClusterSetting, HostEntry, Member, StreamEvent } from '@quarry/tracker';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
-import { DATA_TOPIC, passingReasonOf, UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
+import { DATA_TOPIC, passthroughReasonOf, UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { version } from '../version.ts';
 import { admittedTransfer } from './admitted-transfer.ts';
@@ -31,7 +31,7 @@ import { createPeerCalls } from './peer-calls.ts';
 import type { PeerHandlers } from './peer-calls.ts';
 import type { QuarrySwarm, SwarmHandlers } from './quarry-swarm.ts';
 import { createSeederDrain } from './seeder-drain.ts';
-import type { SwarmRates } from '../common/swarm-figures.ts';
+import type { SwarmRates } from '../common/swarm-stats.ts';
 
 export interface SwarmDeps extends Credentials {
   readonly config: Config;
@@ -160,28 +160,28 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
       transfer.disconnect(peer);
     },
     unban: (peer) => network.unban(peer),
-    figures() {
-      const traffic = transfer.figures();
+    stats() {
+      const traffic = transfer.stats();
       return {
         tracker: client.current(),
-        fetcher: fetcher.figures(),
+        fetcher: fetcher.stats(),
         transfer: traffic,
         writeFailures: parts.sources.writeFailures(),
         quota: quota.status(),
         originEgressBytes: egressOf(traffic.sentBytes),
         originWaitMs: quota.originWaitMs(),
-        scheduler: parts.scheduler.figures(),
+        scheduler: parts.scheduler.stats(),
         granting: parts.granting.status(),
         leaving: drain.status(),
       };
     },
     services: parts.opened,
     plainCounters() {
-      const { sentBytes, sentPlainBytes } = transfer.figures();
+      const { sentBytes, sentPlainBytes } = transfer.stats();
       return { originBytes: quota.originBytes(), sentBytes, sentPlainBytes };
     },
     counters() {
-      const { sentBytes, receivedBytes } = transfer.figures();
+      const { sentBytes, receivedBytes } = transfer.stats();
       return { sentBytes, receivedBytes, originEgressBytes: egressOf(sentBytes) };
     },
   };
@@ -219,7 +219,7 @@ async function openParts(
       ...addresses,
       version,
       dataProblem: dataProblem(),
-      passingReason: passingReasonOf(deps.warnings),
+      passthroughReason: passthroughReasonOf(deps.warnings),
     };
   };
   const { savedMembers, saveMembers } = await openMemberFile(deps, lifecycle);

@@ -13,7 +13,7 @@ import type {
 import type { DataFinding } from './data-problems.ts';
 import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
-import type { LeaveStatus, SwarmCounters, SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
+import type { LeaveStatus, SwarmCounters, SwarmStats, SwarmRates } from '../common/swarm-stats.ts';
 
 /** The rest of the cluster, as the daemon uses it. Each user picks the methods that it needs. */
 export interface QuarrySwarm
@@ -67,7 +67,7 @@ export interface QuarrySwarm
   disconnect(peer: PeerId): void;
   /** The caller removes the saved ban. */
   unban(peer: PeerId): void;
-  figures(): SwarmFigures;
+  stats(): SwarmStats;
   /** The three figures that are sampled every second. */
   counters(): SwarmCounters;
   /** Bytes since the start: those read from the origin, and those sent to other hosts. */

@@ -1,6 +1,6 @@
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { Fetcher } from '@quarry/tracker';
-import type { LeaveStatus } from '../common/swarm-figures.ts';
+import type { LeaveStatus } from '../common/swarm-stats.ts';
 
 export interface DrainOptions {
   /** After this time the drain resolves with `mayLeave` false. */

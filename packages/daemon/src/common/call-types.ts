@@ -4,8 +4,8 @@ import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from 
 import type { TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';
 import type { LazyReaders } from '@quarry/files/protocol';
-import type { Member, QuotaStatus, PassingReason, Role } from '@quarry/tracker';
-import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
+import type { Member, QuotaStatus, PassthroughReason, Role } from '@quarry/tracker';
+import type { LeaveStatus, SwarmRates } from './swarm-stats.ts';
 import type { VersionGroup } from './host-versions.ts';
 import type { Warning } from './warnings.ts';
 
@@ -254,11 +254,11 @@ export interface DrainSummary {
   /** Whether a copy still moves, or a lazy file is incomplete. */
   readonly isWaiting: boolean;
   /** The snapshots for which a seeder or another host still needs this host. */
-  readonly movingCopies: readonly string[];
+  readonly movingReplicas: readonly string[];
   /** Whether the seeder has just started, and moves no copies while absent hosts may still return. */
   readonly isAwaitingHosts: boolean;
   /** The shelved snapshots that cannot move now. */
-  readonly stayingCopies: readonly string[];
+  readonly stayingReplicas: readonly string[];
   /** Whether these stay because no seeder answers. Otherwise no other host can take them. */
   readonly isSeederMissing: boolean;
   /** The staying copies, and the other images of which only this host has some chunks. Empty while `isWaiting`. */
@@ -312,7 +312,7 @@ export interface HostOutage {
   readonly peer: string;
   /** The name in its certificate, which is the same on all seeders. */
   readonly host: string;
-  readonly kind: `absent-${Role}` | 'waiting' | PassingReason;
+  readonly kind: `absent-${Role}` | 'waiting' | PassthroughReason;
   /** Whether another host has the same name, so that a command needs the peer id. */
   readonly isNameShared: boolean;
 }

@@ -19,7 +19,7 @@ export const SILENCE_MS = 8000;
 export const settingsSchema = v.object(
   v.entriesFromList(['listen', 'glance', 'caFile', 'instancesPath', 'novaUrl', 'controlSocket'], v.string()),
 );
-export type PassingSettings = v.InferOutput<typeof settingsSchema>;
+export type PassthroughSettings = v.InferOutput<typeof settingsSchema>;
 
 /** A `ready` node waits until the standby no longer listens. */
 const nodeStates = ['starting', 'ready', 'serving', 'stopping'] as const;
@@ -38,13 +38,13 @@ export type Heartbeat = v.InferOutput<typeof heartbeatSchema>;
 export const grantSchema = v.object({ grantedBytes: v.pipe(v.number(), v.gtValue(0)) });
 export type Grant = v.InferOutput<typeof grantSchema>;
 
-const passingReasons = ['absent', 'starting', 'stopping', 'frozen', 'unstable'] as const;
+const passthroughReasons = ['absent', 'starting', 'stopping', 'frozen', 'unstable'] as const;
 /** What is wrong with the node. `unstable`: it has crashed repeatedly, and must first run for a while. */
-export type PassingReason = (typeof passingReasons)[number];
+export type PassthroughReason = (typeof passthroughReasons)[number];
 
 export const statusSchema = v.object({
   /** Why the standby takes Nova's connections. Undefined: it leaves them to the node. */
-  reason: v.optional(v.picklist(passingReasons)),
+  reason: v.optional(v.picklist(passthroughReasons)),
   /** Whether the standby neither listens nor has a connection of Nova. */
   isIdle: v.boolean(),
   /** Whether the standby has a download within a limit. */

@@ -8,62 +8,62 @@ export const SHELVED_CHECK = 'shelved';
 interface ReasonText {
   readonly isWarning: boolean;
   readonly message: string;
-  readonly remedy: string;
+  readonly fix: string;
 }
 
 /** Copies run each evening, and hosts are away at each reboot. So these two reasons are no warnings. */
 function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReason, ReasonText>> {
   const cache = missingCacheBytes > 0 ? `${formatBytes(missingCacheBytes)} of cache` : 'cache';
   return {
-    copying: {
+    replicating: {
       isWarning: false,
       message: 'A copy runs, or waits for its turn.',
-      remedy: 'Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads from the store.',
+      fix: 'Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads from the store.',
     },
-    'no-room': {
+    'no-capacity': {
       isWarning: true,
       message: 'No host that may get a copy has room for it.',
-      remedy: `Add ${cache}: raise cache.maxBytes on the compute hosts, and check their free disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.`,
+      fix: `Add ${cache}: raise cache.maxBytes on the compute hosts, and check their free disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.`,
     },
     'no-host': {
       isWarning: true,
       message: 'No approved host can take a copy.',
-      remedy: 'Check the hosts and their groups with "quarry hosts". Then run "quarry hosts approve HOST".',
+      fix: 'Check the hosts and their groups with "quarry hosts". Then run "quarry hosts approve HOST".',
     },
     'no-group': {
       isWarning: true,
       message: 'The cluster has several groups, and Quarry does not know which of them may keep a copy.',
-      remedy: 'Choose a host with "quarry prefetch IMAGE --hosts HOST --for 30d".',
+      fix: 'Choose a host with "quarry prefetch IMAGE --hosts HOST --for 30d".',
     },
-    'copies-off': {
+    'replication-off': {
       isWarning: false,
-      message: 'pins.shelvedCopies allows no copy on another host.',
-      remedy: 'To get copies, set pins.shelvedCopies = 2 on the seeders.',
+      message: 'pins.shelvedReplicas allows no copy on another host.',
+      fix: 'To get copies, set pins.shelvedReplicas = 2 on the seeders.',
     },
-    'hosts-away': {
+    'hosts-offline': {
       isWarning: false,
       message: 'The hosts with a copy are not connected, or the seeder has just started.',
-      remedy: 'Wait for them, or start Quarry there. "quarry hosts" lists them.',
+      fix: 'Wait for them, or start Quarry there. "quarry hosts" lists them.',
     },
-    'read-before': {
+    'already-read': {
       isWarning: true,
       message: 'All copies are lost, and a seeder reads a snapshot unasked only once.',
-      remedy: 'To read it again, run "quarry prefetch IMAGE --hosts HOST --for 30d".',
+      fix: 'To read it again, run "quarry prefetch IMAGE --hosts HOST --for 30d".',
     },
     'seeder-refused': {
       isWarning: true,
       message: 'The seeder does not read the snapshot.',
-      remedy: 'Repair the cause, then run "quarry watch now". Check cache.maxBytes and watch.policyFile on the seeder.',
+      fix: 'Repair the cause, then run "quarry watch now". Check cache.maxBytes and watch.policyFile on the seeder.',
     },
-    'copy-failed': {
+    'replication-failed': {
       isWarning: true,
       message: 'A host cannot complete its copy.',
-      remedy: 'Find the host with "quarry pin", and run "quarry doctor" there.',
+      fix: 'Find the host with "quarry pin", and run "quarry doctor" there.',
     },
     old: {
       isWarning: false,
       message: 'A snapshot that is older than pins.recentMs gets no new copy.',
-      remedy: 'If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".',
+      fix: 'If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".',
     },
   };
 }
@@ -76,7 +76,7 @@ export function reasonOf({ unready, isRecent }: SnapshotForecast): UnreadyReason
 
 /** Replaces the forecasts, of which a cloud has thousands, by their sums. Pure. */
 export function summarizeReadiness(readiness: Readiness): ShelvedSummary {
-  const { snapshots, readySnapshots, storeBytes, caveat, forecasts, unaskedReads } = readiness;
+  const { snapshots, readySnapshots, storeBytes, caveat, forecasts, backgroundReads } = readiness;
   const recent = forecasts.filter(({ isRecent }) => isRecent);
   return {
     snapshots,
@@ -87,7 +87,7 @@ export function summarizeReadiness(readiness: Readiness): ShelvedSummary {
     readyRecentSnapshots: recent.filter(({ unready }) => !unready).length,
     missingCacheBytes: missingCacheBytesOf(forecasts),
     reasons: summarizeReasons(forecasts),
-    unaskedReads,
+    backgroundReads,
   };
 }
 
@@ -96,17 +96,17 @@ export function summarizeReasons(forecasts: readonly SnapshotForecast[]): Unread
   const texts = describeReasons(missingCacheBytesOf(forecasts));
   const reasons = [...Map.groupBy(forecasts, reasonOf)].flatMap(([reason, group]) => {
     if (reason === undefined) return [];
-    const { isWarning, message, remedy } = texts[reason];
+    const { isWarning, message, fix } = texts[reason];
     const storeBytes = group.reduce((sum, forecast) => sum + forecast.storeBytes, 0);
     const example = isWarning ? exampleOf(group) : '';
-    return { reason, snapshots: group.length, storeBytes, isWarning, message: `${message}${example}`, remedy };
+    return { reason, snapshots: group.length, storeBytes, isWarning, message: `${message}${example}`, fix };
   });
   return reasons.sort((a, b) => Number(b.isWarning) - Number(a.isWarning) || b.snapshots - a.snapshots);
 }
 
 function missingCacheBytesOf(forecasts: readonly SnapshotForecast[]): number {
   return forecasts
-    .filter((forecast) => reasonOf(forecast) === 'no-room')
+    .filter((forecast) => reasonOf(forecast) === 'no-capacity')
     .reduce((sum, { unready }) => sum + (unready?.missingCacheBytes ?? 0), 0);
 }
 
@@ -121,9 +121,9 @@ function exampleOf(group: readonly SnapshotForecast[]): string {
 
 /** For each reason a line with its figures, and an indented line with its remedy. */
 export function reasonLines(reasons: readonly UnreadySummary[]): string[] {
-  return reasons.flatMap(({ reason, snapshots, storeBytes, message, remedy }) => [
+  return reasons.flatMap(({ reason, snapshots, storeBytes, message, fix }) => [
     `${snapshots} ${reason} (${formatBytes(storeBytes)}): ${message}`,
-    `  ${remedy}`,
+    `  ${fix}`,
   ]);
 }
 

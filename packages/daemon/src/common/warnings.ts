@@ -1,6 +1,6 @@
 import { systemClock } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { PassingReason } from '@quarry/tracker';
+import type { PassthroughReason } from '@quarry/tracker';
 
 /** The topic of the warning that a seeder needs qemu-img, and cannot run it. */
 export const QEMU_IMG_TOPIC = 'qemu-img';
@@ -10,13 +10,13 @@ export const UNSIGNED_TOPIC = 'unsigned';
 /** The topic of the warning that Glance hides an image from a seeder. */
 export const HIDDEN_TOPIC = 'account';
 /** The topic of the warning that this node runs but does not serve Nova, whose requests go to Glance. */
-export const PASSING_TOPIC = 'passing';
+export const PASSTHROUGH_TOPIC = 'passthrough';
 /** The topic of the warning that the cache disk of this node fails. */
 export const CACHE_TOPIC = 'cache';
 /** The topic of the warning that a lasting cause slows unshelves. */
 export const SLOW_UNSHELVES_TOPIC = 'slow-unshelves';
 /** The topic of the warning that this host has no connection to a seeder. */
-export const ALONE_TOPIC = 'alone';
+export const ISOLATED_TOPIC = 'isolated';
 /** The topic of the warning that hosts connect, but no chunks arrive. */
 export const DATA_TOPIC = 'data';
 
@@ -29,8 +29,8 @@ export interface Warning {
 export type Warnings = ReturnType<typeof createWarnings>;
 
 /** Why this node only passes Nova's requests on to Glance. Undefined if it serves them. */
-export function passingReasonOf(warnings: Pick<Warnings, 'find'>): PassingReason | undefined {
-  if (warnings.find(PASSING_TOPIC) !== undefined) return 'gateway';
+export function passthroughReasonOf(warnings: Pick<Warnings, 'find'>): PassthroughReason | undefined {
+  if (warnings.find(PASSTHROUGH_TOPIC) !== undefined) return 'gateway';
   return warnings.find(CACHE_TOPIC) === undefined ? undefined : 'cache';
 }
 

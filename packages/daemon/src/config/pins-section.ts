@@ -3,7 +3,7 @@ import type { Config } from './config.ts';
 
 export interface PinLimits {
   readonly maxBytes: number;
-  readonly shelvedCopies: number;
+  readonly shelvedReplicas: number;
   readonly recentMs: number;
 }
 

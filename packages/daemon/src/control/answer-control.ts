@@ -142,7 +142,7 @@ const statuses: Partial<Record<ControlErrorCode, number>> = {
   CONTROL_ROLE_FORBIDDEN: 403,
   CONTROL_NO_ROUTE: 404,
   CONTROL_TOO_LARGE: 413,
-  CONTROL_UNRECORDED: 503,
+  CONTROL_AUDIT_FAILED: 503,
 };
 
 /** HTTP status for an error that occurs before the answer begins. */

@@ -16,7 +16,7 @@ import { parseAuditQuery, readEntries } from './read-audit.ts';
 export interface AuditLog {
   /**
    * Writes the request to the log, makes the change, and writes its result. If the request cannot be written, the
-   * change is not made, and this rejects with CONTROL_UNRECORDED.
+   * change is not made, and this rejects with CONTROL_AUDIT_FAILED.
    */
   record<T>(change: AuditEvent, make: (note: (change: ChangeNote) => void) => Promise<T>): Promise<T>;
   /**
@@ -95,7 +95,7 @@ export function createAuditLog(
         await append({ ...entry, phase: 'asked' });
       } catch (cause) {
         throw new ControlError(
-          'CONTROL_UNRECORDED',
+          'CONTROL_AUDIT_FAILED',
           `nothing was changed, because the audit log ${path} cannot be written (${errorCode(cause) ?? String(cause)}). Check its disk, its free space and its permissions`,
           { cause, details: { path }, canRetry: true },
         );

@@ -20,7 +20,7 @@ export type ControlErrorCode =
   /** The token of the console may read, but not change anything. */
   | 'CONTROL_ROLE_FORBIDDEN'
   /** The audit log could not be written, so the change was not made. */
-  | 'CONTROL_UNRECORDED'
+  | 'CONTROL_AUDIT_FAILED'
   /** The daemon reported an error. `details.codes` has its codes, the outermost first. */
   | 'CONTROL_REMOTE';
 

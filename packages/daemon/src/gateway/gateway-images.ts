@@ -6,9 +6,9 @@ import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { dataBytesOf, ingestImage, type Compute, type IngestDeps } from '@quarry/image';
 import { errorCode, messageOf, unlessAborted, within, type Abortable, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
-import { createDownloadRoom, type DownloadRoomDeps } from './download-room.ts';
+import { createDownloadSpace, type DownloadSpaceDeps } from './download-space.ts';
 
-interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, Omit<DownloadRoomDeps, 'clock'> {
+interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, Omit<DownloadSpaceDeps, 'clock'> {
   readonly compute: Compute;
   readonly reads: ImageReads;
   /** Called when an image is asked for. */
@@ -44,16 +44,21 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
   const { cache, catalog, compute } = deps;
   const reads = failingOpen(deps.reads, deps.logger);
   const parts = { ...deps, reads };
-  const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, searchMs: SEARCH_MS };
-  const download = createDownload(parts, numbers);
-  const withRoom = createDownloadRoom(deps);
+  const tuning = {
+    stallMs: stallMs / STALLS,
+    originStallMs: stallMs,
+    idleTimeoutMs: 10 * stallMs,
+    searchMs: SEARCH_MS,
+  };
+  const download = createDownload(parts, tuning);
+  const withSpace = createDownloadSpace(deps);
 
   return {
     open(image, { offset, length, ...options }) {
       deps.onRequested(image);
       const lengthBytes = length ?? image.imageBytes - (offset ?? 0);
       const isConverted = lengthBytes === image.imageBytes && image.diskFormat !== 'raw';
-      return withRoom({ lengthBytes, isConverted }, ({ admit, signal: withdrawn }) => {
+      return withSpace({ lengthBytes, isConverted }, ({ admit, signal: withdrawn }) => {
         const cacheLoss = (): AbortSignal => (withdrawn.aborted ? withdrawn : (deps.cacheLoss?.() ?? withdrawn));
         const find = async (abortOptions: Abortable) => {
           const found = await findManifest(parts, image, {
@@ -83,10 +88,10 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         // The base image must not be evicted while the chunks of its snapshot are looked up.
         const baseManifest = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
         if (baseManifest) reference = cache.reference(baseManifest.packs);
-        const { ref, domain, baseImage } = image;
+        const { ref, dedupScope, baseImage } = image;
         const remotePacks =
           baseImage && deps.hasSeeder()
-            ? await within(deps.clock, numbers.stallMs, signal, (abortOptions) =>
+            ? await within(deps.clock, tuning.stallMs, signal, (abortOptions) =>
                 findRawImagePacks(parts, baseImage, abortOptions),
               ).catch(() => undefined) // the snapshot then has its own copy of these chunks
             : undefined;
@@ -98,7 +103,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         const hash = deps.signer.authority && 'sha512';
         await ingestImage(
           deps,
-          { ref, domain, bytes: read(pool), pool, hash, statedHash: confirm },
+          { ref, dedupScope, bytes: read(pool), pool, hash, statedHash: confirm },
           {
             signal,
             remotePacks,
@@ -133,8 +138,8 @@ async function findRawImagePacks(
 }
 
 /** Glance's metadata as the description of an origin. */
-function originImageOf({ ref, imageBytes, hash, domain }: GlanceImage): OriginImage {
-  return { ref, name: ref, imageBytes, hash, domain, format: undefined, version: hash.value };
+function originImageOf({ ref, imageBytes, hash, dedupScope }: GlanceImage): OriginImage {
+  return { ref, name: ref, imageBytes, hash, dedupScope, format: undefined, version: hash.value };
 }
 
 /** The limit only protects Glance from load. If the limit itself fails, Nova must still get its image. */

@@ -39,7 +39,8 @@ export function createGatewayObserver({
         warnings.set('no-hash', describeNoHash(entry.image), { forMs: NO_HASH_WARNING_MS });
       if (firstByteMs !== undefined)
         metrics.observe('quarry_gateway_first_byte_seconds', firstByteMs / 1000, { served });
-      if (reason !== undefined) metrics.count('quarry_gateway_troubles_total', 1, { served, reason: reasonOf(reason) });
+      if (reason !== undefined)
+        metrics.count('quarry_gateway_read_problems_total', 1, { served, reason: reasonOf(reason) });
     },
     uploaded(entry) {
       logger.info('image uploaded', { audit: true, ...entry });

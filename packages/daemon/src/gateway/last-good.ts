@@ -1,7 +1,7 @@
 /** Saves the settings of the last node that has worked. The standby never reads the configuration itself. */
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { readAuthorities, readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
+import { readCaCertificates, readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { standbyPaths } from '../common/standby-connection.ts';
@@ -15,7 +15,7 @@ type Saved = v.InferOutput<typeof savedSchema>;
 export interface LastGood {
   current(): Saved;
   /** Returns `caFile` of the settings, or the path of its copy if the operator has moved that file. */
-  findAuthorities(): string;
+  findCaCertificates(): string;
   /** Keeps the values that are undefined in `change`. Does not wait for the disk. */
   update(change: Saved): void;
 }
@@ -29,7 +29,7 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
   lifecycle.onClose('the last good settings', () => writing);
   return {
     current: () => saved,
-    findAuthorities() {
+    findCaCertificates() {
       const caFile = saved.settings?.caFile ?? '';
       return caFile === '' || isReadable(caFile) ? caFile : authorities;
     },
@@ -41,7 +41,7 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
       writing = writing
         .then(async () => {
           await replaceFile(path, `${text}\n`);
-          if (settings.caFile !== '') await replaceFile(authorities, readAuthorities(settings.caFile));
+          if (settings.caFile !== '') await replaceFile(authorities, readCaCertificates(settings.caFile));
         })
         .catch((error: unknown) => logger.error('cannot save the last good settings', { path, error }));
     },

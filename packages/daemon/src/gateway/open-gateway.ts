@@ -3,19 +3,19 @@ import type { Downloads } from '@quarry/download/records';
 import { createGateway, openSpool, type GatewayObserver, type ImageService, type Spool } from '@quarry/gateway';
 import { createRateLimit, unlessAborted } from '@quarry/runtime';
 import type { AbortOptions, Clock, Lifecycle, Logger, RateLimit } from '@quarry/runtime';
-import type { PassingSettings } from '../common/standby-protocol.ts';
-import { PASSING_TOPIC, type Warnings } from '../common/warnings.ts';
+import type { PassthroughSettings } from '../common/standby-protocol.ts';
+import { PASSTHROUGH_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { createGatewayObserver, laterObserver } from './gateway-observer.ts';
 import type { ClusterLimit } from './grant-bytes.ts';
 import { createNovaListener, findGatewaySocket } from './nova-listener.ts';
-import { createPassingParts, type PassingParts } from './passing-parts.ts';
+import { createPassthroughParts, type PassthroughParts } from './passthrough-parts.ts';
 import { startStandbyClient } from './standby-client.ts';
 
 /** The parts of the node that the gateway uses when the node is up. */
-interface GatewayParts extends PassingParts {
+interface GatewayParts extends PassthroughParts {
   readonly metrics: Metrics;
   readonly downloads: Downloads;
   /** Returns this host's equal share of the limit on reads from Glance, in bytes per second. */
@@ -60,14 +60,14 @@ export async function openGateway(
   const fd = findGatewaySocket();
   if (fd !== undefined && glance === '')
     warnings.set(
-      PASSING_TOPIC,
+      PASSTHROUGH_TOPIC,
       'this node does not serve Nova, because gateway.glance is not set. Set it, and restart the node',
     );
   if (glance === '' || (listen === '' && fd === undefined)) return undefined;
 
-  const settings = passingSettingsOf(config);
+  const settings = passthroughSettingsOf(config);
   let node: GatewayParts | undefined;
-  const passing = createPassingParts(
+  const passthrough = createPassthroughParts(
     clock,
     settings,
     limitUntilStart(clock, config, () => node),
@@ -82,9 +82,9 @@ export async function openGateway(
     waited.resolve();
   };
   const cancelWait = clock.after(START_MS, stopWaiting);
-  const findParts = async (options: AbortOptions): Promise<PassingParts> => {
+  const findParts = async (options: AbortOptions): Promise<PassthroughParts> => {
     if (!node) await unlessAborted(waited.promise, options);
-    return node ?? passing;
+    return node ?? passthrough;
   };
   const gateway = createGateway(
     {
@@ -126,7 +126,7 @@ export async function openGateway(
   };
 }
 
-function passingSettingsOf(config: Config): PassingSettings {
+function passthroughSettingsOf(config: Config): PassthroughSettings {
   const { listen, glance } = config.gateway;
   const { url: novaUrl, instancesPath } = novaSectionOf(config);
   const caFile = config.origin.caFile && resolve(config.origin.caFile);
@@ -138,7 +138,7 @@ function passingSettingsOf(config: Config): PassingSettings {
 function limitUntilStart(
   clock: Clock,
   config: Config,
-  findNode: () => PassingParts | undefined,
+  findNode: () => PassthroughParts | undefined,
 ): ImageService['limit'] {
   let opening: Promise<RateLimit> | undefined;
   const openShare = async (): Promise<RateLimit> => {
@@ -164,7 +164,7 @@ function limitUntilStart(
 }
 
 /** Passes each call to the parts that `findParts` resolves to. */
-function laterParts(findParts: (options: AbortOptions) => Promise<PassingParts>): PassingParts {
+function laterParts(findParts: (options: AbortOptions) => Promise<PassthroughParts>): PassthroughParts {
   return {
     images: {
       open: async (image, options) => (await findParts(options)).images.open(image, options),

@@ -1,14 +1,14 @@
 import { text } from 'node:stream/consumers';
 import { errorCode, messageOf, requestOverHttp, secureContextOf, within, type Clock } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
-import type { PassingSettings } from '../common/standby-protocol.ts';
+import type { PassthroughSettings } from '../common/standby-protocol.ts';
 
 const ANSWER_MS = 5000;
 
 /** Resolves to why no Glance seems to be at this address, or to undefined. Sends no token, and never rejects. */
 export async function probeGlance(
   clock: Clock,
-  { glance, caFile }: Pick<PassingSettings, 'glance' | 'caFile'>,
+  { glance, caFile }: Pick<PassthroughSettings, 'glance' | 'caFile'>,
   { signal }: AbortOptions,
 ): Promise<string | undefined> {
   const describe = (why: string): string => `no Glance answers at ${glance} (${why})`;

@@ -9,7 +9,7 @@ import type { PreparedDisks } from '@quarry/gateway';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { reportDeleted } from '../cluster/report-deleted.ts';
-import { unlessCutOff } from '../cluster/unless-cut-off.ts';
+import { unlessPartitioned } from '../cluster/unless-partitioned.ts';
 import { isSameDisk } from '../common/is-same-disk.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import type { Core } from '../node/node.ts';
@@ -26,7 +26,7 @@ export function serveNova(
   lifecycle: Lifecycle,
 ): () => Promise<void> {
   const { metrics, downloads } = cluster;
-  const { swarm, reads } = unlessCutOff(cluster.swarm);
+  const { swarm, reads } = unlessPartitioned(cluster.swarm);
   const connected = createLifecycle();
   lifecycle.onClose('the gateway', () => connected.close());
   return async () => {

@@ -2,8 +2,8 @@
 import { createSemaphore, messageOf, type Clock, type Logger } from '@quarry/runtime';
 import { connectToStandby, type StandbyConnection } from '../common/standby-connection.ts';
 import { HEARTBEAT_MS, SILENCE_MS } from '../common/standby-protocol.ts';
-import type { NodeState, PassingSettings, StandbyStatus } from '../common/standby-protocol.ts';
-import { PASSING_TOPIC, type Warnings } from '../common/warnings.ts';
+import type { NodeState, PassthroughSettings, StandbyStatus } from '../common/standby-protocol.ts';
+import { PASSTHROUGH_TOPIC, type Warnings } from '../common/warnings.ts';
 import { grantBytes, type ClusterLimit } from './grant-bytes.ts';
 import { probeGlance } from './probe-glance.ts';
 
@@ -32,7 +32,7 @@ const UNSTABLE =
   'its node has crashed repeatedly, and must first run for a minute. Look at "journalctl -u quarry-node"';
 const NO_STANDBY = 'the standby does not answer, so Nova needs this node. Run "systemctl restart quarry-standby"';
 
-export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSettings): StandbyClient {
+export function startStandbyClient(deps: StandbyClientDeps, settings: PassthroughSettings): StandbyClient {
   const { clock, warnings } = deps;
   const left = new AbortController();
   const steps = createSemaphore(1);
@@ -63,7 +63,7 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
     connection = undefined;
   };
   /** A typing error in the address of Glance is a valid setting. So a new address counts only when Glance answers. */
-  const checkSettings = async (last: PassingSettings | undefined): Promise<void> => {
+  const checkSettings = async (last: PassthroughSettings | undefined): Promise<void> => {
     const isNew = last !== undefined && (last.glance !== settings.glance || last.caFile !== settings.caFile);
     const problem = isNew ? await probeGlance(clock, settings, left) : undefined;
     if (problem !== undefined)
@@ -94,8 +94,8 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
   };
   const step = (): Promise<void> =>
     steps.run(advance).then(
-      () => warnings.set(PASSING_TOPIC, undefined),
-      (error: unknown) => warnings.set(PASSING_TOPIC, `${PASSING}: ${messageOf(error)}`),
+      () => warnings.set(PASSTHROUGH_TOPIC, undefined),
+      (error: unknown) => warnings.set(PASSTHROUGH_TOPIC, `${PASSING}: ${messageOf(error)}`),
     );
   const run = async (): Promise<void> => {
     for (;;) {

@@ -9,12 +9,12 @@ import { createLifecycle, createSemaphore, messageOf, type Clock, type Logger } 
 import { tryJson } from '@quarry/runtime/schema';
 import { standbyPaths } from '../common/standby-connection.ts';
 import { grantSchema, HEARTBEAT_MS, heartbeatSchema } from '../common/standby-protocol.ts';
-import type { PassingReason, StandbyStatus } from '../common/standby-protocol.ts';
+import type { PassthroughReason, StandbyStatus } from '../common/standby-protocol.ts';
 import { createWarnings, type Warnings } from '../common/warnings.ts';
 import { removeStaleSocket } from '../control/sockets.ts';
-import { afterDisconnect, afterHeartbeat, decidePassing, type NodeHistory } from './decide-passing.ts';
+import { afterDisconnect, afterHeartbeat, decidePassthrough, type NodeHistory } from './decide-passthrough.ts';
 import { openLastGood, type LastGood } from './last-good.ts';
-import type { PassingGateway } from './passing-gateway.ts';
+import type { PassthroughGateway } from './passthrough-gateway.ts';
 import { createStandbyLimit, type StandbyLimit } from './standby-limit.ts';
 
 interface StandbyDeps {
@@ -43,7 +43,7 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   let ofGrants: Socket | undefined;
 
   const describe = (): StandbyStatus => ({
-    reason: decidePassing(history, clock.now()),
+    reason: decidePassthrough(history, clock.now()),
     isIdle: gateways.isIdle(),
     wantsGrants: limit.wantsGrants(),
     problem: gateways.findProblem(),
@@ -107,16 +107,16 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
 /** Each absence of the node gets a gateway with the settings of that time. Its transfers may outlast the absence. */
 function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLimit, warnings: Warnings) {
   const { logger } = deps;
-  const leaving = new Map<PassingGateway, Promise<unknown>>();
-  let current: PassingGateway | undefined;
+  const leaving = new Map<PassthroughGateway, Promise<unknown>>();
+  let current: PassthroughGateway | undefined;
 
-  const takeOver = async (reason: PassingReason): Promise<void> => {
+  const takeOver = async (reason: PassthroughReason): Promise<void> => {
     if (!current) {
       const { settings, bytesPerSecond } = lastGood.current();
       if (!settings) throw new Error('no node has started with gateway.glance on this host yet');
-      const { createPassingGateway } = await import('./passing-gateway.ts');
+      const { createPassthroughGateway } = await import('./passthrough-gateway.ts');
       limit.setShare(bytesPerSecond ?? Infinity);
-      current = createPassingGateway(deps, { ...settings, caFile: lastGood.findAuthorities() }, limit.limit);
+      current = createPassthroughGateway(deps, { ...settings, caFile: lastGood.findCaCertificates() }, limit.limit);
       logger.warn("the standby passes Nova's requests on in place of the node", { reason, glance: settings.glance });
     }
     current.setShared(reason === 'stopping' || reason === 'frozen' || leaving.size > 0);
@@ -132,7 +132,7 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLim
   };
   return {
     /** Listens while there is a reason. Never rejects, and tries again with the next call. */
-    async follow(reason: PassingReason | undefined): Promise<void> {
+    async follow(reason: PassthroughReason | undefined): Promise<void> {
       try {
         if (reason === undefined) leave(true);
         else await takeOver(reason);

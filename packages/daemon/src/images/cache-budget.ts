@@ -6,7 +6,7 @@ import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 
 /** Zeros and known chunks take no space, so the size of an image does not show how much room it needs. */
-const MIN_ROOM_BYTES = 64 * 2 ** 20;
+const MIN_SPACE_BYTES = 64 * 2 ** 20;
 
 interface CacheLimits {
   readonly maxBytes: number;
@@ -16,7 +16,7 @@ interface CacheLimits {
   readonly minFreeBytes?: number;
 }
 
-export interface DiskRoom {
+export interface DiskSpace {
   readonly freeBytes: number;
   readonly totalBytes: number;
 }
@@ -29,13 +29,13 @@ const MAX_LOOK_MS = 1000;
 /** Time after an upload or its offer in which a seeder pins the snapshot, and ends the copies that are worth less. */
 const DECISION_MS = 30_000;
 
-function reserveOf({ totalBytes }: DiskRoom, { minFree, minFreeBytes = 0 }: CacheLimits): number {
+function reserveOf({ totalBytes }: DiskSpace, { minFree, minFreeBytes = 0 }: CacheLimits): number {
   return Math.max(minFree * totalBytes, minFreeBytes);
 }
 
 /** How many bytes the cache may take now. */
-export function allowedBytes(cachedBytes: number, room: DiskRoom, limits: CacheLimits): number {
-  return Math.max(0, Math.min(limits.maxBytes, cachedBytes + room.freeBytes - reserveOf(room, limits)));
+export function allowedBytes(cachedBytes: number, space: DiskSpace, limits: CacheLimits): number {
+  return Math.max(0, Math.min(limits.maxBytes, cachedBytes + space.freeBytes - reserveOf(space, limits)));
 }
 
 interface CacheBudgetDeps {
@@ -44,9 +44,9 @@ interface CacheBudgetDeps {
   readonly warnings: Warnings;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly readRoom: () => Promise<DiskRoom>;
-  /** See `PinService.makeRoom`. */
-  readonly makeRoom?: (allowedBytes: number) => Promise<void>;
+  readonly readCapacity: () => Promise<DiskSpace>;
+  /** See `PinService.makeSpace`. */
+  readonly makeSpace?: (allowedBytes: number) => Promise<void>;
   readonly cacheLoss?: (() => AbortSignal) | undefined;
 }
 
@@ -61,30 +61,30 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   let freeAtLastLook = 0;
 
   /** The cache evicts by last use, so one tenant's uploads would take the copies of all others. The seeder is fair. */
-  const evict = async (allowed: number, hasDiskRoom: boolean): Promise<EvictionReport> => {
+  const evict = async (allowed: number, hasDiskSpace: boolean): Promise<EvictionReport> => {
     // With `only`, the cache keeps the packs of weak pins.
-    if (hasDiskRoom && clock.now() < decidedAtMs)
+    if (hasDiskSpace && clock.now() < decidedAtMs)
       return await cache.evict(0, { only: new Set(cache.evictable(allowed)) });
-    await deps.makeRoom?.(allowed);
+    await deps.makeSpace?.(allowed);
     return await cache.evict(allowed);
   };
 
   /** `neededBytes`: another program is about to write this much. */
   const keep = async (neededBytes = 0): Promise<void> => {
     if (deps.cacheLoss?.().aborted) return;
-    const room = await deps.readRoom();
+    const space = await deps.readCapacity();
     const { cachedBytes } = cache.usage();
     const raised = { ...limits, minFreeBytes: (limits.minFreeBytes ?? 0) + neededBytes };
-    const allowed = allowedBytes(cachedBytes, room, raised);
-    const minFreeBytes = reserveOf(room, limits);
-    let { freeBytes } = room;
+    const allowed = allowedBytes(cachedBytes, space, raised);
+    const minFreeBytes = reserveOf(space, limits);
+    let { freeBytes } = space;
     if (cachedBytes > allowed) {
-      const { evictedBytes, keptBytes, protectedBytes } = await evict(allowed, freeBytes >= reserveOf(room, raised));
+      const { evictedBytes, keptBytes, protectedBytes } = await evict(allowed, freeBytes >= reserveOf(space, raised));
       metrics.count('quarry_cache_evicted_bytes_total', evictedBytes);
       if (evictedBytes > 0 && allowed < limits.maxBytes)
         logger.warn('other programs need disk space, so images that were not used recently were deleted', {
           evictedBytes,
-          ...room,
+          ...space,
         });
       if (keptBytes > limits.maxBytes && clock.now() >= decidedAtMs)
         logger.warn('the cache is larger than cache.maxBytes, but no more images can be evicted', {
@@ -96,24 +96,24 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
     }
     const isShort = freeBytes < minFreeBytes;
     const sizes = `${formatBytes(freeBytes)} are free, but ${formatBytes(minFreeBytes)} are reserved for other programs`;
-    const remedy = 'Free some space, or lower cache.minFree';
+    const fix = 'Free some space, or lower cache.minFree';
     warnings.set(
       'disk',
-      isShort ? `the disk of the cache is nearly full: ${sizes}. Quarry caches no new images. ${remedy}` : undefined,
+      isShort ? `the disk of the cache is nearly full: ${sizes}. Quarry caches no new images. ${fix}` : undefined,
     );
   };
   /** Resolves to the time until the next look. */
   const look = async (): Promise<number> => {
     if (deps.cacheLoss?.().aborted) return EVERY_MS;
-    const room = await deps.readRoom();
-    const isFilling = room.freeBytes < Math.min(freeAtLastLook, reserveOf(room, limits));
-    freeAtLastLook = room.freeBytes;
+    const space = await deps.readCapacity();
+    const isFilling = space.freeBytes < Math.min(freeAtLastLook, reserveOf(space, limits));
+    freeAtLastLook = space.freeBytes;
     const hasChunks = cache.usage().cachedBytes > 0;
     const isDue = clock.now() >= dueAtMs;
     if (isDue) dueAtMs = clock.now() + EVERY_MS;
     if (isDue || (isFilling && hasChunks)) await keep();
     if (!hasChunks) return MAX_LOOK_MS;
-    return Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, room.freeBytes / FASTEST_BYTES_PER_MS));
+    return Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, space.freeBytes / FASTEST_BYTES_PER_MS));
   };
   const check = (): void => {
     checking = look()
@@ -137,20 +137,20 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
     /** Bytes that the cache can take without evicting anything, if other files take `otherBytes` more of its disk. */
     async freeBytes(otherBytes = 0): Promise<number> {
       const { cachedBytes } = cache.usage();
-      const room = await deps.readRoom();
-      return allowedBytes(cachedBytes, { ...room, freeBytes: room.freeBytes - otherBytes }, limits) - cachedBytes;
+      const space = await deps.readCapacity();
+      return allowedBytes(cachedBytes, { ...space, freeBytes: space.freeBytes - otherBytes }, limits) - cachedBytes;
     },
     /** Bytes that other files can take on the disk of the cache, if that evicts all that it can. */
     async reachableBytes(): Promise<number> {
-      const { freeBytes } = await deps.readRoom();
+      const { freeBytes } = await deps.readCapacity();
       const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing, and only counts
       return freeBytes + keptBytes - protectedBytes - (limits.minFreeBytes ?? 0);
     },
     /** Whether the disk has room for the start of an image, if the cache evicts others. True if that is unknown. */
-    async hasRoom(imageBytes: number): Promise<boolean> {
-      const room = await deps.readRoom().catch(() => undefined); // `keep` reports a disk that does not answer
-      const maxBytes = Math.min(imageBytes, MIN_ROOM_BYTES);
-      return !room || allowedBytes(cache.usage().cachedBytes, room, { ...limits, maxBytes }) >= maxBytes;
+    async hasSpace(imageBytes: number): Promise<boolean> {
+      const space = await deps.readCapacity().catch(() => undefined); // `keep` reports a disk that does not answer
+      const maxBytes = Math.min(imageBytes, MIN_SPACE_BYTES);
+      return !space || allowedBytes(cache.usage().cachedBytes, space, { ...limits, maxBytes }) >= maxBytes;
     },
     /**
      * Checks regularly from now on: downloads fill the cache without asking, and other programs fill its disk.
@@ -167,7 +167,7 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   };
 }
 
-export async function readDiskRoom(directory: string): Promise<DiskRoom> {
+export async function readDiskSpace(directory: string): Promise<DiskSpace> {
   const { bavail, blocks, bsize } = await statfs(directory);
   return { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
 }

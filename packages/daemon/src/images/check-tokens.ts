@@ -12,7 +12,7 @@ export function createTokenCheck(
   const { url, caFile } = config.origin;
   const upstream = createUpstream({ clock }, { url, caFile: caFile || undefined });
   lifecycle.onClose('the check of tokens', () => upstream.close());
-  const deps = { upstream, clock, numbers: gatewayDefaults };
+  const deps = { upstream, clock, tuning: gatewayDefaults };
   return async ({ key, tokens: { authToken, serviceToken } }, options) => {
     if (!isGlanceId(key.ref)) return false;
     const rawHeaders = [

@@ -22,7 +22,7 @@ export async function findSignedRawImage(
   const { swarm } = deps;
   const key = imageKeyOf(asImage(record));
   if (!key) return undefined;
-  const find = () => findRawImage(deps, { ...key, domain: undefined }, { searchMs: 0, signal });
+  const find = () => findRawImage(deps, { ...key, dedupScope: undefined }, { searchMs: 0, signal });
   const found = await find();
   if (found) return found;
   await swarm.awaitSignature(key, { stallMs: STALL_MS, awaitsRawImage: true, signal });

@@ -1,5 +1,5 @@
 /** Finds images, and deletes them. */
-import { asImage, imageKeyOf, imageRef, possibleRawImageRef, publicDomain } from '@quarry/content';
+import { asImage, imageKeyOf, imageRef, possibleRawImageRef, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackCache } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
@@ -79,7 +79,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
     const isWholeImage = deleted.length === records.length;
     await pins.endWith(deleted, { isWholeImage });
-    const keepsPublic = why !== 'purged' || deleted.every(({ domain }) => domain !== publicDomain);
+    const keepsPublic = why !== 'purged' || deleted.every(({ dedupScope }) => dedupScope !== publicScope);
     let packs = 0;
     let bytes = 0;
     // A pin may have cached the raw image since the records were read.
@@ -88,7 +88,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
       packs += removed.packs.length;
       bytes += removed.bytes;
     }
-    metrics.count('quarry_images_forgotten_total', 1, { why });
+    metrics.count('quarry_images_deleted_total', 1, { reason: why });
     logger.info('image forgotten', { image: ref, why, packs, bytes });
     return { packs, bytes };
   };
@@ -110,7 +110,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
       };
       const described = here.length > 0 ? undefined : await deps.glance?.describe(ref, { signal }).catch(logMiss);
       const records =
-        here.length > 0 ? here : await swarm.findRecords(ref, { signal, ...described, domain: undefined });
+        here.length > 0 ? here : await swarm.findRecords(ref, { signal, ...described, dedupScope: undefined });
       for (const record of usableRecords(records, deps.trust, { ref })) {
         const manifest =
           (await catalog.findManifest(record.manifest, { signal })) ??

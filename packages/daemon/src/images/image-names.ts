@@ -2,7 +2,7 @@
  * How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file.
  */
 import { join } from 'node:path';
-import { asImage, imageRef, isGlanceId, publicDomain, refuseRawImageName } from '@quarry/content';
+import { asImage, imageRef, isGlanceId, publicScope, refuseRawImageName } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
 import { errorCode, formatBytes, isSameName, readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
@@ -131,7 +131,7 @@ export function createImageNames(deps: {
 
   const publicNames = async (query: unknown): Promise<unknown> => {
     const refs = new Set<string>();
-    for await (const { ref, domain } of catalog.listRecords()) if (domain === publicDomain) refs.add(ref);
+    for await (const { ref, dedupScope } of catalog.listRecords()) if (dedupScope === publicScope) refs.add(ref);
     const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
     // The names of operators come first, so that users cannot delay them.
     const entries = new Map(

@@ -1,5 +1,5 @@
 /** A host keeps a private image only while seeders renew its lease. A tombstone only makes a deletion quicker. */
-import { asImage, digestHex, imageKeyOf, isOfImage, publicDomain } from '@quarry/content';
+import { asImage, digestHex, imageKeyOf, isOfImage, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
 import { errorCode } from '@quarry/runtime';
@@ -155,7 +155,7 @@ async function listPrivateImages(
 ): Promise<ReadonlyMap<string, ImageRecord>> {
   const images = new Map<string, ImageRecord>();
   for await (const record of catalog.listRecords(options)) {
-    if (record.domain === publicDomain) continue;
+    if (record.dedupScope === publicScope) continue;
     const name = nameOf(record);
     if (!images.has(name) || isTrusted(trust, record)) images.set(name, asImage(record));
   }

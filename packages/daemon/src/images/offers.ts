@@ -3,7 +3,7 @@
  * cut, and all those of an earlier cluster key. Such a record survives a restart and keeps its packs, but no host
  * believes it. The offer ends when the image is signed.
  */
-import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicDomain } from '@quarry/content';
+import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackId, Signer } from '@quarry/content';
 import { addPublicPacks, fillFromManifest, findManifest, isTrusted, openImageFile } from '@quarry/download';
 import type { DownloadDeps, SeederCalls, SignAnswer, SignRequest } from '@quarry/download';
@@ -28,16 +28,16 @@ interface Offer {
 }
 
 /** `unasked`: a seeder could not ask Glance, or has got a record without data. */
-type Outcome = SignAnswer['state'] | 'unanswered' | 'unasked';
+type Outcome = SignAnswer['state'] | 'unanswered' | 'notAsked';
 
 const FIRST_PAUSE_MS = 200;
 /** The pause between two rounds doubles up to these times. Each round after a refusal costs a request to Glance. */
-const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, unasked: 600_000, refused: 600_000 } as const;
+const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, notAsked: 600_000, refused: 600_000 } as const;
 /**
  * Time after an upload for which these outcomes count as no answer. Glance has shown the image to this host, so it is
  * only busy, or the seeder's request has reached a database that lags. A deleted image must not stay for long.
  */
-const PASSING_MS: Partial<Record<Outcome, number>> = { gone: 60_000, unasked: 1_800_000, unanswered: 1_800_000 };
+const PASSING_MS: Partial<Record<Outcome, number>> = { gone: 60_000, notAsked: 1_800_000, unanswered: 1_800_000 };
 /** Time for the lookup of a record that a seeder has just signed. */
 const SEARCH_MS = 2000;
 /** Maximum number of rounds at once for the records of an earlier key. A host can have thousands of them. */
@@ -99,7 +99,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
   const { cache, catalog, clock, signer, swarm } = deps;
   const manifest = await catalog.findManifest(record.manifest, { signal });
   const round = async (): Promise<Outcome> => {
-    if (manifest && record.domain !== publicDomain) await addPublicPacks(deps, manifest, { signal });
+    if (manifest && record.dedupScope !== publicScope) await addPublicPacks(deps, manifest, { signal });
     const kind = canSend(deps, record, manifest) ? 'offer' : 'follow';
     const request = { kind, key: asImage(key), offer: record } as const;
     const outcome = await askSeeders(deps, request, { signal });
@@ -135,7 +135,7 @@ function canSend({ cache, signer }: OffersDeps, record: ImageRecord, manifest: M
   if (isOwnRecord(signer, record)) return true;
   // A raw image has the size and the bytes of Glance's file only if that file has the format raw.
   if (manifest?.imageBytes !== record.imageBytes) return false;
-  const isOfBase = (pack: PackId): boolean => manifest.domain !== publicDomain && !manifest.secrets.has(pack);
+  const isOfBase = (pack: PackId): boolean => manifest.dedupScope !== publicScope && !manifest.secrets.has(pack);
   const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : cache.present(pack));
   return isAllPresent({ present }, manifest, rangeOf(manifest.imageBytes));
 }
@@ -153,7 +153,7 @@ async function askSeeders(
       const { state, reason, obstacle } = await swarm.askSeeder(seeder, request, { signal });
       if (state === 'signed' || state === 'working') return state;
       logger.info('a seeder does not take an offer', { image: key.ref, peer: seeder, reason });
-      states.add(obstacle === 'origin' ? 'unasked' : state);
+      states.add(obstacle === 'origin' ? 'notAsked' : state);
     } catch (error) {
       signal.throwIfAborted();
       logger.debug('a seeder did not answer an offer', { image: key.ref, peer: seeder, code: errorCode(error) });
@@ -161,7 +161,7 @@ async function askSeeders(
     }
   }
   if (states.size === 0) return 'unanswered';
-  if (states.has('unasked')) return 'unasked';
+  if (states.has('notAsked')) return 'notAsked';
   return states.has('refused') ? 'refused' : 'gone';
 }
 
@@ -179,7 +179,7 @@ async function takeSigned(
   try {
     const found = await findManifest(
       deps,
-      { ...key, ref: own.ref, domain: undefined },
+      { ...key, ref: own.ref, dedupScope: undefined },
       { searchMs: SEARCH_MS, signal },
     );
     if (!found) return false;

@@ -67,7 +67,7 @@ async function findRecords(catalog: ImageCatalog, what: string, { signal }: Abor
   const records: ImageRecord[] = [];
   if (isGroup(what)) {
     for await (const record of catalog.listRecords({ signal }))
-      if (what === 'all' || record.domain === what) records.push(asImage(record));
+      if (what === 'all' || record.dedupScope === what) records.push(asImage(record));
   } else {
     const ref = imageRef(what);
     for (const each of [ref, possibleRawImageRef(ref)].filter((one) => one !== undefined))

@@ -51,7 +51,7 @@ export const coreMetrics = {
   quarry_members: gauge('Hosts in the cluster, including this one.'),
   quarry_seeders: gauge('Seeders in the cluster, including this one.'),
   quarry_host_absent: gauge('On a seeder: 1 for each host that belongs to the cluster but is not connected.', 'host'),
-  quarry_host_passing: gauge(
+  quarry_host_passthrough: gauge(
     "On a seeder: 1 for each connected host that only passes Nova's requests on to Glance, by reason: gateway (the node does not serve Nova), cache (its disk fails).",
     'host',
     'reason',
@@ -59,7 +59,7 @@ export const coreMetrics = {
   quarry_is_tracker: gauge('1 if this host uses its own tracker, otherwise 0. A cluster that is not split has one.'),
   quarry_tracker_streams: gauge('Running streams that the tracker of this host has assigned.'),
   quarry_tracker_waiting_segments: gauge('Segments that hosts need, and for which this tracker has no free source.'),
-  quarry_tracker_set_aside_hosts: gauge('Hosts that this tracker does not use as sources for now.'),
+  quarry_tracker_suspended_hosts: gauge('Hosts that this tracker does not use as sources for now.'),
   quarry_tracker_origin_streams_total: counter('Streams from a seeder or Glance that this tracker has assigned.'),
   quarry_tracker_repeated_origin_streams_total: counter(
     'Those of these streams whose segment had left the store before. All ÷ (all − repeated) is the number of copies that leave it.',
@@ -81,11 +81,11 @@ export const coreMetrics = {
   quarry_shelved_recent_snapshots: gauge('Shelved snapshots that are at most `pins.recentMs` old.'),
   quarry_shelved_ready_recent_snapshots: gauge('Shelved snapshots that are recent and ready.'),
   quarry_shelved_unready_snapshots: gauge(
-    'Shelved snapshots that are not ready, by reason: copying, no-room, no-host, no-group, copies-off, hosts-away, read-before, seeder-refused, copy-failed, and old for all that are not recent.',
+    'Shelved snapshots that are not ready, by reason: replicating, no-capacity, no-host, no-group, replication-off, hosts-offline, already-read, seeder-refused, replication-failed, and old for all that are not recent.',
     'reason',
   ),
   quarry_shelved_missing_cache_bytes: gauge('Cache that the hosts lack in all for one copy of each recent snapshot.'),
-  quarry_shelved_unasked_read_bytes_total: counter(
+  quarry_shelved_background_read_bytes_total: counter(
     'Bytes of shelved snapshots that this seeder has read from the store while no download waited for them.',
   ),
   quarry_shelved_count_is_exact: gauge(
@@ -126,16 +126,16 @@ export const coreMetrics = {
     'Time in which at least one read of this host waited for the limit on reads from Glance.',
   ),
   quarry_disk_wait_seconds_total: counter('Time that streams spent on writing to the disk, summed over all streams.'),
-  quarry_seeder_leaving_unsafe_segments: gauge(
+  quarry_seeder_drain_pending_segments: gauge(
     'Segments that other hosts must copy before this seeder stops. 0 if it is not stopping.',
   ),
   quarry_sent_bytes_total: counter(
     'Bytes of chunks that were sent to other hosts, by encoding: plain, zstd.',
     'encoding',
   ),
-  quarry_sent_plain_bytes_total: counter('Uncompressed size of the chunks that were sent to other hosts.'),
+  quarry_sent_uncompressed_bytes_total: counter('Uncompressed size of the chunks that were sent to other hosts.'),
   quarry_received_bytes_total: counter('Bytes of chunks that were received from other hosts, by encoding.', 'encoding'),
-  quarry_received_plain_bytes_total: counter('Uncompressed size of the correct ones among these chunks.'),
+  quarry_received_uncompressed_bytes_total: counter('Uncompressed size of the correct ones among these chunks.'),
   quarry_rate_limit_bytes_per_second: gauge(
     'Limit of this host, by direction: sending, receiving. +Inf without a limit.',
     'direction',
@@ -165,7 +165,7 @@ export const coreMetrics = {
   quarry_origin_budget_granting_ratio: gauge(
     'Part of the limit that the tracker of this host may grant, from 0 to 1. 0 if this host uses another tracker.',
   ),
-  quarry_origin_budget_taken_bytes_total: counter(
+  quarry_origin_budget_used_bytes_total: counter(
     'Bytes that count against the limit: read from Glance, or sent by a seeder.',
   ),
   quarry_origin_egress_bytes_total: counter(
@@ -184,7 +184,7 @@ export const coreMetrics = {
     'served',
   ),
   quarry_gateway_first_byte_seconds: histogram('Time from a request for an image to its first byte.', 'served'),
-  quarry_gateway_troubles_total: counter(
+  quarry_gateway_read_problems_total: counter(
     'Image reads with a problem, by source and by the first error code or the reason why Glance had to answer.',
     'served',
     'reason',
@@ -196,9 +196,9 @@ export const coreMetrics = {
   ),
   quarry_gateway_uploaded_bytes_total: counter('Bytes of these uploads.'),
   quarry_trace_spans_lost_total: counter('Trace spans that the collector (tracing.endpoint) did not accept.'),
-  quarry_images_forgotten_total: counter(
+  quarry_images_deleted_total: counter(
     'Images that were deleted here, by reason: deleted (in the cluster), purged, expired (no seeder has renewed the lease), swept (no longer in Glance).',
-    'why',
+    'reason',
   ),
 };
 

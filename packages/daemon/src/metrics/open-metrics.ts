@@ -6,7 +6,7 @@ import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import type { HostOutage } from '../common/call-types.ts';
 import { countDroppedLines } from '../common/daemon-output.ts';
-import type { SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
+import type { SwarmStats, SwarmRates } from '../common/swarm-stats.ts';
 import { version } from '../version.ts';
 import type { MetricTable } from './core-metrics.ts';
 import { createMetrics } from './metrics.ts';
@@ -109,7 +109,7 @@ export function createStreamTally() {
 }
 
 /** Copies the counters of the swarm, the cache and the network into the metrics. */
-export function setFigures(
+export function setStats(
   metrics: Metrics,
   now: {
     readonly peer: PeerId;
@@ -120,7 +120,7 @@ export function setFigures(
     readonly bannedPeers: number;
     readonly usage: CacheUsage;
     readonly cacheMaxBytes: number;
-    readonly swarm: SwarmFigures;
+    readonly swarm: SwarmStats;
     readonly rates: SwarmRates;
   },
 ): void {
@@ -140,24 +140,24 @@ export function setFigures(
   metrics.set('quarry_rate_limit_bytes_per_second', rates.downloadBytesPerSecond, { direction: 'receiving' });
   metrics.set('quarry_origin_budget_bytes_per_second', swarm.quota?.limit.bytesPerSecond ?? Infinity);
   metrics.set('quarry_origin_budget_reads', swarm.quota?.limit.reads ?? Infinity);
-  metrics.set('quarry_origin_budget_taken_bytes_total', swarm.quota?.takenBytes ?? 0);
+  metrics.set('quarry_origin_budget_used_bytes_total', swarm.quota?.takenBytes ?? 0);
   metrics.set('quarry_origin_wait_seconds_total', swarm.originWaitMs / 1000);
   metrics.set('quarry_origin_egress_bytes_total', swarm.originEgressBytes);
-  if (role === 'seeder') metrics.set('quarry_seeder_leaving_unsafe_segments', swarm.leaving?.unsafeSegments ?? 0);
+  if (role === 'seeder') metrics.set('quarry_seeder_drain_pending_segments', swarm.leaving?.unsafeSegments ?? 0);
   setTransfer(metrics, swarm.transfer);
   setTracker(metrics, swarm, swarm.tracker?.peer === now.peer);
 }
 
 export function setOutages(metrics: Metrics, outages: readonly HostOutage[]): void {
   metrics.clear('quarry_host_absent');
-  metrics.clear('quarry_host_passing');
+  metrics.clear('quarry_host_passthrough');
   for (const { host, kind } of outages) {
     if (kind === 'absent-node' || kind === 'absent-seeder') metrics.set('quarry_host_absent', 1, { host });
-    else if (kind !== 'waiting') metrics.set('quarry_host_passing', 1, { host, reason: kind });
+    else if (kind !== 'waiting') metrics.set('quarry_host_passthrough', 1, { host, reason: kind });
   }
 }
 
-function setTransfer(metrics: Metrics, transfer: SwarmFigures['transfer']): void {
+function setTransfer(metrics: Metrics, transfer: SwarmStats['transfer']): void {
   metrics.set('quarry_bad_pieces_total', transfer.badPieces);
   metrics.set('quarry_streams', transfer.servedStreams, { direction: 'sending' });
   metrics.set('quarry_streams', transfer.receivedStreams, { direction: 'receiving' });
@@ -165,8 +165,8 @@ function setTransfer(metrics: Metrics, transfer: SwarmFigures['transfer']): void
     metrics.set('quarry_sent_bytes_total', transfer.sentByEncoding[encoding], { encoding });
     metrics.set('quarry_received_bytes_total', transfer.receivedByEncoding[encoding], { encoding });
   }
-  metrics.set('quarry_sent_plain_bytes_total', transfer.sentPlainBytes);
-  metrics.set('quarry_received_plain_bytes_total', transfer.receivedPlainBytes);
+  metrics.set('quarry_sent_uncompressed_bytes_total', transfer.sentPlainBytes);
+  metrics.set('quarry_received_uncompressed_bytes_total', transfer.receivedPlainBytes);
   for (const carrier of ['bulk', 'libp2p'] as const) {
     metrics.set('quarry_network_sent_bytes_total', transfer[carrier].sentBytes, { carrier });
     metrics.set('quarry_network_received_bytes_total', transfer[carrier].receivedBytes, { carrier });
@@ -178,11 +178,11 @@ function setTransfer(metrics: Metrics, transfer: SwarmFigures['transfer']): void
   metrics.set('quarry_cross_zone_received_bytes_total', transfer.crossZoneReceivedBytes);
 }
 
-function setTracker(metrics: Metrics, { scheduler, granting }: SwarmFigures, isTracker: boolean): void {
+function setTracker(metrics: Metrics, { scheduler, granting }: SwarmStats, isTracker: boolean): void {
   metrics.set('quarry_is_tracker', Number(isTracker));
   metrics.set('quarry_tracker_streams', scheduler.streams);
   metrics.set('quarry_tracker_waiting_segments', scheduler.waitingSegments);
-  metrics.set('quarry_tracker_set_aside_hosts', scheduler.setAside.length);
+  metrics.set('quarry_tracker_suspended_hosts', scheduler.setAside.length);
   metrics.set('quarry_tracker_origin_streams_total', scheduler.originStreams);
   metrics.set('quarry_tracker_repeated_origin_streams_total', scheduler.repeatedOriginStreams);
   metrics.set('quarry_tracker_origin_reads', granting.reads);

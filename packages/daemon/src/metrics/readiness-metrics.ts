@@ -14,7 +14,7 @@ export function setReadiness(metrics: Metrics, readiness: Readiness | undefined)
   metrics.set('quarry_shelved_recent_snapshots', summary.recentSnapshots);
   metrics.set('quarry_shelved_ready_recent_snapshots', summary.readyRecentSnapshots);
   metrics.set('quarry_shelved_missing_cache_bytes', summary.missingCacheBytes);
-  metrics.set('quarry_shelved_unasked_read_bytes_total', summary.unaskedReads.bytes);
+  metrics.set('quarry_shelved_background_read_bytes_total', summary.backgroundReads.bytes);
   for (const reason of unreadyReasons) {
     const snapshots = summary.reasons.find((found) => found.reason === reason)?.snapshots ?? 0;
     metrics.set('quarry_shelved_unready_snapshots', snapshots, { reason });

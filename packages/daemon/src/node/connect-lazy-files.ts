@@ -9,7 +9,7 @@ import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { removeStaleSocket, closeServer, http, listenOn } from '../control/sockets.ts';
 import { findSignedRawImage } from '../images/find-signed-raw-image.ts';
-import { readDiskRoom } from '../images/cache-budget.ts';
+import { readDiskSpace } from '../images/cache-budget.ts';
 import type { Core } from './node.ts';
 
 type Parts = Omit<Core, 'lazyFiles'>;
@@ -59,7 +59,7 @@ async function hostOf(parts: Parts): Promise<LazyFilesHost> {
       return () => closeServer(server);
     },
     async findFreeBytes(directory) {
-      const { freeBytes, totalBytes } = await readDiskRoom(directory);
+      const { freeBytes, totalBytes } = await readDiskSpace(directory);
       return Math.max(0, freeBytes - config.cache.minFree * totalBytes);
     },
     isDraining: () => operator.summary().isDraining,

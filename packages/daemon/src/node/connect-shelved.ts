@@ -1,8 +1,8 @@
 /** Connects what a seeder does for shelved snapshots: their pins on compute hosts, and the count of the ready ones. */
-import { deriveImageSecret, imageRef, publicDomain } from '@quarry/content';
+import { deriveImageSecret, imageRef, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { createReadiness, findGroupObstacle, isOnHosts, isShelvedName, ShelvedCopies } from '@quarry/pins';
+import { createReadiness, findGroupObstacle, isOnHosts, isShelvedName, ShelvedReplicas } from '@quarry/pins';
 import type { ChosenHost, Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
@@ -30,8 +30,8 @@ interface ShelvedParts {
 
 export interface Shelved {
   /** Begins the work. The watcher knows the images of the origin. */
-  start(watcher: Pick<Watcher, 'table' | 'summary' | 'unaskedReads'>): void;
-  /** See `ShelvedCopies.pinOffered`. */
+  start(watcher: Pick<Watcher, 'table' | 'summary' | 'backgroundReads'>): void;
+  /** See `ShelvedReplicas.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
   /** See `findGroupObstacle`. Each host may have a public image. */
   readonly findObstacle: (record: ImageRecord, chosen: ChosenHost) => string | undefined;
@@ -50,12 +50,12 @@ const offerSchema = v.object({
 
 const refusalSchema = v.object({
   image: textAs<ImageRef>(),
-  reason: v.picklist(['read-before', 'seeder-refused']),
+  reason: v.picklist(['already-read', 'seeder-refused']),
   detail: v.optional(v.string()),
 });
 
 /** No image has this key, so no host gets its secret. */
-const LOTTERY = { ref: imageRef('lottery'), imageBytes: 0, hash: undefined };
+const PLACEMENT_SEED = { ref: imageRef('lottery'), imageBytes: 0, hash: undefined };
 
 export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Promise<Shelved> {
   const { base, disk, operator, cluster, glance } = parts;
@@ -67,9 +67,9 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
   const logFailure = (error: unknown): void => base.logger.debug('a seeder did not take a report', { error });
   const report = (seeder: PeerId, name: string, content: object): void =>
     void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
-  const lotterySecret = glance && Buffer.from(await deriveImageSecret(disk.signer, LOTTERY)).toString('hex');
+  const placementSecret = glance && Buffer.from(await deriveImageSecret(disk.signer, PLACEMENT_SEED)).toString('hex');
   let isStarted = false;
-  let copies: ShelvedCopies | undefined;
+  let copies: ShelvedReplicas | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
   metrics.onScrape(async () => {
     if (isStarted) setReadiness(metrics, await readiness());
@@ -94,8 +94,8 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
           seeders: () => [self.peer, ...otherSeeders()],
           requestForms: (options) => requestForms({ clock: base.clock, swarm }, nodeIds(), options),
           hasWholeCopy: (image) => copies?.hasWholeCopy(image) === true,
-          explain: (image) => copies?.explain(image) ?? { reason: 'copies-off' },
-          unaskedReads: watcher.unaskedReads,
+          explain: (image) => copies?.explain(image) ?? { reason: 'replication-off' },
+          backgroundReads: watcher.backgroundReads,
           listedAtMs() {
             const { lastPass } = watcher.summary();
             return lastPass?.error === undefined ? lastPass?.atMs : undefined;
@@ -104,7 +104,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         lifecycle,
       );
       if (!glance) return;
-      copies = new ShelvedCopies({
+      copies = new ShelvedReplicas({
         ...facts,
         hostList,
         requestPins: parts.requestPins,
@@ -125,8 +125,8 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
           if (tracker?.isTrusted) report(tracker.peer, 'offer', offer);
         },
         reportRefusal: (refusal) => otherSeeders().forEach((seeder) => report(seeder, 'refusal', refusal)),
-        wantedCopies: () => parts.pinLimits.shelvedCopies,
-        secretOf: (image) => `${lotterySecret} ${image}`,
+        wantedReplicas: () => parts.pinLimits.shelvedReplicas,
+        secretOf: (image) => `${placementSecret} ${image}`,
         pinnedPart: MAX_PINNED_PART,
       });
       cluster.memberReports.provide('offer', (offer) => {
@@ -145,7 +145,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
     },
     pinOffered: async (host, key, options) => await copies?.pinOffered(host, key, options),
     findObstacle(record, chosen) {
-      if (record.domain === publicDomain) return undefined;
+      if (record.dedupScope === publicScope) return undefined;
       if (self.role !== 'seeder') return 'only a seeder can request such a pin. Run the command on a seeder';
       return findGroupObstacle(chosen, copies?.holdersOf(record) ?? [], hostList);
     },

@@ -1,4 +1,4 @@
-import { passingReasonOf } from '../common/warnings.ts';
+import { passthroughReasonOf } from '../common/warnings.ts';
 import type { HealthCheck } from '../control/control-server.ts';
 import type { Core } from './node.ts';
 
@@ -9,7 +9,7 @@ export function createHealthCheck({ base, operator, cluster, images }: Core): He
   const { swarm } = cluster;
   const findProblem = (): string | undefined => {
     if (operator.summary().isDraining) return 'this host is being drained';
-    if (passingReasonOf(base.warnings)) return "this host only passes Nova's requests on to Glance";
+    if (passthroughReasonOf(base.warnings)) return "this host only passes Nova's requests on to Glance";
     if (images.expectsPeers && swarm.members().length === 0) return 'no other host of the cluster is connected';
     if (swarm.dataFinding()?.problem === 'receives-nothing') return 'this host gets no data from other hosts';
     return undefined;

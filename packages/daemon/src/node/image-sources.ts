@@ -9,14 +9,14 @@ import type { ImageRef, Origin, SkippedItem } from '@quarry/content';
 import type { ScanDeps, ScanSource } from '@quarry/dedup';
 import { createCompute } from '@quarry/image';
 import {
-  authorityFileOf,
+  caFileOf,
   createDirectoryOrigin,
   createGlanceOrigin,
   createKeystoneTokens,
   readCredentials,
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
-import { createLifecycle, messageOf, readAuthorities, systemClock, systemRandom } from '@quarry/runtime';
+import { createLifecycle, messageOf, readCaCertificates, systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import type { SeedSource } from '@quarry/seeder/signing';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -40,9 +40,9 @@ function openKeystone(
 }
 
 /** Trusts the certificate authorities that the credentials name (`OS_CACERT`), where the configuration names none. */
-export function withAuthorities(config: Config): Config {
+export function withCaCertificates(config: Config): Config {
   const { credentialsFile } = config.origin;
-  const named = credentialsFile === '' ? undefined : authorityFileOf(credentialsFile, process.env);
+  const named = credentialsFile === '' ? undefined : caFileOf(credentialsFile, process.env);
   const caFile = config.origin.caFile || named || '';
   return { ...config, origin: { ...config.origin, caFile } };
 }
@@ -75,7 +75,7 @@ export function openOrigin(
       return { origin, glance: undefined };
     }
     case 'glance': {
-      checkAuthorities(config);
+      checkCaCertificates(config);
       const token = tokenFrom(config, openKeystone(config, lifecycle));
       const glance = closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, caFile }));
       return { origin: glance, glance, token };
@@ -96,7 +96,7 @@ export async function withImages<T>(
 ): Promise<T> {
   const lifecycle = createLifecycle();
   try {
-    const { origin } = openOrigin(withAuthorities(config).origin, lifecycle);
+    const { origin } = openOrigin(withCaCertificates(config).origin, lifecycle);
     // This work publishes nothing, so it may read the files of Glance.
     const sources = await imageSources(what, origin, { lifecycle, signal, skipped, guard: (opened) => opened });
     const compute = createCompute();
@@ -225,10 +225,10 @@ export function tokenFrom({ tokenFile }: Config['origin'], keystone?: KeystoneTo
 }
 
 /** @throws ConfigError CONFIG_UNREADABLE */
-function checkAuthorities({ caFile }: Config['origin']): void {
+function checkCaCertificates({ caFile }: Config['origin']): void {
   if (caFile === '') return;
   try {
-    readAuthorities(caFile);
+    readCaCertificates(caFile);
   } catch (cause) {
     throw new ConfigError(
       'CONFIG_UNREADABLE',

@@ -3,7 +3,7 @@ import type { PeerId } from '@quarry/content';
 import { peerOfPublicKey } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
-import { createMemberFigures, createMemberReports } from '../cluster/member-reports.ts';
+import { createMemberStats, createMemberReports } from '../cluster/member-reports.ts';
 import { openSwarm } from '../cluster/open-swarm.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { createRateRing } from '../cluster/transfer-rates.ts';
@@ -39,7 +39,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   const trouble = (): string | undefined => {
     const problem = swarm.dataFinding()?.problem;
     if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;
-    return swarm.members().length > 0 ? undefined : 'alone';
+    return swarm.members().length > 0 ? undefined : 'isolated';
   };
   const readThreads = createThreadReader();
   const pressure = createPressureLog(clock, () => ({ threads: readThreads(), budgetMs: swarm.originWaitMs() }));
@@ -99,7 +99,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   const known = knowHosts({ self, operator, swarm, network });
   const namesNow = known.hostNames;
   const memberReports = createMemberReports({ clock, trusts: trustsPeer });
-  const ownFigures = createMemberFigures({
+  const ownStats = createMemberStats({
     clock,
     cache,
     cacheMaxBytes: config.cache.maxBytes,
@@ -127,7 +127,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
     /** The running and the recent downloads of this host. */
     downloads,
     dailyTotals,
-    ownFigures,
+    ownStats,
     memberReports,
     metrics,
     /** Lets the heap grow for some seconds. */

@@ -67,11 +67,11 @@ function identityFileOf({ node }: Config): string {
 
 function notJoined(config: Config, role: Role): SwarmError {
   const path = role === 'node' ? hostKeyFileOf(config) : config.network.clusterKeyFile;
-  const remedy =
+  const fix =
     role === 'node'
       ? 'Run "quarry join --show" on a seeder, and "quarry join" on this host'
       : 'Restore it from your backup. Or run "quarry join --show --seeder" on another seeder, and "quarry join" here';
-  const message = `this host has not joined a cluster: there is no ${path}. ${remedy}`;
+  const message = `this host has not joined a cluster: there is no ${path}. ${fix}`;
   return new SwarmError('SWARM_BAD_IDENTITY', message, { details: { path } });
 }
 

@@ -22,8 +22,8 @@ import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { withoutOpenStackFiles, withoutRawImageNames } from '../images/openstack-files.ts';
 import { createRetiredPacks } from '../images/retired-packs.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
-import { createCacheBudget, readDiskRoom } from '../images/cache-budget.ts';
-import type { DiskRoom } from '../images/cache-budget.ts';
+import { createCacheBudget, readDiskSpace } from '../images/cache-budget.ts';
+import type { DiskSpace } from '../images/cache-budget.ts';
 import { createKeyRecorder } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { openOrigin, seedSources } from './image-sources.ts';
@@ -53,10 +53,10 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const { swarm, hostList } = cluster;
   const sources = openSources(base, cluster, lifecycle);
   const { glance, token } = sources;
-  const readRoom = (): Promise<DiskRoom> => readDiskRoom(disk.cacheDirectory);
-  const makeRoom = (allowedBytes: number): Promise<void> => pinning.pins.makeRoom(allowedBytes);
+  const readCapacity = (): Promise<DiskSpace> => readDiskSpace(disk.cacheDirectory);
+  const makeSpace = (allowedBytes: number): Promise<void> => pinning.pins.makeSpace(allowedBytes);
   const cacheBudget = createCacheBudget(
-    { ...base, cache: disk.cache, cacheLoss: disk.cacheLoss, metrics: cluster.metrics, readRoom, makeRoom },
+    { ...base, cache: disk.cache, cacheLoss: disk.cacheLoss, metrics: cluster.metrics, readCapacity, makeSpace },
     { ...config.cache, minFreeBytes: disk.reserveBytes },
   );
   lifecycle.onClose('the cache budget', () => cacheBudget.close());
@@ -118,7 +118,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     ...cluster.fileDeps,
     reads: swarm,
     originLimit: () => swarm.originLimit(),
-    hasRoom: async (imageBytes: number) => !disk.isCacheFailing() && cacheBudget.hasRoom(imageBytes),
+    hasSpace: async (imageBytes: number) => !disk.isCacheFailing() && cacheBudget.hasSpace(imageBytes),
   };
   return {
     ...pinning,
@@ -185,7 +185,7 @@ function isFromOneOf(publishers: readonly Uint8Array[], { publisher }: ImageReco
 /** Why this host has no peers. */
 function explainIsolation({ network }: Cluster, { config }: Base) {
   return {
-    whyAlone: (): string | undefined => {
+    isolationReason: (): string | undefined => {
       const [problem] = [...network.unreachable()].map((failed) => explainConnection(...failed));
       return problem && `${problem.message}. ${problem.advice}`;
     },

@@ -97,8 +97,8 @@ async function openRawImages(deps: SeederDeps, lifecycle: Lifecycle): Promise<Ra
       openDirectory,
       forget: (rawImage, which) => deps.imageLifecycle.forget(rawImage, 'swept', which),
       adoptRawImage: (rawImage, options) => adoptRawImage(adoptDepsOf(deps), rawImage, options),
-      withHosts: (domain, options) =>
-        withHosts({ clock: base.clock, cache: disk.cache, swarm: cluster.swarm }, domain, options),
+      withHosts: (dedupScope, options) =>
+        withHosts({ clock: base.clock, cache: disk.cache, swarm: cluster.swarm }, dedupScope, options),
       warnOfQemuImg: (message) => base.warnings.set(QEMU_IMG_TOPIC, message),
       arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
     },

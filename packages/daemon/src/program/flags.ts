@@ -1,6 +1,6 @@
 /** Options that commands share: settings, and the daemon to talk to. */
 import type { Command } from 'commander';
-import { configKeys, settingOf } from '../catalogue.ts';
+import { configKeys, settingOf } from '../catalogs.ts';
 import { collect } from '../cli/command-help.ts';
 import type { GivenSettings } from '../cli/feature-cli.ts';
 import { SettingOption } from '../cli/setting-option.ts';

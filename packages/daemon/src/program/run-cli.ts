@@ -1,6 +1,6 @@
 import { codesOf, isCodedError, messageOf, printableData, systemClock } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
-import { configKeys, settingCatalogue } from '../catalogue.ts';
+import { configKeys, settingCatalog } from '../catalogs.ts';
 import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
 import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
 import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
@@ -93,7 +93,7 @@ export function reportError(error: unknown, { isJson }: { readonly isJson: boole
 export function createCli(program: Command, context: CliContext): Cli {
   return {
     program,
-    catalogue: settingCatalogue,
+    catalogue: settingCatalog,
     run(command, action, { hasNoDaemon, hasAllSettings, settings = [] } = {}) {
       const keys = hasAllSettings ? configKeys : [...clientKeys, ...settings];
       if (!hasNoDaemon) addConfigFlags(command, keys, ['node.dataDirectory', ...settings]);

@@ -38,7 +38,7 @@ export async function startWithGateway(
   const { openGateway } = await import('../gateway/open-gateway.ts');
   const { credentialsFile } = config.origin;
   // the credentials may name the certificate authorities of Glance
-  const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withAuthorities(config);
+  const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withCaCertificates(config);
   const gateway = await openGateway(named, { clock: systemClock, logger, warnings }, { hasStandby });
   const waiting = createLifecycle();
   let problem: string | undefined;

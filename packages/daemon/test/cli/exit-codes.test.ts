@@ -17,7 +17,7 @@ describe('exit codes', () => {
     ['CONTENT_DIGEST_MISMATCH', 5],
     ['CACHE_LOCKED', 6],
     ['CACHE_DISK_FULL', 7],
-    ['LAZY_NO_ROOM', 7],
+    ['LAZY_NO_SPACE', 7],
     ['SWARM_OTHER_CLUSTER', 4],
     ['ENOSPC', 7],
     ['SOMETHING_ELSE', 1],

@@ -7,7 +7,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { createDataProbes } from '../../src/cluster/data-probes.ts';
 import { brokenHostLines } from '../../src/cluster/data-problems.ts';
 import type { QuarrySwarm } from '../../src/cluster/quarry-swarm.ts';
-import { unlessCutOff } from '../../src/cluster/unless-cut-off.ts';
+import { unlessPartitioned } from '../../src/cluster/unless-partitioned.ts';
 
 /** The result when `reader` requests a block from `source`. */
 type Links = (reader: string, source: string) => ProbeResult;
@@ -43,7 +43,7 @@ function startCluster(count: number, links: Links, zoneOf = (_host: string) => '
           state.seederProbes += Number(peer === 'h0');
           return state.links(self, peer);
         },
-        figures: () => ({ receivedPlainBytes: state.plainBytes(), receivedStreams: state.streams, fallbacks: 0 }),
+        stats: () => ({ receivedPlainBytes: state.plainBytes(), receivedStreams: state.streams, fallbacks: 0 }),
       },
       self: { peer: self, host: self, zone },
       hosts: () => others,
@@ -182,8 +182,8 @@ test('the list of broken hosts stays short', () => {
 test('a download does not wait for other hosts while this host gets nothing from them', async () => {
   let problem = 'receives-nothing';
   const inner = { dataFinding: () => ({ problem, hosts: ['h0'] }), fetch: async () => 'fetched' };
-  const { swarm } = unlessCutOff(inner as unknown as QuarrySwarm);
-  await expect(swarm.fetch([])).rejects.toMatchObject({ code: 'SWARM_CUT_OFF' });
+  const { swarm } = unlessPartitioned(inner as unknown as QuarrySwarm);
+  await expect(swarm.fetch([])).rejects.toMatchObject({ code: 'SWARM_PARTITIONED' });
   problem = 'sends-nothing';
   expect(await swarm.fetch([])).toBe('fetched');
 });

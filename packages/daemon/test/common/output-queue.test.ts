@@ -10,24 +10,24 @@ test('at any speed of the reader, each line arrives whole and in order, or is re
   const property = fc.asyncProperty(fc.array(step, { minLength: 20, maxLength: 30 }), async (steps) => {
     const clock = createVirtualClock();
     const parts: Buffer[] = [];
-    let roomBytes = 0;
+    let capacityBytes = 0;
     let reported = 0;
     const write = (bytes: Buffer): number => {
-      if (roomBytes === 0) throw Object.assign(new Error('full'), { code: 'EAGAIN' });
-      const part = bytes.subarray(0, roomBytes);
+      if (capacityBytes === 0) throw Object.assign(new Error('full'), { code: 'EAGAIN' });
+      const part = bytes.subarray(0, capacityBytes);
       parts.push(part);
-      roomBytes -= part.length;
+      capacityBytes -= part.length;
       return part.length;
     };
     const queue = createOutputQueue({ clock, write, onResumed: (lines) => (reported += lines) });
     const sent = steps.map(({ length, readBytes }, i) => {
       const line = `${i} ä`.padEnd(length, 'x');
-      roomBytes += readBytes;
+      capacityBytes += readBytes;
       queue.add(`${line}\n`);
       return line;
     });
     // The queue is bounded, so this is room for all of it.
-    roomBytes = MAX_QUEUED_LENGTH + 2 * MAX_LINE;
+    capacityBytes = MAX_QUEUED_LENGTH + 2 * MAX_LINE;
     await clock.advance(1000);
     const lines = Buffer.concat(parts).toString().trimEnd().split('\n');
     const numbers = lines.map((line) => sent.indexOf(line));

@@ -72,7 +72,7 @@ test('a change that cannot be written down is not made', async () => {
   const refused = log.record({ action: 'limits', who, what: {} }, async () => {
     isMade = true;
   });
-  await expect(refused).rejects.toMatchObject({ code: 'CONTROL_UNRECORDED' });
+  await expect(refused).rejects.toMatchObject({ code: 'CONTROL_AUDIT_FAILED' });
   expect(isMade).toBe(false);
   expect(log.failures).toBe(1);
   await rm(path, { recursive: true });
@@ -168,7 +168,7 @@ test('a file that hangs refuses changes and queries, occupies one thread, and do
     for (const call of calls) void call.catch(errorCode).then((outcome) => outcomes.push(outcome));
     void log.close().then(() => outcomes.push('closed'));
     await clock.advance(60_000);
-    expect(outcomes).toEqual(['closed', ...Array<string>(8).fill('RUNTIME_STALLED'), 'CONTROL_UNRECORDED']);
+    expect(outcomes).toEqual(['closed', ...Array<string>(8).fill('RUNTIME_STALLED'), 'CONTROL_AUDIT_FAILED']);
     expect(log.failures).toBe(1);
     expect(await readdir(directory)).toEqual(['audit.jsonl']);
   } finally {

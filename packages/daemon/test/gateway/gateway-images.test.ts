@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { domain, imageRef, signImageRecord } from '@quarry/content';
+import { dedupScope, imageRef, signImageRecord } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageReads, PackCache, Signer, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
@@ -12,7 +12,7 @@ import { createSigner } from '../support/signer.ts';
 const bytes = createSeededRandom(1).bytes(3 * 2 ** 20);
 const image: GlanceImage = {
   ref: imageRef('private'),
-  domain: domain('project:p1'),
+  dedupScope: dedupScope('project:p1'),
   baseImage: undefined,
   instance: undefined,
   name: 'private',
@@ -69,8 +69,8 @@ function service(
   const lie = async (): Promise<void> => {
     const signer = createSigner();
     const other = base.random.bytes(bytes.length);
-    const { ref, hash, domain: whose } = image;
-    const wrong = { ref: imageRef('other'), domain: whose, bytes: inBlocks(other) };
+    const { ref, hash, dedupScope: whose } = image;
+    const wrong = { ref: imageRef('other'), dedupScope: whose, bytes: inBlocks(other) };
     const { record } = await ingestImage({ ...disk, ...base, signer }, wrong);
     const { signature: _, publisher: __, ...fields } = record;
     await disk.catalog.putRecord(await signImageRecord({ ...fields, ref, hash }, signer));

@@ -28,7 +28,7 @@ test('images are evicted while other programs fill the disk, and a disk that sta
       logger: silentLogger,
       warnings,
       metrics: createMetrics(),
-      readRoom: async () => ({ ...disk }),
+      readCapacity: async () => ({ ...disk }),
       cache: {
         usage: () => ({ packs: 1, presentBytes: cachedBytes, cachedBytes, pinnedPacks: 0 }),
         evictable: () => [],
@@ -77,7 +77,7 @@ test.for([
   await cache.pin(ids.slice(0, 1), 'copy', { isWeak: true });
   cache.reference(ids.slice(2));
   const disk = { freeBytes: 900, totalBytes: 1000 };
-  const parts = { clock, cache, logger: silentLogger, metrics: createMetrics(), readRoom: async () => disk };
+  const parts = { clock, cache, logger: silentLogger, metrics: createMetrics(), readCapacity: async () => disk };
   const budget = createCacheBudget({ ...parts, warnings: createWarnings(parts) }, { ...limits, maxBytes: 20_000 });
   const kept = (): boolean[] => ids.map((id) => cache.present(id) !== undefined);
 

@@ -1,5 +1,5 @@
 // When a host deletes private images by itself. The seeder is real. The clock is virtual, and the network is in memory.
-import { asImage, domain, imageRef, publicDomain, signImageRecord } from '@quarry/content';
+import { asImage, dedupScope, imageRef, publicScope, signImageRecord } from '@quarry/content';
 import type { ImageKey, PeerId, Signer } from '@quarry/content';
 import { sampleManifest } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
@@ -23,10 +23,10 @@ const addressOf = (peer: string) => ({ peer: peer as PeerId, addresses: [] });
 async function createWorld() {
   const seeder = await startGlanceSeeder();
   const { glance, signer, trust } = seeder;
-  const facts = { day: 0, isInUse: false, isCutOff: false, seeders: ['seeder'] };
+  const facts = { day: 0, isInUse: false, isPartitioned: false, seeders: ['seeder'] };
   const clock = { ...seeder.clock, wallMs: () => seeder.clock.wallMs() + facts.day * DAY_MS };
   const networks = createMemoryNetworks(clock);
-  networks.isCut = () => facts.isCutOff;
+  networks.isCut = () => facts.isPartitioned;
   const serve = (name: string, role: 'seeder' | 'node', answer = seeder.watcher.answerLease): void => {
     const network = networks.add(name as PeerId, { role, name, zone: '' });
     if (answer) serveLeases({ network, signer, clock }, answer);
@@ -107,13 +107,13 @@ test('a new connection deletes what the host has missed, as soon as no unshelve 
 
 test.for([1, 5, 13])('without a seeder, private images go after 14 days with a restart every %i days', async (step) => {
   const { add, restart, left, catalog, clock, facts } = await createWorld();
-  const open = { ...sourceKey(9), domain: publicDomain, manifest: sampleManifest(1).id, publishedAtMs: 0 };
+  const open = { ...sourceKey(9), dedupScope: publicScope, manifest: sampleManifest(1).id, publishedAtMs: 0 };
   await catalog.putRecord(await signImageRecord(open, createSigner()));
   await add();
   await restart();
   await add(['rawImage']); // the host dies before it has saved a lease for this one
   await add(['image'], createSigner());
-  facts.isCutOff = true;
+  facts.isPartitioned = true;
   for (facts.day = step; facts.day < 14; facts.day += step) await restart();
   await restart();
   expect(await left()).toHaveLength(4);
@@ -127,15 +127,15 @@ test('after a jump of the clock a late seeder saves the images, and a jump back 
   await add();
   const offer = await add(['image'], createSigner());
   await restart();
-  Object.assign(facts, { day: 1000, isCutOff: true });
+  Object.assign(facts, { day: 1000, isPartitioned: true });
   const leases = await restart();
   leases.renewNow();
   await clock.advance(8 * MINUTE_MS);
-  facts.isCutOff = false;
+  facts.isPartitioned = false;
   leases.noteAccepted(offer);
   await clock.advance(30 * MINUTE_MS);
   expect(await left()).toHaveLength(2);
-  facts.isCutOff = true;
+  facts.isPartitioned = true;
   for (facts.day of [0, 15]) await clock.advance(30 * MINUTE_MS);
   expect(await left()).toEqual([]);
 });
@@ -171,7 +171,7 @@ test('a host without the secret learns nothing about an image, and costs Glance 
   const deleted = await world.add([]);
   const keys = [deleted, await world.add([]), sourceKey(9), { ...deleted, ref: imageRef('../x') }];
   world.glance.remove(deleted.ref);
-  const fields = { ...deleted, domain: domain('project:a'), manifest: sampleManifest(1).id, publishedAtMs: 0 };
+  const fields = { ...deleted, dedupScope: dedupScope('project:a'), manifest: sampleManifest(1).id, publishedAtMs: 0 };
   const { secret: forged } = await signImageRecord(fields, createSigner());
   const images = keys.flatMap((key) => [forged, undefined].map((secret) => ({ key, secret })));
   const answers = requestLeases(world, addressOf('seeder'), images, new AbortController());

@@ -36,7 +36,7 @@ async function start(fields: Record<string, unknown> = {}) {
     key,
     link,
     records,
-    shelve: async () => (await trueOffer(host, { ...key, domain: RED }, bytes)).record,
+    shelve: async () => (await trueOffer(host, { ...key, dedupScope: RED }, bytes)).record,
     /** Starts the daemon of the host. */
     run: async () => {
       const lifecycle = createLifecycle();
@@ -93,10 +93,10 @@ test.for([
   async ([fault, faultSeconds]) => {
     const { seeder, host, key, records, shelve, run, untilEnded } = await start({ image_type: 'snapshot' });
     const { glance } = seeder;
-    const { presenceOf, showRecord } = glance.api;
-    const { record } = await showRecord(key.ref);
+    const { presenceOf, showMetadata } = glance.api;
+    const { record } = await showMetadata(key.ref);
     const older = { record: { ...record, status: fault, imageBytes: undefined, hash: undefined }, image: undefined };
-    glance.api.showRecord = async () =>
+    glance.api.showMetadata = async () =>
       fault.startsWith('ORIGIN') ? Promise.reject(new CodedError(fault, fault)) : older;
     glance.api.presenceOf = async () => ({ kind: 'absent' });
     await run();
@@ -105,7 +105,7 @@ test.for([
       await host.clock.advance(1000);
       await seeder.clock.advance(1000);
     }
-    Object.assign(glance.api, { presenceOf, showRecord });
+    Object.assign(glance.api, { presenceOf, showMetadata });
     await seeder.watcher.passNow();
     await seeder.clock.advance(5000);
     await idle(seeder.watcher);

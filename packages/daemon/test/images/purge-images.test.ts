@@ -1,5 +1,5 @@
 // Purge lists and deletes all copies of an image, also if it was cut in two ways or read twice.
-import { domain, imageRef } from '@quarry/content';
+import { dedupScope, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { ingestImage, removeImage, removeUnnamedPacks } from '@quarry/image';
@@ -30,7 +30,7 @@ function node() {
       const source = (async function* () {
         yield bytes.slice();
       })();
-      const image = { ref, domain: domain('project:p1'), bytes: source, hash: 'sha256' as const };
+      const image = { ref, dedupScope: dedupScope('project:p1'), bytes: source, hash: 'sha256' as const };
       await ingestImage({ cache, catalog, signer, clock, logger: silentLogger }, image);
       await clock.advance(1);
     },

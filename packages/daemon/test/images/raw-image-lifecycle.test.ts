@@ -1,5 +1,5 @@
 // For operators and for deletions, a raw image is a part of its image.
-import { isOfImage, domain, rawImageRef, imageRef } from '@quarry/content';
+import { isOfImage, dedupScope, rawImageRef, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, ManifestId, Origin } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
@@ -99,7 +99,7 @@ test('no file and no upload gets the name of a raw image', async () => {
   const refusal = { code: 'CONTENT_BAD_NAME' };
   for (const name of names.slice(1)) {
     await expect(origin.describe(name)).rejects.toMatchObject(refusal);
-    const upload = { ref: name, domain: domain('public'), bytes: (async function* () {})() };
+    const upload = { ref: name, dedupScope: dedupScope('public'), bytes: (async function* () {})() };
     await expect(ingestImage(await hostWith([]), upload)).rejects.toMatchObject(refusal);
   }
 });

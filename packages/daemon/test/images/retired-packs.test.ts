@@ -2,7 +2,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { domain } from '@quarry/content';
+import { dedupScope } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { removeUnnamedPacks } from '@quarry/image';
@@ -12,7 +12,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { createRetiredPacks, RETIRED_MS } from '../../src/images/retired-packs.ts';
 
 const retired = samplePack({ seed: 1, chunkCount: 4 });
-const secret = samplePack({ seed: 2, chunkCount: 4, domain: domain('project:a') });
+const secret = samplePack({ seed: 2, chunkCount: 4, dedupScope: dedupScope('project:a') });
 
 test('a seeder keeps only the public descriptors, until no host has had their chunks for a week', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-retired-'));

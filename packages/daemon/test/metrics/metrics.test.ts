@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { metricCatalogue } from '../../src/catalogue.ts';
+import { metricCatalog } from '../../src/catalogs.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 
 describe('metrics', () => {
   test('have the names that Prometheus wants: what only grows ends in _total, nothing else does', () => {
-    for (const [name, spec] of Object.entries(metricCatalogue)) {
+    for (const [name, spec] of Object.entries(metricCatalog)) {
       expect(name).toMatch(/^(quarry|process)_[a-z_]+$/);
       expect(name.endsWith('_total'), name).toBe(spec.type === 'counter');
     }

@@ -5,10 +5,10 @@ import { createHeapGrowth } from '../../src/node/heap-growth.ts';
 function create(execArgv = ['--max-semi-space-size=1', '--optimize-for-size']) {
   const clock = createVirtualClock();
   const flags: string[] = [];
-  const room = createHeapGrowth({ clock }, { execArgv, setFlags: (flag) => flags.push(flag) });
+  const space = createHeapGrowth({ clock }, { execArgv, setFlags: (flag) => flags.push(flag) });
   return {
     clock,
-    piece: room,
+    piece: space,
     /** Those that were set since the last look. */
     take: () => flags.splice(0),
   };

@@ -15,7 +15,7 @@ export function createFetchDeps(seeders: readonly TestNode[]): FetchRoutesDeps &
     downloads: createDownloadTable(node),
     peers: () => seeders.length,
     expectsPeers: false,
-    whyAlone: () => undefined,
+    isolationReason: () => undefined,
     isRefused: () => false,
     findImage: async (text) => imageRef(text),
     nameOf: (image) => image,

@@ -24,6 +24,6 @@ export function readinessOf(forecasts: readonly SnapshotForecast[]): Readiness {
     storeBytes: forecasts.reduce((sum, { storeBytes }) => sum + storeBytes, 0),
     caveat: undefined,
     forecasts,
-    unaskedReads: { bytes: 0, bytesPerSecond: 0 },
+    backgroundReads: { bytes: 0, bytesPerSecond: 0 },
   };
 }

@@ -1,7 +1,7 @@
 import { createCipheriv } from 'node:crypto';
 import { lstat, mkdir, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
-import { domain, imageRef, publicDomain } from '@quarry/content';
+import { dedupScope, imageRef, publicScope } from '@quarry/content';
 import type { ImageRecord, Manifest } from '@quarry/content';
 import { type ImageFile, openImageFile } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
@@ -39,7 +39,11 @@ export async function publishRawImage(
     return number === 0 ? zeros : bytes;
   };
   const bytes = Buffer.concat(chunks.map(chunkOf));
-  const source = { ref: imageRef(name), domain: project ? domain(project) : publicDomain, bytes: streamOf(bytes) };
+  const source = {
+    ref: imageRef(name),
+    dedupScope: project ? dedupScope(project) : publicScope,
+    bytes: streamOf(bytes),
+  };
   const { record, manifest } = await ingestImage(seeder, { ...source, imageBytes: bytes.length });
   return { record, manifest, bytes };
 }

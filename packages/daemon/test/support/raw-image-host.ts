@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { domain, rawImageRef, imageRef } from '@quarry/content';
+import { dedupScope, rawImageRef, imageRef } from '@quarry/content';
 import type { ImageCatalog, ImageKey, PackCache, Signer } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import type { IngestResult } from '@quarry/image';
@@ -33,5 +33,8 @@ export function publish(host: RawImageHost, n: number, what: 'image' | 'rawImage
   }
   const source =
     what === 'rawImage' ? { ref: rawImageRef(key.ref), rawImageOf: key } : { ref: key.ref, expectedHash: key.hash };
-  return ingestImage({ ...host, logger: silentLogger }, { ...source, domain: domain('project:a'), bytes: bytes() });
+  return ingestImage(
+    { ...host, logger: silentLogger },
+    { ...source, dedupScope: dedupScope('project:a'), bytes: bytes() },
+  );
 }

@@ -1,4 +1,4 @@
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type { Origin, OriginImage } from '@quarry/content';
 import { digestImage, openSparse } from '@quarry/image';
 import type { Compute, DigestedBatch } from '@quarry/image';
@@ -49,14 +49,17 @@ export async function scanImages(
   const { clock, random, compute } = deps;
   const { sample = 1, maxChunks = MAX_CHUNKS, concurrent = CONCURRENT } = options;
   const chosen = shuffled(sources, random).slice(0, Math.ceil(sources.length * sample));
-  const domains = new Map<string, number>([[publicDomain, 0]]);
-  const domainOf = chosen.map(({ image }) => {
-    const name = image.domain ?? publicDomain;
-    return domains.get(name) ?? domains.set(name, domains.size).size - 1;
+  const scopes = new Map<string, number>([[publicScope, 0]]);
+  const dedupScopeOf = chosen.map(({ image }) => {
+    const name = image.dedupScope ?? publicScope;
+    return scopes.get(name) ?? scopes.set(name, scopes.size).size - 1;
   });
-  const table = createDigestTable(maxChunks, (image) => domainOf[image] ?? 0);
+  const table = createDigestTable(maxChunks, (image) => dedupScopeOf[image] ?? 0);
   const tally = createScanTally(table, {
-    images: chosen.map(({ image }, i) => ({ image, domain: [...domains.keys()][domainOf[i] ?? 0] ?? publicDomain })),
+    images: chosen.map(({ image }, i) => ({
+      image,
+      dedupScope: [...scopes.keys()][dedupScopeOf[i] ?? 0] ?? publicScope,
+    })),
     all: sources.map(({ image }) => image),
   });
   const limit = createRateLimit(clock, options.bytesPerSecond ?? Infinity);
@@ -76,7 +79,7 @@ export async function scanImages(
       const { bytes: unlimited, skipped } = await openSparse(origin, image, { signal, pool });
       const bytes = throttled(unlimited, limit, signal);
       const source = { ref: image.ref, bytes, pool, imageBytes: image.imageBytes };
-      const { cutter } = await digestImage(
+      const { chunker } = await digestImage(
         { compute },
         source,
         async (batch) => {
@@ -90,7 +93,7 @@ export async function scanImages(
         found.zeroBytes += length;
         readBytes += length;
       }
-      tally.add(number, { ...found, cutter, list });
+      tally.add(number, { ...found, chunker, list });
     } catch (error) {
       if (signal.aborted) return;
       firstError ??= error;

@@ -28,13 +28,13 @@ export interface ScanReport {
   readonly behindBordersBytes: number;
   /** Sampling interval: one in n chunks is counted, chosen by its digest. */
   readonly keptOneIn: number;
-  readonly domains: readonly DomainReport[];
+  readonly scopes: readonly ScopeReport[];
   readonly failures: readonly ScanFailure[];
   readonly seconds: number;
 }
 
-interface DomainReport {
-  readonly domain: string;
+interface ScopeReport {
+  readonly dedupScope: string;
   readonly images: number;
   readonly imageBytes: number;
   readonly zeroBytes: number;
@@ -45,7 +45,7 @@ interface DomainReport {
 interface Tallied {
   readonly zeroBytes: number;
   readonly chunks: number;
-  readonly cutter: string;
+  readonly chunker: string;
   /** Size of each chunk, by digest. */
   readonly list: ReadonlyMap<number, number>;
 }
@@ -54,7 +54,7 @@ interface Tallied {
 export function createScanTally(
   table: DigestTable,
   options: {
-    readonly images: readonly { readonly image: OriginImage; readonly domain: string }[];
+    readonly images: readonly { readonly image: OriginImage; readonly dedupScope: string }[];
     readonly all: readonly OriginImage[];
   },
 ) {
@@ -62,7 +62,7 @@ export function createScanTally(
   let chunks = 0;
   let fixedImages = 0;
   const imageOf = (number: number): OriginImage => (options.images[number] as { image: OriginImage }).image;
-  const domainOf = (number: number): string => options.images[number]?.domain ?? '';
+  const dedupScopeOf = (number: number): string => options.images[number]?.dedupScope ?? '';
 
   return {
     get images(): number {
@@ -72,7 +72,7 @@ export function createScanTally(
       const { list, zeroBytes } = found;
       for (const [digest, bytes] of list) table.add(digest, bytes, number);
       chunks += found.chunks;
-      if (found.cutter === 'fixed-64k') fixedImages += 1;
+      if (found.chunker === 'fixed-64k') fixedImages += 1;
       read.push({ number, zeroBytes });
     },
     finish({
@@ -94,7 +94,7 @@ export function createScanTally(
         unique += bytes;
         squares += bytes ** 2;
         if (isBehindBorder) borders += bytes;
-        uniqueOf.set(domainOf(image), (uniqueOf.get(domainOf(image)) ?? 0) + bytes * stands);
+        uniqueOf.set(dedupScopeOf(image), (uniqueOf.get(dedupScopeOf(image)) ?? 0) + bytes * stands);
         if (images === 1) ownBytes.set(image, (ownBytes.get(image) ?? 0) + bytes * stands);
       }
       const own = read.map(({ number }) => ownBytes.get(number) ?? 0);
@@ -112,7 +112,7 @@ export function createScanTally(
         allUniqueBytes: { least: unique * stands, most: unique * stands + mostOfOthers(own, options.all.length) },
         behindBordersBytes: borders * stands,
         keptOneIn: stands,
-        domains: domainReports(read, imageOf, domainOf, uniqueOf),
+        scopes: scopeReports(read, imageOf, dedupScopeOf, uniqueOf),
         failures,
         seconds,
       };
@@ -133,22 +133,22 @@ function mostOfOthers(own: readonly number[], all: number): number {
   return others * (mean + 1.96 * Math.sqrt((variance / own.length) * (1 - own.length / all)));
 }
 
-function domainReports(
+function scopeReports(
   read: readonly { readonly number: number; readonly zeroBytes: number }[],
   imageOf: (number: number) => OriginImage,
-  domainOf: (number: number) => string,
+  dedupScopeOf: (number: number) => string,
   uniqueOf: ReadonlyMap<string, number>,
-): DomainReport[] {
-  const domains = new Map<string, { images: number; imageBytes: number; zeroBytes: number }>();
+): ScopeReport[] {
+  const scopes = new Map<string, { images: number; imageBytes: number; zeroBytes: number }>();
   for (const { number, zeroBytes } of read) {
-    const sums = domains.get(domainOf(number)) ?? { images: 0, imageBytes: 0, zeroBytes: 0 };
+    const sums = scopes.get(dedupScopeOf(number)) ?? { images: 0, imageBytes: 0, zeroBytes: 0 };
     sums.images += 1;
     sums.imageBytes += imageOf(number).imageBytes;
     sums.zeroBytes += zeroBytes;
-    domains.set(domainOf(number), sums);
+    scopes.set(dedupScopeOf(number), sums);
   }
-  return [...domains]
-    .map(([domain, sums]) => ({ domain, ...sums, uniqueBytes: uniqueOf.get(domain) ?? 0 }))
+  return [...scopes]
+    .map(([dedupScope, sums]) => ({ dedupScope, ...sums, uniqueBytes: uniqueOf.get(dedupScope) ?? 0 }))
     .toSorted((a, b) => b.imageBytes - a.imageBytes);
 }
 
@@ -164,7 +164,7 @@ interface TableEntry {
 
 /** A domain that has a chunk. */
 interface Holder {
-  readonly domain: number;
+  readonly dedupScope: number;
   readonly image: number;
   last: number;
   images: number;
@@ -180,10 +180,10 @@ export type DigestTable = ReturnType<typeof createDigestTable>;
  * The chunks that a scan has seen. When there are too many, the table keeps only half of the digests, chosen by their
  * last bits, then a quarter, and so on. Every occurrence of a kept chunk is counted, so figures times 2^level are
  * unbiased. A chunk counts once for each private image that has it, as in the cache, unless it is public.
- * `domainOf` returns a small number for the domain of an image. 0 is the public domain. A chunk counts once towards
+ * `dedupScopeOf` returns a small number for the domain of an image. 0 is the public domain. A chunk counts once towards
  * `maxChunks` for each domain that has it.
  */
-export function createDigestTable(maxChunks: number, domainOf: (image: number) => number) {
+export function createDigestTable(maxChunks: number, dedupScopeOf: (image: number) => number) {
   const chunks = new Map<number, Holder & { readonly bytes: number }>();
   let holderCount = 0;
   let level = 0;
@@ -202,18 +202,18 @@ export function createDigestTable(maxChunks: number, domainOf: (image: number) =
     /** Adds a chunk of an image. All chunks of an image are added before those of the next. */
     add(digest: number, bytes: number, image: number): void {
       if (!keeps(digest)) return;
-      const domain = domainOf(image);
+      const dedupScope = dedupScopeOf(image);
       const first = chunks.get(digest);
       let holder: Holder | undefined = first;
-      while (holder && holder.domain !== domain) holder = holder.next;
+      while (holder && holder.dedupScope !== dedupScope) holder = holder.next;
       if (holder) {
         if (holder.last !== image) holder.images += 1;
         holder.last = image;
         return;
       }
       holderCount += 1;
-      if (first) first.next = { domain, image, last: image, images: 1, next: first.next };
-      else chunks.set(digest, { bytes, domain, image, last: image, images: 1, next: undefined });
+      if (first) first.next = { dedupScope, image, last: image, images: 1, next: first.next };
+      else chunks.set(digest, { bytes, dedupScope, image, last: image, images: 1, next: undefined });
       while (holderCount > maxChunks) raise();
     },
     /** Keeps half as many from now on. */
@@ -227,7 +227,7 @@ export function createDigestTable(maxChunks: number, domainOf: (image: number) =
       for (const first of chunks.values()) {
         const holders: Holder[] = [];
         for (let holder: Holder | undefined = first; holder; holder = holder.next) holders.push(holder);
-        const shared = holders.find(({ domain }) => domain === PUBLIC);
+        const shared = holders.find(({ dedupScope }) => dedupScope === PUBLIC);
         const images = holders.reduce((sum, holder) => sum + holder.images, 0);
         if (shared) yield { bytes: first.bytes, image: shared.image, images, isBehindBorder: false };
         for (const each of shared ? [] : holders) {

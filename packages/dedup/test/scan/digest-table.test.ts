@@ -5,12 +5,12 @@ import { createDigestTable } from '../../src/scan/scan-tally.ts';
 import type { DigestTable } from '../../src/scan/scan-tally.ts';
 
 interface Image {
-  readonly domain: number;
+  readonly dedupScope: number;
   readonly chunks: readonly number[];
 }
 
 /** Few chunks, so that images and projects meet; chunk number n has n + 1 bytes. */
-const images = fc.array(fc.record({ domain: fc.nat(3), chunks: fc.array(fc.nat(15), { maxLength: 12 }) }), {
+const images = fc.array(fc.record({ dedupScope: fc.nat(3), chunks: fc.array(fc.nat(15), { maxLength: 12 }) }), {
   maxLength: 8,
 });
 
@@ -22,7 +22,7 @@ function addAll(table: DigestTable, store: readonly Image[]): void {
  * The rule, computed slowly: content of a public image may be shared with all, other content with no image.
  */
 function cachedBy(store: readonly Image[]): string[] {
-  const publicChunks = new Set(store.flatMap(({ domain, chunks }) => (domain === 0 ? chunks : [])));
+  const publicChunks = new Set(store.flatMap(({ dedupScope, chunks }) => (dedupScope === 0 ? chunks : [])));
   const holders = new Map<string, Set<number>>();
   for (const [number, { chunks }] of store.entries()) {
     for (const chunk of chunks) {
@@ -37,7 +37,7 @@ describe('the table of digests', () => {
   test('has a public chunk once and any other once for each image, whatever the order of images, and counts who has it', () => {
     fc.assert(
       fc.property(images, (store) => {
-        const table = createDigestTable(1000, (i) => store[i]?.domain ?? 0);
+        const table = createDigestTable(1000, (i) => store[i]?.dedupScope ?? 0);
         addAll(table, store);
         const found = [...table.entries()].map((entry) => `${entry.bytes} bytes in ${entry.images}`);
         expect(found.toSorted()).toEqual(cachedBy(store));
@@ -47,12 +47,12 @@ describe('the table of digests', () => {
 
   test('tells what the border between projects costs', () => {
     const store = [
-      { domain: 1, chunks: [5, 6] },
-      { domain: 2, chunks: [5, 7] },
-      { domain: 3, chunks: [5, 8] },
-      { domain: 0, chunks: [7] },
+      { dedupScope: 1, chunks: [5, 6] },
+      { dedupScope: 2, chunks: [5, 7] },
+      { dedupScope: 3, chunks: [5, 8] },
+      { dedupScope: 0, chunks: [7] },
     ];
-    const table = createDigestTable(1000, (i) => store[i]?.domain ?? 0);
+    const table = createDigestTable(1000, (i) => store[i]?.dedupScope ?? 0);
     addAll(table, store);
     const behind = [...table.entries()].filter(({ isBehindBorder }) => isBehindBorder);
     expect(behind.map(({ bytes }) => bytes)).toEqual([6, 6]);

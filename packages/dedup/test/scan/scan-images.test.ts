@@ -1,8 +1,8 @@
 import { copyFile, mkdir, mkdtemp, rm, truncate } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { domain, publicDomain } from '@quarry/content';
-import type { Domain } from '@quarry/content';
+import { dedupScope, publicScope } from '@quarry/content';
+import type { DedupScope } from '@quarry/content';
 import { createCompute } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
@@ -24,11 +24,11 @@ afterAll(async () => {
   await rm(dir, { recursive: true });
 });
 
-async function sourcesOf(directory: string, domains: Readonly<Record<string, Domain>> = {}): Promise<ScanSource[]> {
+async function sourcesOf(directory: string, scopes: Readonly<Record<string, DedupScope>> = {}): Promise<ScanSource[]> {
   const origin = createDirectoryOrigin({ clock: systemClock }, { directory });
   const sources: ScanSource[] = [];
   for await (const image of origin.list())
-    sources.push({ origin, image: { ...image, domain: domains[image.ref] ?? publicDomain } });
+    sources.push({ origin, image: { ...image, dedupScope: scopes[image.ref] ?? publicScope } });
   return sources;
 }
 
@@ -48,7 +48,7 @@ describe('a scan', () => {
   });
 
   test('shares nothing between two projects, and says what that costs', async () => {
-    const [a, b] = [domain('project:a'), domain('project:b')];
+    const [a, b] = [dedupScope('project:a'), dedupScope('project:b')];
     const store = join(dir, 'two');
     await mkdir(store);
     for (const name of ['vm-a', 'vm-b']) await copyFile(join(dir, 'store', 'base.qcow2'), join(store, name));

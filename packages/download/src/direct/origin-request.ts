@@ -1,7 +1,7 @@
 import type { OriginImage } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { CodedError, formatDuration, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
-import type { DownloadNumbers } from '../options.ts';
+import type { DownloadTuning } from '../options.ts';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { differs } from './verified-steps.ts';
 
@@ -9,7 +9,7 @@ export interface OriginRequestDeps {
   readonly reader: LimitedOrigin;
   readonly image: OriginImage;
   readonly clock: Clock;
-  readonly numbers: Pick<DownloadNumbers, 'originStallMs' | 'cutMs'>;
+  readonly tuning: Pick<DownloadTuning, 'originStallMs' | 'idleTimeoutMs'>;
   /** Called with the number of further bytes received, including those that are skipped. */
   readonly onBytes: (bytes: number) => void;
 }
@@ -64,7 +64,7 @@ export class OriginRequest {
   /**
    * Returns a copy of bytes at or after `position`, and drops those before them. An aborted read loses nothing. Any
    * other error closes the request.
-   * @throws ImageError IMAGE_ORIGIN_DIFFERS; ORIGIN_STALLED; the origin's errors; the signal's reason
+   * @throws ImageError IMAGE_ORIGIN_MISMATCH; ORIGIN_STALLED; the origin's errors; the signal's reason
    */
   async read({ from, to }: ImageRange, { signal }: Abortable): Promise<Uint8Array> {
     this.#readers += 1;
@@ -148,10 +148,10 @@ export class OriginRequest {
   }
 
   #watchStall(): void {
-    const { clock, numbers, image } = this.#deps;
+    const { clock, tuning, image } = this.#deps;
     this.#cancelStall();
     if (this.isQueued || this.isClosed) return;
-    const stallMs = this.answerMs === undefined ? numbers.cutMs : numbers.originStallMs;
+    const stallMs = this.answerMs === undefined ? tuning.idleTimeoutMs : tuning.originStallMs;
     this.#cancelStall = clock.after(stallMs, () => {
       const message = `Glance has sent nothing of image ${image.ref} for ${formatDuration(stallMs)}`;
       this.close(new CodedError('ORIGIN_STALLED', message, { canRetry: true }));

@@ -4,7 +4,7 @@ import type { ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/imag
 
 /**
  * Yields each step with its bytes. Checks the runs of zeros, but not the chunks.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `open`
  */
 export async function* gatheredSteps(
   steps: readonly ImageStep[],
@@ -38,7 +38,7 @@ export async function* gatheredSteps(
   }
 }
 
-/** `bytes` are those of the part's step. @throws ImageError IMAGE_ORIGIN_DIFFERS */
+/** `bytes` are those of the part's step. @throws ImageError IMAGE_ORIGIN_MISMATCH */
 export function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes: Uint8Array): VerifiedPiece[] {
   const { chunksPerPiece, offsets } = descriptor;
   const start = (offsets[firstChunk] ?? 0) - at;
@@ -64,5 +64,5 @@ function isZero(bytes: Uint8Array): boolean {
 
 export function differs(details: Readonly<Record<string, unknown>>, cause?: unknown): ImageError {
   const message = 'the image in Glance does not match its manifest: the image changed, or the manifest is wrong';
-  return new ImageError('IMAGE_ORIGIN_DIFFERS', message, { details, cause });
+  return new ImageError('IMAGE_ORIGIN_MISMATCH', message, { details, cause });
 }

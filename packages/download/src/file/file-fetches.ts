@@ -1,5 +1,5 @@
 /** The fetches of one `ImageFile`. */
-import { asImage, publicDomain } from '@quarry/content';
+import { asImage, publicScope } from '@quarry/content';
 import type { FetchPriority, PackId } from '@quarry/content';
 import { rangeNeeds, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
@@ -55,7 +55,8 @@ export function createFileFetches(
         origin,
         onNoSource() {
           // A seeder would read the bytes again that the origin sends to this host.
-          if (!pass || (record.domain === publicDomain && pass.receivedBytes === 0)) deps.swarm.reportNoSource(record);
+          if (!pass || (record.dedupScope === publicScope && pass.receivedBytes === 0))
+            deps.swarm.reportNoSource(record);
         },
         onCounts(counts) {
           counted.update(counts.bytesBySource, isLong ? missingBytesOf(counts) : undefined);

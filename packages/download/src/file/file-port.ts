@@ -3,7 +3,7 @@ import type { Swarm } from '@quarry/content';
 import type { BlockReaderDeps, FileBatch, ImageRange } from '@quarry/image';
 import type { AbortOptions, Clock, Random } from '@quarry/runtime';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
-import type { DownloadNumbers } from '../options.ts';
+import type { DownloadTuning } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
 import type { OriginPass } from './origin-pass.ts';
 import type { ChunkCounts } from './run-fetch.ts';
@@ -18,7 +18,7 @@ import type { ChunkCounts } from './run-fetch.ts';
  * - No pack of the file is evicted before `close`.
  * - If the image is deleted, the chunks that have arrived stay readable. Only pinned packs get further chunks.
  *
- * Ranges must lie inside the file. Each call can reject with ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST,
+ * Ranges must lie inside the file. Each call can reject with ImageError IMAGE_UNKNOWN_LAYOUT, IMAGE_BAD_MANIFEST,
  * IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_NO_SPACE or IMAGE_CACHE_FAILED, with the errors of `Swarm.fetch`, and
  * with the signal's reason. The file can be used after an error.
  */
@@ -75,7 +75,7 @@ interface FileOrigin {
   /** The origin's description of the file. */
   readonly image: OriginImage;
   /** Default: `downloadDefaults`. */
-  readonly numbers?: Pick<DownloadNumbers, 'originStallMs' | 'cutMs'>;
+  readonly tuning?: Pick<DownloadTuning, 'originStallMs' | 'idleTimeoutMs'>;
 }
 
 export interface ImageFileOptions {

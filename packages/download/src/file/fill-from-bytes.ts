@@ -11,7 +11,7 @@ interface RawFile {
 /**
  * Like `fillFromCopy`, but through memory. That suits short ranges: it starts no thread, and interrupts no stream that
  * brings other chunks of the same pieces.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `copy`, of `ImageFile.describe` and of the cache
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `copy`, of `ImageFile.describe` and of the cache
  */
 export async function fillFromBytes(
   { cache }: { readonly cache: PackCache },

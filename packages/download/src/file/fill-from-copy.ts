@@ -21,7 +21,7 @@ interface PlacedChunk {
 /**
  * Caches the missing chunks of these ranges from a raw file of this host that has them at the same offsets. They are
  * compared with their digests, and then cloned or copied. No byte passes this thread.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of the copy, of `ImageFile.describe` and of the cache;
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of the copy, of `ImageFile.describe` and of the cache;
  * TypeError if the cache has no files
  */
 export async function fillFromCopy(
@@ -58,7 +58,7 @@ export async function fillFromCopy(
         await cacheChunks({ chunkFiles, copier, isStillRight }, descriptor, sources, { signal });
       if (differing === undefined) continue;
       const message = `the copy on this host differs from the image at byte ${sources.get(differing)?.position}`;
-      throw new ImageError('IMAGE_ORIGIN_DIFFERS', message);
+      throw new ImageError('IMAGE_ORIGIN_MISMATCH', message);
     }
 }
 

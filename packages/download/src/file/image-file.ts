@@ -57,7 +57,7 @@ class OpenFile implements ImageFile {
     this.#deps = deps;
     this.#options = options;
     this.#packs = createFilePacks(deps, this, options, this.#closing);
-    this.originPass = options.origin && new OriginPass({ cache, clock, numbers: downloadDefaults, ...options.origin });
+    this.originPass = options.origin && new OriginPass({ cache, clock, tuning: downloadDefaults, ...options.origin });
     this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, this.originPass);
     this.#reference = cache.reference(manifest.packs, { mayUseReserve: options.cacheFile?.directory !== undefined });
     this.#buffers = createBuffers(deps);

@@ -9,7 +9,7 @@ import {
   minus,
   plainBytesOf,
   provenSources,
-  publicDomain,
+  publicScope,
   removeChunk,
 } from '@quarry/content';
 import type { ChunkLocation, ChunkSet, PackDescriptor, PackId, PackCache, PackWant } from '@quarry/content';
@@ -99,7 +99,7 @@ async function findElsewhere(
   missing: ChunkSet,
   { signal, sameImage }: AbortOptions & { readonly sameImage?: ReadonlySet<PackId> | undefined },
 ): Promise<readonly LocalCopy[]> {
-  const domains = descriptor.domain === publicDomain ? [publicDomain] : [descriptor.domain, publicDomain];
+  const scopes = descriptor.dedupScope === publicScope ? [publicScope] : [descriptor.dedupScope, publicScope];
   const isProven = provenSources(descriptor);
   const verdicts = new Map<PackId, boolean>();
   const where = (pack: PackId): boolean => {
@@ -110,7 +110,7 @@ async function findElsewhere(
     return verdicts.get(pack) === true;
   };
   const find = async (chunks: readonly number[]): Promise<readonly LocalCopy[]> => {
-    const found = await cache.findChunks(digestsOf(descriptor, chunks), { domains, where, signal });
+    const found = await cache.findChunks(digestsOf(descriptor, chunks), { scopes, where, signal });
     return found.flatMap((from, i) =>
       from && from.pack !== descriptor.id ? [{ from, chunk: chunks[i] as number }] : [],
     );

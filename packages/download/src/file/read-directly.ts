@@ -17,7 +17,7 @@ const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
 
 /**
  * Returns the first block of the range, compared with its digests, and begins to cache it.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; as `OriginCursor.read` and `imageSteps`
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; as `OriginCursor.read` and `imageSteps`
  */
 export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal }: Abortable): Promise<VerifiedStep> {
   const { cache, manifest, descriptorOf, pass } = deps;

@@ -10,7 +10,7 @@ type FetchOptions = Abortable & Pick<NonNullable<Parameters<Swarm['fetch']>[1]>,
 /**
  * Reads a short range from other hosts without the cache, so that a guest goes on while that is full or fails.
  * `described` has the descriptors that the caller knows.
- * @throws ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST; the errors of `Swarm.fetch`
+ * @throws ImageError IMAGE_UNKNOWN_LAYOUT, IMAGE_BAD_MANIFEST; the errors of `Swarm.fetch`
  */
 export async function readUncached(
   deps: Pick<ImageFileDeps, 'swarm' | 'clock' | 'random'>,

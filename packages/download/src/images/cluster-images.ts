@@ -82,7 +82,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     noteCaller: secrets.noteCaller,
     listRecords: (options = {}) => listRecords(context, options),
     hasTombstone: tombstones.covers,
-    figures: () => ({ announced: local.byTopic.size, tombstones: tombstones.all().length }),
+    stats: () => ({ announced: local.byTopic.size, tombstones: tombstones.all().length }),
     async start(given) {
       handlers = given;
       const stops = [...serveBlobs(context, local), serveSeederCalls(context, { local, secrets }, given)];

@@ -102,7 +102,7 @@ export function manifestBlob(record: ImageRecord, topic: string, requester: Peer
     }),
     open(bytes) {
       const manifest = decodeManifest(bytes, record.manifest);
-      if (manifest.domain === record.domain) return manifest;
+      if (manifest.dedupScope === record.dedupScope) return manifest;
       throw new Error('it is another manifest');
     },
   };

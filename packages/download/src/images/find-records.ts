@@ -38,9 +38,9 @@ export function createRecordFinder(context: ImagesContext, secrets: Secrets): Sw
     return flights.run(`${topic} ${secret !== undefined}`, run, options);
   };
 
-  return async (ref, { imageBytes, hash, domain, signal, secret: given } = {}) => {
+  return async (ref, { imageBytes, hash, dedupScope, signal, secret: given } = {}) => {
     const key = imageBytes === undefined ? undefined : imageKeyOf({ ref, imageBytes, hash });
-    const isOfPublic = domain && isPublic({ domain });
+    const isOfPublic = dedupScope && isPublic({ dedupScope });
     if (isOfPublic === false && !key) return [];
     const topic = key ? imageLocator(key) : topicOfRef(ref);
     const secret = key && !isOfPublic ? (given ?? (await secrets.find(key, { signal }))) : undefined;

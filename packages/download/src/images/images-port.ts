@@ -90,6 +90,6 @@ export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 
   /** Whether a known tombstone covers the record. For a key: whether the image has a tombstone. */
   hasTombstone(image: ImageRecord | ImageKey): boolean;
   /** Numbers of topics that this host announces, and of tombstones that it remembers. */
-  figures(): { readonly announced: number; readonly tombstones: number };
+  stats(): { readonly announced: number; readonly tombstones: number };
   close(): void;
 }

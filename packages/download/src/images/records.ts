@@ -1,8 +1,8 @@
-import { digestHex, imageKeyOf, imageLocator, publicDomain } from '@quarry/content';
+import { digestHex, imageKeyOf, imageLocator, publicScope } from '@quarry/content';
 import type { ImageRecord, ImageRef } from '@quarry/content';
 
 export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
-export const isPublic = ({ domain }: { readonly domain: string }): boolean => domain === publicDomain;
+export const isPublic = ({ dedupScope }: { readonly dedupScope: string }): boolean => dedupScope === publicScope;
 export const topicOfRef = (ref: ImageRef): string => digestHex(Buffer.from(`quarry image reference v1\0${ref}`));
 
 /** A record is found by the locator of its key, and a public one also by its reference. */
@@ -18,7 +18,7 @@ export function manifestName(record: ImageRecord): string {
 }
 
 /** The name of a manifest in `Recent`. A public record cannot name a private one. */
-export const cachedName = (record: ImageRecord): string => `${record.domain} ${manifestName(record)}`;
+export const cachedName = (record: ImageRecord): string => `${record.dedupScope} ${manifestName(record)}`;
 
 /** Keeps the latest record of each publisher and reference. A node can name any publisher, but no other authority. */
 export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {

@@ -96,7 +96,7 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages) {
   };
   const load = async (record: ImageRecord, signal: AbortSignal): Promise<Uint8Array | undefined> => {
     const manifest = await catalog.findManifest(record.manifest, { signal });
-    if (manifest?.domain !== record.domain) return undefined;
+    if (manifest?.dedupScope !== record.dedupScope) return undefined;
     const bytes = encodeManifest(manifest);
     recent.put(cachedName(record), bytes);
     return bytes;

@@ -21,14 +21,14 @@ export interface SignRequest {
    * `adopt`: another seeder has signed the image.
    * `copy`: a host will keep this shelved snapshot. The seeder gets its chunks, and keeps them until a host has them.
    */
-  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'copy';
+  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'replica';
   readonly key: ImageKey;
   /** The host's record of the image or of its raw image. With `follow`, it only selects the content of the proof. */
   readonly offer?: ImageRecord | undefined;
   /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
   readonly proof?: Uint8Array | undefined;
   /** With `adopt` and `copy`: a seeder has read the image unasked, so no seeder may do that again. */
-  readonly wasReadUnasked?: boolean | undefined;
+  readonly wasReadInBackground?: boolean | undefined;
   /** With `await` and `refill`: no download waits, so a read of the store takes its turn among the unasked ones. */
   readonly isPrefetch?: boolean | undefined;
 }
@@ -71,11 +71,11 @@ export interface SecretRequest {
 const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
 
 const signRequest = pb.message<SignRequest>('SignRequest', {
-  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave', 'refill', 'adopt', 'copy'])],
+  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave', 'refill', 'adopt', 'replica'])],
   key: [2, key],
   offer: [3, pb.optional(signedRecord)],
   proof: [4, pb.optional(pb.bytes(limits.digestBytes))],
-  wasReadUnasked: [5, pb.optional(pb.bool)],
+  wasReadInBackground: [5, pb.optional(pb.bool)],
   isPrefetch: [6, pb.optional(pb.bool)],
 });
 

@@ -37,7 +37,7 @@ export interface SlowUnshelve extends UnshelveCause {
    */
   readonly warns?: 'at-once' | 'if-repeated' | undefined;
   /** The domain of a private snapshot, which stands for its project. */
-  readonly domain?: string | undefined;
+  readonly dedupScope?: string | undefined;
   /** The settings that the host had. It is only compared. */
   readonly setup?: string | undefined;
 }

@@ -44,7 +44,7 @@ export function summarizeDownload(record: DownloadRecord, place: DownloadPlace):
     ...causeOf(record),
     whyNotShared: whyNotShared(record),
     ...(changes && { changes }),
-    ...(slow && { slowUnshelve: { cause: slow.cause, reason: slow.reason, remedy: slow.remedy } }),
+    ...(slow && { slowUnshelve: { cause: slow.cause, reason: slow.reason, fix: slow.fix } }),
   };
 }
 
@@ -79,9 +79,9 @@ const UNSIGNED = 'no seeder had signed the image';
 const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
   ['unknown-image', UNSIGNED],
   ['SWARM_NOT_SIGNED', UNSIGNED],
-  ['alone', 'no other host was connected'],
+  ['isolated', 'no other host was connected'],
   ['receives-nothing', LOST_PACKETS],
-  ['SWARM_CUT_OFF', LOST_PACKETS],
+  ['SWARM_PARTITIONED', LOST_PACKETS],
   ['reaches-no-node', 'this host could not connect to other nodes'],
   ['IMAGE_STALLED', 'other hosts sent the image too slowly, or not at all'],
   ['no-hash', 'Glance has no hash of the image'],
@@ -226,7 +226,7 @@ function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
   const { durationMs, streams, beside, waits, slowUnshelve: slow } = record;
   const { local, peer, seeder, origin } = record.bytesBySource;
   const words = [headline(record, place)];
-  if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Remedy: ${slow.remedy}`);
+  if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Remedy: ${slow.fix}`);
   const changes = changesOf(record);
   if (changes) words.push(CHANGES_TEXTS[changes]);
   if (isSuccess(record) || bytesOf(record) > 0)

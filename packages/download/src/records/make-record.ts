@@ -31,7 +31,7 @@ const MAX_STREAMS = 4096;
 const MAX_ENDS = 256;
 const KEPT_PEERS = 6;
 /** Reasons that only describe an effect. The state of this host may name the cause. */
-const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNOWN_PARTS', 'SWARM_CUT_OFF']);
+const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNOWN_LAYOUT', 'SWARM_PARTITIONED']);
 
 export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, ...host }: HostFacts): RecordMaker {
   const recent: StreamEvent[] = [];

@@ -21,7 +21,7 @@ const recordSchema = v.looseObject({
   parts: v.array(anyTable),
   peers: v.array(anyTable),
   streams: v.number(),
-  slowUnshelve: v.optional(v.looseObject(v.entriesFromList(['cause', 'reason', 'remedy'], v.string()))),
+  slowUnshelve: v.optional(v.looseObject(v.entriesFromList(['cause', 'reason', 'fix'], v.string()))),
 }) as Schema<unknown> as Schema<DownloadRecord>;
 
 /** Oldest first. Never rejects. */

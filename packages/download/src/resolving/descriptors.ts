@@ -8,7 +8,7 @@ const MAX_CONCURRENT = 8;
 
 /**
  * The descriptors of all packs of an image, from this host or from peers. Those of peers are not added to the cache
- * yet, because the caller has to check them against the manifest. @throws ImageError IMAGE_UNKNOWN_PARTS
+ * yet, because the caller has to check them against the manifest. @throws ImageError IMAGE_UNKNOWN_LAYOUT
  */
 export async function getDescriptors(
   deps: {
@@ -31,7 +31,7 @@ export async function getDescriptors(
     const found = here ?? (await retryUntilFound(deps, request, { searchMs: options.searchMs, signal }));
     if (found) return found;
     const message = `no connected host has pack ${pack} of manifest ${manifest.id}. Try again when more hosts are running`;
-    throw new ImageError('IMAGE_UNKNOWN_PARTS', message, { details: { pack, manifest: manifest.id }, canRetry: true });
+    throw new ImageError('IMAGE_UNKNOWN_LAYOUT', message, { details: { pack, manifest: manifest.id }, canRetry: true });
   };
   const searches = manifest.packs.map((pack) => semaphore.run(() => getOne(pack), { signal }));
   try {

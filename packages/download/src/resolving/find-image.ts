@@ -1,5 +1,5 @@
 import { fixed64k, isRawImage } from '@quarry/content';
-import type { Domain, ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
+import type { DedupScope, ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
 import type { PackCache, Swarm } from '@quarry/content';
 import { errorCode, messageOf, type Clock, type Logger, type Random } from '@quarry/runtime';
 import { ImageError } from '@quarry/image';
@@ -22,7 +22,7 @@ export interface FindImageOptions extends Pick<Expectation, 'publishedAfterMs'> 
   /** The description of the image, if the caller knows it for certain. Then the origin is not asked. */
   readonly described?: OriginImage | undefined;
   /** Ignore records of peers for other domains: they could show the image to the wrong users. Default: any domain. */
-  readonly domain?: Domain | undefined;
+  readonly dedupScope?: DedupScope | undefined;
   /** A record that the caller has already. Only its manifest is found. */
   readonly record?: ImageRecord | undefined;
 }
@@ -64,9 +64,13 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
   let seen = here;
   const secret = record && usableRecords([record], trust, { ref })[0]?.secret;
   const request = async (): Promise<FoundManifest | undefined> => {
-    const { imageBytes, hash, domain } = record ?? { ...expected, domain: options.domain ?? described?.domain };
-    const there = await swarm.findRecords(ref, { signal, imageBytes, hash, domain, ...(secret && { secret }) });
-    if (!record) seen = [...here, ...there.filter((other) => other.domain === (options.domain ?? other.domain))];
+    const { imageBytes, hash, dedupScope } = record ?? {
+      ...expected,
+      dedupScope: options.dedupScope ?? described?.dedupScope,
+    };
+    const there = await swarm.findRecords(ref, { signal, imageBytes, hash, dedupScope, ...(secret && { secret }) });
+    if (!record)
+      seen = [...here, ...there.filter((other) => other.dedupScope === (options.dedupScope ?? other.dedupScope))];
     return await findManifestOf(deps, usableRecords(seen, trust, expected), signal);
   };
   const found = await retryUntilFound(deps, request, { signal, searchMs });
@@ -99,10 +103,10 @@ async function findManifestOf(
 
 export function fits(record: ImageRecord, manifest: Manifest): boolean {
   if (isRawImage(record.ref))
-    return record.domain === manifest.domain && manifest.cutter.name === fixed64k.name && !manifest.hash;
+    return record.dedupScope === manifest.dedupScope && manifest.chunker.name === fixed64k.name && !manifest.hash;
   const sameHash =
     record.hash === undefined || manifest.hash === undefined || record.hash.value === manifest.hash.value;
-  return record.imageBytes === manifest.imageBytes && record.domain === manifest.domain && sameHash;
+  return record.imageBytes === manifest.imageBytes && record.dedupScope === manifest.dedupScope && sameHash;
 }
 
 /** Returns the error of the origin instead of throwing it: it only matters if no peer has the image. */
@@ -135,7 +139,7 @@ function reasonFor(
   const manifests = usableRecords(seen, trust, expected).map(({ manifest }) => manifest);
   if (manifests.length > 0) {
     const message = `no connected host has the manifest of image ${ref}. Try again when more hosts are running`;
-    return new ImageError('IMAGE_UNKNOWN_PARTS', message, { details: { ref, manifests }, cause, canRetry: true });
+    return new ImageError('IMAGE_UNKNOWN_LAYOUT', message, { details: { ref, manifests }, cause, canRetry: true });
   }
   if (seen.some((record) => !isTrusted(trust, record) && isCurrent(record, expected)))
     return new ImageError('IMAGE_UNTRUSTED', `no seeder of this cluster has signed image ${ref}`, {

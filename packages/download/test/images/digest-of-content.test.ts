@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { createManifestBuilder, createPackDescriptor, fixed64k, limits, publicDomain } from '@quarry/content';
+import { createManifestBuilder, createPackDescriptor, fixed64k, limits, publicScope } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { digestOfContent } from '../../src/images/digest-of-content.ts';
@@ -9,13 +9,13 @@ const digests = randomBytes(140_000 * limits.digestBytes);
 
 function digestInPacksOf(packChunks: number, all: Uint8Array): Promise<Uint8Array | undefined> {
   const descriptors = new Map<PackId, PackDescriptor>();
-  const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+  const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
   const stepBytes = packChunks * limits.digestBytes;
   for (let at = 0; at < all.length; at += stepBytes) {
     const part = all.subarray(at, at + stepBytes);
     const chunkCount = part.length / limits.digestBytes;
     const lengths = Array.from({ length: chunkCount }, () => limits.fixedChunkBytes);
-    const descriptor = createPackDescriptor({ domain: publicDomain, digests: part, lengths });
+    const descriptor = createPackDescriptor({ dedupScope: publicScope, digests: part, lengths });
     descriptors.set(descriptor.id, descriptor);
     builder.addChunks(descriptor.id, { firstChunk: 0, chunkCount, length: chunkCount * limits.fixedChunkBytes });
   }

@@ -1,7 +1,7 @@
 // Hosts with real trackers and real image services in one process, on a virtual clock.
 import { createPrivateKey, createPublicKey, sign } from 'node:crypto';
-import { createManifestBuilder, createPackDescriptor, digestOf, domain, fixed64k, imageRef } from '@quarry/content';
-import { publicDomain, signImageRecord } from '@quarry/content';
+import { createManifestBuilder, createPackDescriptor, digestOf, dedupScope, fixed64k, imageRef } from '@quarry/content';
+import { publicScope, signImageRecord } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageRecord, Manifest, PackDescriptor, PackCache, PeerId } from '@quarry/content';
 import type { Signer } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
@@ -71,11 +71,11 @@ export function imageOf(
   name: string,
   { isPrivate = false, packs = 2, chunks = 2, content = '', salt = 0, version = 0 } = {},
 ): TestImage {
-  const owner = isPrivate ? domain('project:p1') : publicDomain;
-  const builder = createManifestBuilder({ domain: owner, cutter: fixed64k });
+  const owner = isPrivate ? dedupScope('project:p1') : publicScope;
+  const builder = createManifestBuilder({ dedupScope: owner, chunker: fixed64k });
   const descriptors = Array.from({ length: packs }, (_, at) => {
     const digests = Array.from({ length: chunks }, (_, i) => digestOf(Buffer.from(`${name} ${content} ${at} ${i}`)));
-    const parts = { domain: owner, digests: Buffer.concat(digests), lengths: digests.map(() => 65_536) };
+    const parts = { dedupScope: owner, digests: Buffer.concat(digests), lengths: digests.map(() => 65_536) };
     const pack = createPackDescriptor({ ...parts, salt: isPrivate ? new Uint8Array(256).fill(salt) : undefined });
     for (let chunk = 0; chunk < chunks; chunk += 1) builder.addChunk(pack.id, chunk, 65_536);
     if (pack.secret) builder.addSecret(pack.id, pack.secret);
@@ -87,7 +87,7 @@ export function imageOf(
 }
 
 export function recordOf({ key, manifest }: TestImage, signer: Signer, publishedAtMs = 0): Promise<ImageRecord> {
-  return signImageRecord({ ...key, domain: manifest.domain, manifest: manifest.id, publishedAtMs }, signer);
+  return signImageRecord({ ...key, dedupScope: manifest.dedupScope, manifest: manifest.id, publishedAtMs }, signer);
 }
 
 /** Caches the image on the host. By default a trusted seeder has signed it. */
@@ -104,8 +104,8 @@ export async function give(
 }
 
 /** Finds the record, the manifest and all descriptors, as a download does. */
-export async function resolve({ images }: Pick<Host, 'images'>, { key, manifest: { domain: owner } }: TestImage) {
-  const [record] = await images.findRecords(key.ref, { ...key, domain: owner });
+export async function resolve({ images }: Pick<Host, 'images'>, { key, manifest: { dedupScope: owner } }: TestImage) {
+  const [record] = await images.findRecords(key.ref, { ...key, dedupScope: owner });
   const manifest = record && (await images.findManifest(record.manifest));
   const ids: (string | undefined)[] = [];
   for (let at = 0; manifest && at < manifest.packs.length; at += 8) {

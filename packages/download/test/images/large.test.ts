@@ -1,5 +1,5 @@
 // Large clusters, catalogs and images. These tests take several seconds each.
-import { createManifestBuilder, domain, fixed64k, imageRef, signImageRecord } from '@quarry/content';
+import { createManifestBuilder, dedupScope, fixed64k, imageRef, signImageRecord } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { createIdentity } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
@@ -22,7 +22,7 @@ test('a seeder announces 20,000 images', async () => {
   await give(seeder, image, record);
   const requester = await world.add('asks');
   await world.settle();
-  expect(seeder.images.figures().announced).toBe(40_002);
+  expect(seeder.images.stats().announced).toBe(40_002);
   expect(await world.run(requester.images.findRecords(image.key.ref))).toEqual([record]);
 });
 
@@ -92,7 +92,7 @@ test('a private image with a manifest of megabytes is found and tombstoned over 
 
   const small = imageOf('snapshot', { isPrivate: true, packs: 1, chunks: 4096 });
   const [pack, { hash, ref }] = [small.manifest.packs[0] as PackId, small.key];
-  const builder = createManifestBuilder({ domain: domain('project:p1'), cutter: fixed64k, hash });
+  const builder = createManifestBuilder({ dedupScope: dedupScope('project:p1'), chunker: fixed64k, hash });
   for (let at = 0; at < 1_000_000; at += 1) builder.addChunk(pack, (at * 1999) % 4096, 65_536);
   builder.addSecret(pack, small.manifest.secrets.get(pack) as Uint8Array);
   const large = { ...small, manifest: builder.build(), key: { ref, hash, imageBytes: builder.imageBytes } };

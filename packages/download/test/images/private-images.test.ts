@@ -1,4 +1,4 @@
-import { imageLocator, makeImageProof, makePackProof, publicDomain } from '@quarry/content';
+import { imageLocator, makeImageProof, makePackProof, publicScope } from '@quarry/content';
 import { decodeManifest, deriveImageSecret, signImageRecord } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
 import { within } from '@quarry/runtime';
@@ -29,7 +29,7 @@ describe('a private image', () => {
   test('is found with its key, and not without it or with another one', async () => {
     const { world, requester, record } = await setUp();
     const { hash } = imageOf(key.ref, { version: 1 }).key;
-    for (const query of [{}, { ...key, hash }, { ...key, imageBytes: 1 }, { ...key, domain: publicDomain }]) {
+    for (const query of [{}, { ...key, hash }, { ...key, imageBytes: 1 }, { ...key, dedupScope: publicScope }]) {
       expect(await world.run(requester.images.findRecords(key.ref, query))).toEqual([]);
     }
     expect(await world.run(requester.images.findRecords(key.ref, key))).toEqual([record]);
@@ -220,16 +220,16 @@ describe('a host without the secret', () => {
   );
 
   test.each([
-    ['curious', publicDomain],
-    ['curious', manifest.domain],
-    ['seeder', publicDomain],
+    ['curious', publicScope],
+    ['curious', manifest.dedupScope],
+    ['seeder', publicScope],
   ] as const)(
     'gets no manifest with a record that the %s host has signed for another image in %s',
-    async (who, domain) => {
+    async (who, dedupScope) => {
       const hosts = await setUp();
       const { world, holder, curious } = hosts;
       const own = imageOf('own').key;
-      const fields = { ...own, domain, manifest: manifest.id, publishedAtMs: 1 };
+      const fields = { ...own, dedupScope, manifest: manifest.id, publishedAtMs: 1 };
       const forged = await signImageRecord(fields, hosts[who].signer);
       await holder.catalog.putRecord(forged);
       const proof = makeImageProof(forged.secret ?? NOTHING, curious.peer, holder.peer);

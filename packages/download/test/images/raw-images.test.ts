@@ -1,5 +1,5 @@
 // A host uses a raw image only if a trusted seeder has signed it for exactly this image.
-import { createManifestBuilder, domain, fixed64k, rawImageKey, imageLocator, imageRef } from '@quarry/content';
+import { createManifestBuilder, dedupScope, fixed64k, rawImageKey, imageLocator, imageRef } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -13,7 +13,7 @@ function rawImageOf(
   options: Parameters<typeof imageOf>[1] = {},
 ): TestImage & { readonly source: ImageKey } {
   const { key, manifest, descriptors } = imageOf(name, options);
-  const builder = createManifestBuilder({ domain: manifest.domain, cutter: fixed64k });
+  const builder = createManifestBuilder({ dedupScope: manifest.dedupScope, chunker: fixed64k });
   for (const pack of descriptors) {
     for (let chunk = 0; chunk < pack.chunkCount; chunk += 1) {
       builder.addChunk(pack.id, chunk, 65_536);
@@ -31,7 +31,7 @@ async function start() {
   const search = (host: Host, rawImage: ReturnType<typeof rawImageOf>, changed = {}) => {
     const { clock, random } = world;
     const deps = { ...host, swarm: host.images, clock, random, trust, logger: silentLogger };
-    const image = { ...rawImage.source, domain: rawImage.manifest.domain, ...changed };
+    const image = { ...rawImage.source, dedupScope: rawImage.manifest.dedupScope, ...changed };
     return world.timed(findRawImage(deps, image, { searchMs: 0 }));
   };
   const find = async (...args: Parameters<typeof search>) => (await search(...args)).value?.manifest.id;
@@ -55,7 +55,7 @@ test.each([false, true])('a raw image is found for its own key and domain only (
   ];
   for (const other of others)
     for (const host of [node, seeder]) expect(await find(host, rawImage, other)).toBeUndefined();
-  expect(await find(node, rawImage, { domain: domain('project:p2') })).toBeUndefined();
+  expect(await find(node, rawImage, { dedupScope: dedupScope('project:p2') })).toBeUndefined();
   for (const host of [node, seeder]) expect(await find(host, rawImage)).toBe(rawImage.manifest.id);
 });
 

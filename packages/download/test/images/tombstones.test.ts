@@ -37,7 +37,7 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
     // These hosts fail to delete the record, so a new tombstone makes them try again.
     const reports = [report, report];
     expect([other.tombstoned, holder.tombstoned, requester.tombstoned]).toEqual([reports, reports, []]);
-    expect([hostile.notices, requester.images.figures().tombstones]).toEqual([[], 0]);
+    expect([hostile.notices, requester.images.stats().tombstones]).toEqual([[], 0]);
     expect([holder.images.hasTombstone(record), holder.images.hasTombstone(key)]).toEqual([true, true]);
     expect(await world.run(resolve(requester, image))).toEqual(NOT_FOUND);
   });
@@ -171,7 +171,7 @@ describe('a tombstone', () => {
     await world.settle();
     expect(holder.images.hasTombstone(record)).toBe(true);
     await world.settle(2000);
-    expect([holder.images.hasTombstone(record), holder.images.figures().tombstones]).toEqual([false, 0]);
+    expect([holder.images.hasTombstone(record), holder.images.stats().tombstones]).toEqual([false, 0]);
   });
 
   test('is not displaced by those of a hostile host, whose own are bounded', async () => {

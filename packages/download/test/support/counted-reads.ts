@@ -1,21 +1,21 @@
 import type { ImageReads } from '@quarry/content';
 
 export interface CountedReads extends ImageReads {
-  readonly figures: { budgetedBytes: number; openReads: number };
+  readonly stats: { budgetedBytes: number; openReads: number };
 }
 
 /** Allows every read from the origin at once, and counts it. */
 export function createCountedReads(): CountedReads {
-  const figures = { budgetedBytes: 0, openReads: 0 };
+  const stats = { budgetedBytes: 0, openReads: 0 };
   return {
-    figures,
+    stats,
     async openOriginRead() {
-      figures.openReads += 1;
+      stats.openReads += 1;
       return {
         async take(bytes) {
-          figures.budgetedBytes += bytes;
+          stats.budgetedBytes += bytes;
         },
-        release: () => void (figures.openReads -= 1),
+        release: () => void (stats.openReads -= 1),
       };
     },
   };

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import { createByteCounter, publicDomain } from '@quarry/content';
-import type { BytesBySource, Domain, ImageHash, ImageKey, OriginImage } from '@quarry/content';
+import { createByteCounter, publicScope } from '@quarry/content';
+import type { BytesBySource, DedupScope, ImageHash, ImageKey, OriginImage } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { errorCode } from '@quarry/runtime';
 import { expect } from 'vitest';
@@ -19,7 +19,7 @@ export const MIB = 1024 * 1024;
 export const image = diskImage(100, 1); // 25 pieces of 256 KiB
 export const STALL_MS = 8000;
 
-export type OpenTarget = ImageKey & OriginImage & { readonly domain: Domain };
+export type OpenTarget = ImageKey & OriginImage & { readonly dedupScope: DedupScope };
 export type OpenImageOptions = OpenOptions & { readonly offset?: number; readonly length?: number };
 
 export function targetOf(bytes: Uint8Array): OpenTarget {
@@ -29,7 +29,7 @@ export function targetOf(bytes: Uint8Array): OpenTarget {
     name: anyRef,
     imageBytes: bytes.length,
     hash,
-    domain: publicDomain,
+    dedupScope: publicScope,
     format: undefined,
     version: '',
   };

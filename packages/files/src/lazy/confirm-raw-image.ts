@@ -13,7 +13,7 @@ import type { LazyState } from './lazy-state.ts';
 /**
  * Resolves to the change of the state with which the file gets its chunks from the new cluster. The name of the file is
  * that of its manifest. So a signed raw image with other packs does not replace the manifest, but becomes its source.
- * @throws LazyError LAZY_UNTRUSTED, LAZY_NO_PEERS; ImageError IMAGE_UNKNOWN_PARTS; as `LazyImages.findSigned`
+ * @throws LazyError LAZY_UNTRUSTED, LAZY_NO_PEERS; ImageError IMAGE_UNKNOWN_LAYOUT; as `LazyImages.findSigned`
  */
 export async function confirmRawImage(
   deps: LazyFilesDeps,
@@ -40,7 +40,8 @@ export async function confirmRawImage(
 /** The digest covers only the chunks. The ranges add where the zeros between them are. */
 async function diskOf(cache: PackCache, manifest: Manifest, options: Abortable) {
   const digest = await digestOfContent(cache, manifest, options);
-  if (!digest) throw new ImageError('IMAGE_UNKNOWN_PARTS', `this host has lost the digests of manifest ${manifest.id}`);
-  const { imageBytes, cutter } = manifest;
-  return { imageBytes, cutter: cutter.name, digest, ranges: selectRanges(manifest, () => true) };
+  if (!digest)
+    throw new ImageError('IMAGE_UNKNOWN_LAYOUT', `this host has lost the digests of manifest ${manifest.id}`);
+  const { imageBytes, chunker } = manifest;
+  return { imageBytes, chunker: chunker.name, digest, ranges: selectRanges(manifest, () => true) };
 }

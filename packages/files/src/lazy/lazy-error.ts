@@ -4,7 +4,7 @@ export type LazyErrorCode =
   /** The host takes no new lazy files because an operator drains it. */
   | 'LAZY_DRAINING'
   /** The host has too many lazy files, or its disk has no space for them. */
-  | 'LAZY_NO_ROOM'
+  | 'LAZY_NO_SPACE'
   /** No seeder keeps the image for this host, so a lazy file might never become complete. */
   | 'LAZY_NO_PEERS'
   /** Earlier guests still read a complete copy of the lazy file, so the new base file is whole. */

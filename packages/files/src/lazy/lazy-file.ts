@@ -45,7 +45,7 @@ const MAX_PAUSE_MS = 8000;
 const LINGER_MS = 2000;
 /** The links go if no host has had a missing chunk for this time. A reboot of the controller is shorter. */
 const ABANDON_MS = 15 * 60_000;
-const NO_SOURCE = new Set(['SWARM_NO_SOURCE', 'IMAGE_UNKNOWN_PARTS', 'SWARM_NOT_SIGNED', 'LAZY_NO_PEERS']);
+const NO_SOURCE = new Set(['SWARM_NO_SOURCE', 'IMAGE_UNKNOWN_LAYOUT', 'SWARM_NOT_SIGNED', 'LAZY_NO_PEERS']);
 
 /** The caller runs `add`, `drop` and `remove` one at a time. */
 export class LazyFile {

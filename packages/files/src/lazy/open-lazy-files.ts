@@ -100,7 +100,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
           known ?? new LazyFile(fileDeps, { rawImage, directory, owners: new Map(), idleOwners: [], isDeleted: false });
         files.set(id, file);
         try {
-          if (file.isIdle && !idle) await checkRoom(deps, directory, [...incomplete(), file]);
+          if (file.isIdle && !idle) await checkSpace(deps, directory, [...incomplete(), file]);
           await listen();
           const isKept = await file.add({ label, timeoutMs, idle }, options);
           if (!isKept) checkIsHere(deps, rawImage);
@@ -165,7 +165,7 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
     throw new LazyError('LAZY_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
   if (fileCount <= MAX_FILES && ownerCount < MAX_OWNERS) return;
   const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Try again later`;
-  throw new LazyError('LAZY_NO_ROOM', message, { canRetry: true });
+  throw new LazyError('LAZY_NO_SPACE', message, { canRetry: true });
 }
 
 /**
@@ -178,7 +178,7 @@ async function checkNoEarlierFile(directory: string, name: string): Promise<void
 }
 
 /** All incomplete files must fit on the disk together. */
-async function checkRoom({ cache, host }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
+async function checkSpace({ cache, host }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
   const freeBytes = await host.findFreeBytes(directory).catch((cause: unknown) => {
     const message = `cannot use the directory of lazy files: ${messageOf(cause)}`;
     throw new LazyError('LAZY_DIRECTORY_UNUSABLE', message, { cause, details: { directory } });
@@ -187,7 +187,7 @@ async function checkRoom({ cache, host }: LazyFilesDeps, directory: string, file
   const neededBytes = progress.reduce((sum, { doneBytes, totalBytes }) => sum + totalBytes - doneBytes, 0);
   if (neededBytes <= freeBytes) return;
   const message = `lazy files need ${formatBytes(neededBytes)} in ${directory}, but only ${formatBytes(freeBytes)} may be used. Free some space, or lower cache.minFree`;
-  throw new LazyError('LAZY_NO_ROOM', message, { details: { directory, neededBytes, freeBytes } });
+  throw new LazyError('LAZY_NO_SPACE', message, { details: { directory, neededBytes, freeBytes } });
 }
 
 /** Without a seeder's reference, a deletion of the image could take the missing chunks from all hosts. */

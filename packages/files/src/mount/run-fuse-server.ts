@@ -30,7 +30,7 @@ export interface FilesSettings {
 }
 
 /** The disk of the instances may be mounted late, or be full for a moment. Stopped guests may need their lazy files. */
-const PASSING_ERRORS = new Set<string | undefined>(['ENOENT', 'ENOSPC', 'EDQUOT', 'EROFS', 'EIO', 'ENOMEM']);
+const TRANSIENT_ERRORS = new Set<string | undefined>(['ENOENT', 'ENOSPC', 'EDQUOT', 'EROFS', 'EIO', 'ENOMEM']);
 /** systemd restarts this service at once, because guests wait after a crash. */
 const RESTART_PAUSE_MS = 10_000;
 
@@ -94,7 +94,7 @@ async function mountOrGiveUp(deps: FilesDeps, options: Abortable): Promise<KeptM
     throw new MountError('MOUNT_UNUSABLE', `this host has no lazy files, because ${unfit}. Nova works without them`);
   } catch (cause) {
     if (cause instanceof MountError) throw cause;
-    if (isUnderSystemd() && PASSING_ERRORS.has(errorCode(cause))) {
+    if (isUnderSystemd() && TRANSIENT_ERRORS.has(errorCode(cause))) {
       await clock.sleep(RESTART_PAUSE_MS, options);
       throw cause;
     }

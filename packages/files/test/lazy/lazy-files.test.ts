@@ -327,7 +327,7 @@ test('the scattered reads of a boot fetch only their own chunks', async () => {
 
 test.each([
   ['LAZY_DRAINING', { isDraining: true }],
-  ['LAZY_NO_ROOM', { freeBytes: CHUNK }],
+  ['LAZY_NO_SPACE', { freeBytes: CHUNK }],
   ['LAZY_NO_PEERS', { isKept: false }],
 ])('a file that is refused with %s leaves nothing behind', async (code, change) => {
   await using host = await createLazyHost(seeder);

@@ -1,4 +1,4 @@
-import { domain, imageRef, publicDomain } from '@quarry/content';
+import { dedupScope, imageRef, publicScope } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { streamOf } from '../../../image/test/support/streams.ts';
@@ -21,7 +21,11 @@ export async function publishRawImage(
     seeds.map((seed) => (seed ? createSeededRandom(seed).bytes(CHUNK) : Buffer.alloc(CHUNK))),
   );
   bytes.writeUInt16BE(0x55aa, 510); // a boot sector, so that the disk is cut every 64 KiB
-  const source = { ref: imageRef(name), domain: project ? domain(project) : publicDomain, bytes: streamOf(bytes) };
+  const source = {
+    ref: imageRef(name),
+    dedupScope: project ? dedupScope(project) : publicScope,
+    bytes: streamOf(bytes),
+  };
   const { record, manifest } = await ingestImage(seeder, { ...source, imageBytes: bytes.length });
   return { record, manifest, bytes };
 }

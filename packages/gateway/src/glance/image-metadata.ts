@@ -1,4 +1,4 @@
-import { parseGlanceRecord, type ImageHash, type ImageRef } from '@quarry/content';
+import { parseGlanceMetadata, type ImageHash, type ImageRef } from '@quarry/content';
 import { errorCode, withShortStrings } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
@@ -27,7 +27,7 @@ export interface ImageDetails {
 
 /**
  * Gets the metadata of an image from Glance, with the headers of the caller.
- * @throws GatewayError as Upstream.request, GATEWAY_BAD_ANSWER where a 200 is no record of this image, and the signal's
+ * @throws GatewayError as Upstream.request, GATEWAY_BAD_RESPONSE where a 200 is no record of this image, and the signal's
  * reason
  */
 export async function showImage(
@@ -81,7 +81,7 @@ const TRANSFER_HEADERS = [
   'range',
 ];
 
-/** @throws GatewayError GATEWAY_BAD_ANSWER where it is no record of the image `ref` */
+/** @throws GatewayError GATEWAY_BAD_RESPONSE where it is no record of the image `ref` */
 export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   let value: unknown;
   try {
@@ -89,14 +89,14 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   } catch (cause) {
     throw notARecord(ref, `it is not JSON (${errorCode(cause) ?? 'syntax'})`);
   }
-  const record = parseGlanceRecord(value);
+  const record = parseGlanceMetadata(value);
   if (record?.ref !== ref) throw notARecord(ref, 'it has a different id');
-  const { domain, status, name, isOfUser, imageBytes, hash, checksum } = record;
+  const { dedupScope, status, name, isOfUser, imageBytes, hash, checksum } = record;
   if (status === 'unknown') throw notARecord(ref, 'it has no status');
-  if (domain === undefined) throw notARecord(ref, 'its owner is not a project id');
+  if (dedupScope === undefined) throw notARecord(ref, 'its owner is not a project id');
   const { baseImage, instance, format: diskFormat, createdAtMs, isSigned } = record;
   const forNova = { baseImage, instance, diskFormat, createdAtMs, isSigned };
-  return { ref, domain, status, name, isOfUser, imageBytes, hash, checksum, ...forNova };
+  return { ref, dedupScope, status, name, isOfUser, imageBytes, hash, checksum, ...forNova };
 }
 
 /** Whether two images have the same bytes, whatever they are called. */
@@ -115,7 +115,7 @@ export function boundImage(metadata: GlanceMetadata): GlanceImage | undefined {
 }
 
 function notARecord(ref: ImageRef, why: string): GatewayError {
-  return new GatewayError('GATEWAY_BAD_ANSWER', `Glance sent an invalid record of image ${ref}: ${why}`, {
+  return new GatewayError('GATEWAY_BAD_RESPONSE', `Glance sent an invalid record of image ${ref}: ${why}`, {
     details: { ref },
   });
 }

@@ -16,7 +16,7 @@ import {
 import type { DataRequest } from '@quarry/runtime';
 import { GatewayError, type GatewayErrorCode } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
-import type { GatewayNumbers } from '../options.ts';
+import type { GatewayTuning } from '../options.ts';
 import { sendBody } from './send-body.ts';
 import type { UpstreamAnswer, UpstreamRequest } from './upstream-messages.ts';
 
@@ -30,7 +30,7 @@ export interface GlanceServer {
   readonly tls: (() => ConnectionOptions) | undefined;
   /** Adds the path of Glance's base URL to the path of a request. */
   readonly pathOf: (path: string) => string;
-  readonly limits: Pick<GatewayNumbers, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxHeaderBytes'>;
+  readonly limits: Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxHeaderBytes'>;
   readonly clock: Clock;
   /** Aborts when the gateway closes. */
   readonly closing: AbortSignal;
@@ -51,7 +51,7 @@ export function findGlance(
   const prefix = address.pathname.replace(/\/+$/, '');
   const isTls = address.protocol === 'https:';
   const host = address.hostname.replace(/^\[|\]$/g, '');
-  if (isTls) checkAuthorities(caFile);
+  if (isTls) checkCaCertificates(caFile);
   // Named here: Node would take it from the Host header, which is the client's.
   const servername = isIP(host) ? '' : host;
   return {
@@ -121,7 +121,7 @@ async function whileAnswering<Answer>(
   } catch (error) {
     signal.throwIfAborted();
     if (error instanceof Error && /^(HTTPParser|HeadersOverflow)Error$/.test(error.name))
-      throw failed(glance, { method, isConnected }, 'GATEWAY_BAD_ANSWER', `${NOT_HTTP}: ${error.message}`, error);
+      throw failed(glance, { method, isConnected }, 'GATEWAY_BAD_RESPONSE', `${NOT_HTTP}: ${error.message}`, error);
     const why = describeUnreachable(error as Error);
     throw failed(glance, { method, isConnected }, 'GATEWAY_GLANCE_UNREACHABLE', why, error);
   } finally {
@@ -200,7 +200,7 @@ export function sendRequest(
     sent.on('error', (error) => {
       const isNotHttp = errorCode(error)?.startsWith('HPE_') === true;
       const failure = isNotHttp
-        ? fail('GATEWAY_BAD_ANSWER', `${NOT_HTTP}: ${error.message}`, error)
+        ? fail('GATEWAY_BAD_RESPONSE', `${NOT_HTTP}: ${error.message}`, error)
         : fail('GATEWAY_GLANCE_UNREACHABLE', describeUnreachable(error), error);
       reject(sent.reusedSocket && isSafe && !isNotHttp ? new StaleConnection(failure) : failure);
     });
@@ -290,7 +290,7 @@ function parseUrl(url: string): URL {
   return parsed;
 }
 
-function checkAuthorities(caFile: string | undefined): void {
+function checkCaCertificates(caFile: string | undefined): void {
   try {
     secureContextOf({ caFile });
   } catch (cause) {

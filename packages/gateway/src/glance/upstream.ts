@@ -3,7 +3,7 @@ import https from 'node:https';
 import { createStallWatch, decompressed, isCompression, loadUndici, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader } from '../headers.ts';
-import { gatewayDefaults, type GatewayNumbers } from '../options.ts';
+import { gatewayDefaults, type GatewayTuning } from '../options.ts';
 import { findGlance, readData, readMetadata, SAFE_METHODS, sendRequest, StaleConnection } from './send-request.ts';
 import { createUploadAgent } from './upload-agent.ts';
 import type { UpstreamRequest, UpstreamAnswer } from './upstream-messages.ts';
@@ -16,7 +16,7 @@ export interface Upstream {
   /**
    * Resolves with the headers of the answer, whatever the status. The request's body may still be under way. Redirects
    * are not followed. An answer is decompressed if a proxy has ignored `Accept-Encoding: identity`.
-   * @throws GatewayError GATEWAY_GLANCE_UNREACHABLE, GATEWAY_STALLED, GATEWAY_BAD_ANSWER (`canRetry` tells whether the
+   * @throws GatewayError GATEWAY_GLANCE_UNREACHABLE, GATEWAY_STALLED, GATEWAY_BAD_RESPONSE (`canRetry` tells whether the
    * client may try again), the error of the body, and the signal's reason
    */
   request(request: UpstreamRequest): Promise<UpstreamAnswer>;
@@ -24,7 +24,7 @@ export interface Upstream {
   get(request: Pick<UpstreamRequest, 'path' | 'rawHeaders' | 'signal'>): Promise<UpstreamAnswer>;
   /**
    * The whole body of a small answer, after `filter`.
-   * @throws GatewayError as readBody; GATEWAY_BAD_ANSWER if it is too large
+   * @throws GatewayError as readBody; GATEWAY_BAD_RESPONSE if it is too large
    */
   readAnswer(answer: UpstreamAnswer, filter?: BodyFilter): Promise<Buffer>;
   /** Drops an answer. A small one is read to its end, so that the connection can be used again. */
@@ -35,7 +35,7 @@ export interface Upstream {
   close(): void;
 }
 
-export interface UpstreamOptions extends Partial<Pick<GatewayNumbers, 'stallMs' | 'acceptMs' | 'answerMs'>> {
+export interface UpstreamOptions extends Partial<Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'answerMs'>> {
   /** Base URL of the real Glance. It may have a path. */
   readonly url: string;
   /** Certificate authorities for Glance, as PEM; default: those that the host trusts. */
@@ -124,7 +124,7 @@ function asRequested({ method, rawHeaders: requested }: UpstreamRequest, answer:
 export interface GlanceDeps {
   readonly upstream: Upstream;
   readonly clock: Clock;
-  readonly numbers: GatewayNumbers;
+  readonly tuning: GatewayTuning;
 }
 
 /**
@@ -157,16 +157,16 @@ export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs:
 async function readSmall(
   answer: UpstreamAnswer,
   clock: Clock,
-  numbers: GatewayNumbers,
+  tuning: GatewayTuning,
   filter: BodyFilter = (body) => body,
 ): Promise<Buffer> {
-  const { maxRecordBytes, stallMs } = numbers;
+  const { maxRecordBytes, stallMs } = tuning;
   const blocks: Uint8Array[] = [];
   let readBytes = 0;
   for await (const block of filter(readBody(answer, clock, stallMs))) {
     readBytes += block.length;
     if (readBytes > maxRecordBytes)
-      throw new GatewayError('GATEWAY_BAD_ANSWER', `the answer of Glance is larger than ${maxRecordBytes} bytes`);
+      throw new GatewayError('GATEWAY_BAD_RESPONSE', `the answer of Glance is larger than ${maxRecordBytes} bytes`);
     blocks.push(block);
   }
   return Buffer.concat(blocks);

@@ -174,7 +174,7 @@ async function requestRange(
 
 function refused(status: number, { image: { ref } }: AllowedRead): GatewayError {
   const canRetry = status >= 500;
-  const code = canRetry ? 'GATEWAY_GLANCE_UNREACHABLE' : 'GATEWAY_BAD_ANSWER';
+  const code = canRetry ? 'GATEWAY_GLANCE_UNREACHABLE' : 'GATEWAY_BAD_RESPONSE';
   const message = `Glance did not send the data of image ${ref} (HTTP ${status})`;
   return new GatewayError(code, message, { details: { ref, status }, canRetry });
 }

@@ -34,12 +34,12 @@ async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: Upstre
   deps.records.note(exchange, undefined);
   if (!isPlain || downloadKey(exchange) === undefined) return answer;
   const blocks: Buffer[] = [];
-  const rest = readBody(answer, deps.clock, deps.numbers.stallMs);
+  const rest = readBody(answer, deps.clock, deps.tuning.stallMs);
   for (let next = await rest.next(), readBytes = 0; !next.done; next = await rest.next()) {
     blocks.push(next.value);
     readBytes += next.value.length;
     // A user can make a record very large. The client then gets it unchanged, and downloads the image as usual.
-    if (readBytes > deps.numbers.maxRecordBytes) return { ...answer, body: Readable.from(joined(blocks, rest)) };
+    if (readBytes > deps.tuning.maxRecordBytes) return { ...answer, body: Readable.from(joined(blocks, rest)) };
   }
   const body = Buffer.concat(blocks);
   const metadata = metadataIn(body, exchange);
@@ -72,7 +72,7 @@ async function findChanges(
   const findAllowed = async (ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> => {
     const allowed = await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options);
     // An expired token does not show that the image is gone.
-    if (allowed.status === 401) throw new GatewayError('GATEWAY_BAD_ANSWER', 'Glance no longer accepts the token');
+    if (allowed.status === 401) throw new GatewayError('GATEWAY_BAD_RESPONSE', 'Glance no longer accepts the token');
     if (allowed.image) deps.images.noteCaller?.(ref, caller);
     return allowed.image;
   };

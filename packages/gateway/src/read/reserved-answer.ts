@@ -98,16 +98,16 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
  * @throws GatewayError GATEWAY_NO_SPOOL
  */
 async function readSlowly(
-  { clock, numbers }: Pick<HandlerDeps, 'clock' | 'numbers'>,
+  { clock, tuning }: Pick<HandlerDeps, 'clock' | 'tuning'>,
   body: Readable,
   backlog: Backlog,
   { signal }: Abortable,
 ): Promise<void> {
   while (!body.destroyed && !signal.aborted) {
-    const hasRoom = backlog.memoryBytes < MAX_MEMORY_BYTES || (await backlog.spill(MAX_MEMORY_BYTES));
-    const bytes = hasRoom ? (body.read() as Buffer | null) : null;
+    const hasSpace = backlog.memoryBytes < MAX_MEMORY_BYTES || (await backlog.spill(MAX_MEMORY_BYTES));
+    const bytes = hasSpace ? (body.read() as Buffer | null) : null;
     if (bytes) backlog.push(bytes);
-    const pauseMs = (1000 * (bytes?.length ?? BLOCK_BYTES / 16)) / numbers.reserveBytesPerSecond;
+    const pauseMs = (1000 * (bytes?.length ?? BLOCK_BYTES / 16)) / tuning.reserveBytesPerSecond;
     await clock.sleep(pauseMs, { signal }).catch(() => {}); // the loop looks at the signal
   }
 }

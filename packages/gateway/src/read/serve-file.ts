@@ -27,7 +27,7 @@ export class FileRequest {
   readonly #exchange: Exchange;
   /** Values for the audit log. See ServedDownload. */
   readonly #audit = {
-    domain: 'unknown',
+    dedupScope: 'unknown',
     served: 'passed' as Served,
     sentBytes: 0,
     firstByteMs: undefined as number | undefined,
@@ -53,7 +53,7 @@ export class FileRequest {
     } catch (error) {
       this.#audit.reason = errorCode(error) ?? 'unknown';
       this.#audit.message = messageOf(error);
-      this.#audit.served = 'cut';
+      this.#audit.served = 'interrupted';
       throw error;
     } finally {
       this.#report();
@@ -69,13 +69,13 @@ export class FileRequest {
       if (route.image) details = await showImage(this.#deps, route.image, rawHeaders, { signal });
     } catch (error) {
       signal.throwIfAborted();
-      if (errorCode(error) !== 'GATEWAY_BAD_ANSWER') throw error;
+      if (errorCode(error) !== 'GATEWAY_BAD_RESPONSE') throw error;
     }
     if (!details) return this.#passOn('odd-record');
-    this.#audit.domain = details.record?.domain ?? 'unknown';
+    this.#audit.dedupScope = details.record?.dedupScope ?? 'unknown';
     this.#imageBytes = details.record?.imageBytes;
     const requested = { range: headers.range, hasContentRange: 'content-range' in headers, hasBody: hasBody(request) };
-    const read = decideRead(requested, details, this.#deps.numbers.minImageBytes);
+    const read = decideRead(requested, details, this.#deps.tuning.minImageBytes);
     if (read.kind === 'pass') return this.#passOn(read.reason);
 
     const probe = await probeImage(this.#deps, { path, rawHeaders, image: read.image }, { signal });
@@ -215,7 +215,7 @@ export class FileRequest {
   #report(): void {
     const { response, caller, client, route } = this.#exchange;
     const hasSentData = response.headersSent && hasImageData(response.statusCode);
-    this.#counter.finish(hasSentData && this.#audit.served !== 'cut');
+    this.#counter.finish(hasSentData && this.#audit.served !== 'interrupted');
     if (!hasSentData) return this.#reportEarlyFailure();
     const entry = {
       requestId: caller.headers['x-openstack-request-id'],

@@ -23,9 +23,9 @@ interface Upload {
 
 /** Passes the data on to Glance as it comes, and to the ingest. */
 export async function streamUpload(deps: HandlerDeps, { exchange, client, record, seed }: Upload): Promise<PutAnswer> {
-  const { overflow, clock, numbers } = deps;
+  const { overflow, clock, tuning } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
-  const teeOptions = { maxAheadBytes: numbers.teeBytes, stallMs: numbers.stallMs, onDone: freeBuffer };
+  const teeOptions = { maxAheadBytes: tuning.teeBytes, stallMs: tuning.stallMs, onDone: freeBuffer };
   const tee = record && new Tee(client.read(), { spool: overflow, clock }, teeOptions);
   if (tee && record) {
     const seeding = seed(record, (pool) => tee.readSecond(pool));
@@ -63,7 +63,7 @@ export interface PutAnswer {
  * Tries once to send an image's data to Glance. The source is read only when Glance has answered `100 Continue`, or
  * nothing for `continueMs`, since Glance refuses most uploads by their headers. If Glance answers before the end, the
  * source is stopped. `source` is undefined if the client sends no body.
- * @throws GatewayError as Upstream.request and readAnswer; GATEWAY_BAD_ANSWER if Glance reports success without having
+ * @throws GatewayError as Upstream.request and readAnswer; GATEWAY_BAD_RESPONSE if Glance reports success without having
  * received all; GATEWAY_STALLED if it does not answer within `uploadAnswerMs`; the error of the source
  */
 async function putImage(
@@ -72,7 +72,7 @@ async function putImage(
   source: UploadSource | undefined,
   expects = true,
 ): Promise<PutAnswer> {
-  const { upstream, clock, numbers } = deps;
+  const { upstream, clock, tuning } = deps;
   const { url: path = '', rawHeaders } = exchange.request;
   const ending = new AbortController();
   const { signal } = ending;
@@ -89,8 +89,8 @@ async function putImage(
   const onSent = (): void => {
     hasSent = true;
     sent.resolve();
-    cancelAnswer = clock.after(numbers.uploadAnswerMs, () => {
-      const message = `Glance received the whole image, but did not answer for ${numbers.uploadAnswerMs / 1000} s`;
+    cancelAnswer = clock.after(tuning.uploadAnswerMs, () => {
+      const message = `Glance received the whole image, but did not answer for ${tuning.uploadAnswerMs / 1000} s`;
       ending.abort(new GatewayError('GATEWAY_STALLED', message));
     });
   };
@@ -105,12 +105,12 @@ async function putImage(
   const onAbort = (): void => {
     const end = (): void => ending.abort(exchange.signal.reason);
     if (hasSent && errorCode(exchange.signal.reason) === 'GATEWAY_CLIENT_GONE')
-      cancelGrace = clock.after(numbers.stallMs, end);
+      cancelGrace = clock.after(tuning.stallMs, end);
     else end();
   };
   if (exchange.signal.aborted) onAbort();
   else exchange.signal.addEventListener('abort', onAbort);
-  const cancelWait = clock.after(expects ? numbers.continueMs : 0, go);
+  const cancelWait = clock.after(expects ? tuning.continueMs : 0, go);
   try {
     const answer = await upstream.request({
       method: 'PUT',
@@ -127,16 +127,16 @@ async function putImage(
     // An HTTP/1.0 proxy in front of Glance may refuse `Expect`.
     if (answer.status === 417 && source && expects && !wasRequested) {
       answer.body.destroy();
-      going.reject(new GatewayError('GATEWAY_BAD_ANSWER', 'Glance or a proxy does not support 100-continue'));
+      going.reject(new GatewayError('GATEWAY_BAD_RESPONSE', 'Glance or a proxy does not support 100-continue'));
       return await putImage(deps, exchange, source, false);
     }
     const body = await upstream.readAnswer(answer);
     if (source && !hasSent && answer.status < 300) {
       // The answer may arrive just before the client's body reports its end.
-      await Promise.race([sent.promise, clock.sleep(numbers.continueMs, { signal })]);
+      await Promise.race([sent.promise, clock.sleep(tuning.continueMs, { signal })]);
       if (!hasSent)
         throw new GatewayError(
-          'GATEWAY_BAD_ANSWER',
+          'GATEWAY_BAD_RESPONSE',
           `Glance answered HTTP ${answer.status} before it received the whole image`,
         );
     }
@@ -147,7 +147,7 @@ async function putImage(
     cancelWait();
     cancelAnswer?.();
     if (!hasSent) {
-      const reason = new GatewayError('GATEWAY_NOT_TAKEN', 'Glance does not accept the rest of the upload');
+      const reason = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'Glance does not accept the rest of the upload');
       going.reject(reason);
       source?.stop(reason);
       ending.abort(reason);

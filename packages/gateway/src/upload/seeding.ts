@@ -43,7 +43,7 @@ export function startSeeding({ images, logger, stored }: SeedingDeps, image: Pen
     const record = await stored.find({ signal });
     const refuse = (why: string): Error => notShared(image.ref, why);
     if (record.status !== 'active') throw refuse(`its status in Glance is ${record.status}`);
-    if (record.domain !== image.domain) throw refuse('its owner changed');
+    if (record.dedupScope !== image.dedupScope) throw refuse('its owner changed');
     const { hash, imageBytes } = record;
     if (imageBytes !== uploadedBytes)
       throw refuse(`Glance has ${imageBytes} bytes, but ${uploadedBytes} were uploaded`);

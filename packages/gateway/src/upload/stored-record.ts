@@ -12,7 +12,7 @@ import type { RawHeaders } from '../headers.ts';
 export interface StoredRecord extends Disposable {
   /**
    * Resolves to the first record with data that the uploader or the gateway gets.
-   * @throws GatewayError GATEWAY_NOT_TAKEN if there is none in time; the signal's reason
+   * @throws GatewayError GATEWAY_UPLOAD_REJECTED if there is none in time; the signal's reason
    */
   readonly find: (options: Abortable) => Promise<GlanceMetadata>;
 }
@@ -27,7 +27,7 @@ export function watchStoredRecord(
   exchange: Exchange,
   { ref, onDeleted }: { readonly ref: ImageRef; readonly onDeleted: () => void },
 ): StoredRecord {
-  const { clock, numbers, records } = deps;
+  const { clock, tuning, records } = deps;
   let rawHeaders: RawHeaders = exchange.request.rawHeaders;
   let shown: GlanceMetadata | undefined;
   const showing = Promise.withResolvers<GlanceMetadata>();
@@ -46,12 +46,12 @@ export function watchStoredRecord(
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let why: string;
       // A database catches up sooner than a busy evening ends.
-      let limitMs = numbers.uploadAnswerMs;
+      let limitMs = tuning.uploadAnswerMs;
       try {
         const { status, record } = await showImage(deps, ref, rawHeaders, { signal });
         if (record && !lacksData(record)) return record;
         why = record ? `Glance shows it as ${record.status}, without a hash` : `Glance answers HTTP ${status}`;
-        if (!isBusy(status)) limitMs = numbers.answerMs;
+        if (!isBusy(status)) limitMs = tuning.answerMs;
       } catch (error) {
         signal.throwIfAborted();
         why = messageOf(error);
@@ -78,5 +78,7 @@ function lacksData({ status, hash, checksum }: GlanceMetadata): boolean {
 }
 
 export function notShared(ref: ImageRef, why: string): GatewayError {
-  return new GatewayError('GATEWAY_NOT_TAKEN', `Quarry does not share image ${ref}: ${why}`, { details: { ref } });
+  return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Quarry does not share image ${ref}: ${why}`, {
+    details: { ref },
+  });
 }

@@ -23,13 +23,13 @@ const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 const MAX_RECORD_AGE_MS = 60_000;
 
 export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): Handler {
-  const { images, clock, numbers, logger, observer, records } = deps;
+  const { images, clock, tuning, logger, observer, records } = deps;
 
   return async (exchange) => {
     const { route, request, response } = exchange;
     const ref = route.image;
     if (ref === undefined) throw new TypeError('an upload belongs to an image');
-    const client = createClientBody(request, response, { clock }, { idleMs: numbers.clientIdleMs });
+    const client = createClientBody(request, response, { clock }, { idleMs: tuning.clientIdleMs });
     let seeding: Seeding | undefined;
     const onDeleted = (): void => seeding?.refuse(notShared(ref, 'it was deleted'));
     using stored = watchStoredRecord(deps, exchange, { ref, onDeleted });
@@ -51,7 +51,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
       if (put.answer.status < 300) {
         if (seeding && record) images.noteCaller?.(record.ref, exchange.caller);
         seeding?.accept();
-        if (seeding && client.readBytes - seeding.readBytes() <= numbers.publishBytes) await published(deps, seeding);
+        if (seeding && client.readBytes - seeding.readBytes() <= tuning.publishBytes) await published(deps, seeding);
       } else seeding?.refuse(notTaken(put.answer.status));
       answerWith(exchange, client, put);
     } catch (error) {
@@ -71,7 +71,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
   };
 }
 
-/** @throws GatewayError GATEWAY_UPLOAD_CUT if the body may be only the rest of a file; as ClientBody.read */
+/** @throws GatewayError GATEWAY_UPLOAD_PARTIAL if the body may be only the rest of a file; as ClientBody.read */
 async function requireFirstTry(
   exchange: Exchange,
   client: ClientBody,
@@ -83,18 +83,20 @@ async function requireFirstTry(
   const doubt = findDoubt({ history, isFromService: isFromService(exchange), diskFormat: record?.diskFormat, head });
   if (doubt === undefined) return;
   const message = `Quarry did not send image ${image} to Glance, because this may be only the rest of the file: ${doubt}. Repeat the shelve or snapshot`;
-  throw new GatewayError('GATEWAY_UPLOAD_CUT', message, { details: { image } });
+  throw new GatewayError('GATEWAY_UPLOAD_PARTIAL', message, { details: { image } });
 }
 
 function notTaken(status: number): GatewayError {
-  return new GatewayError('GATEWAY_NOT_TAKEN', `Glance refused the upload (HTTP ${status})`, { details: { status } });
+  return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Glance refused the upload (HTTP ${status})`, {
+    details: { status },
+  });
 }
 
 /** Waits briefly for the ingest, because another host may need the image as soon as Nova has its answer. */
-async function published({ clock, numbers }: HandlerDeps, seeding: Seeding): Promise<void> {
+async function published({ clock, tuning }: HandlerDeps, seeding: Seeding): Promise<void> {
   const waited = new AbortController();
   // The sleep rejects only when the ingest has ended first.
-  await Promise.race([seeding.ended, clock.sleep(numbers.publishMs, { signal: waited.signal }).catch(() => {})]);
+  await Promise.race([seeding.ended, clock.sleep(tuning.publishMs, { signal: waited.signal }).catch(() => {})]);
   waited.abort();
 }
 
@@ -129,7 +131,7 @@ function failureStatusOf(client: ClientBody, error: unknown): number {
 
 /** Waits until the client's body is drained, the answer is sent, and the ingest has ended. */
 async function leave(
-  { clock, numbers }: HandlerDeps,
+  { clock, tuning }: HandlerDeps,
   { request, response, signal }: Exchange,
   client: ClientBody,
   seeding: Seeding | undefined,
@@ -138,7 +140,7 @@ async function leave(
   let cancel: (() => void) | undefined;
   const onClosing = (): void => {
     if (errorCode(signal.reason) === 'GATEWAY_CLIENT_GONE') return;
-    cancel ??= clock.after(numbers.drainMs, () => request.socket.destroy());
+    cancel ??= clock.after(tuning.drainMs, () => request.socket.destroy());
     seeding?.refuse(signal.reason);
   };
   if (signal.aborted) onClosing();

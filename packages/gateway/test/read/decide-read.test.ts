@@ -1,4 +1,4 @@
-import { domain, imageRef } from '@quarry/content';
+import { dedupScope, imageRef } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { probeRange, type GlanceMetadata, type ImageDetails } from '../../src/glance/image-metadata.ts';
@@ -6,7 +6,7 @@ import { decideByProbe, decideRead, findRange, servedHead } from '../../src/read
 
 const record: GlanceMetadata = {
   ref: imageRef('7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e'),
-  domain: domain('project:alpha'),
+  dedupScope: dedupScope('project:alpha'),
   baseImage: undefined,
   instance: undefined,
   status: 'active',

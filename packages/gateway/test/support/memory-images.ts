@@ -10,7 +10,7 @@ import {
 import { limitedBytes, limitedOrigin } from '../../../download/src/direct/limited-origin.ts';
 import { openDriver } from '../../../download/src/download.ts';
 import { Driver } from '../../../download/src/driver.ts';
-import { downloadDefaults, type DownloadNumbers } from '../../../download/src/options.ts';
+import { downloadDefaults, type DownloadTuning } from '../../../download/src/options.ts';
 import type { ClusterPort } from '../../../download/src/resolver.ts';
 import type { ClusterSource } from '../../../download/src/resolver.ts';
 import type { GlanceImage, ImageService, PendingImage } from '../../src/index.ts';
@@ -47,7 +47,7 @@ export interface MemoryImages extends ImageService {
   readonly origin: { held: number; takenBytes: number };
 }
 
-export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<DownloadNumbers> = {}): MemoryImages {
+export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<DownloadTuning> = {}): MemoryImages {
   const reads = { openOriginRead: ({ signal }: AbortOptions = {}) => memory.onOriginRead(signal as AbortSignal) };
   const opened: MemoryImages['opened'] = [];
   const taken: Taken[] = [];
@@ -96,8 +96,8 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
       };
       const deps = { cluster, clock, signal, onTrouble, origin: limitedOrigin(options.origin, reads) };
       const described = { ...image, format: undefined, version: '' };
-      const numbers = { ...downloadDefaults, ...chosen };
-      const driver = new Driver({ ...deps, numbers, image: described }, { from: offset, to: offset + length });
+      const tuning = { ...downloadDefaults, ...chosen };
+      const driver = new Driver({ ...deps, tuning, image: described }, { from: offset, to: offset + length });
       follow(driver);
       return openDriver(driver);
     },

@@ -80,7 +80,7 @@ test.for(FAULTS)('a snapshot is given up if Glance always answers with %s', asyn
   await call('GET');
   glance.onShow = (response) => Boolean(fault(response, record) ?? true);
   expect((await put(record.id, BYTES, NOVA)).status).toBe(204);
-  expect([(await uploaded()).reason, images.published.size]).toEqual(['GATEWAY_NOT_TAKEN', 0]);
+  expect([(await uploaded()).reason, images.published.size]).toEqual(['GATEWAY_UPLOAD_REJECTED', 0]);
 });
 
 test.for([

@@ -29,7 +29,7 @@ describe('an upload', () => {
     // Published when Nova has its answer: the image may be fetched elsewhere at once.
     expect(images.published.get(id)?.bytes.equals(whole)).toBe(true);
     expect(images.published.get(id)?.image).toMatchObject({
-      domain: 'project:project-1',
+      dedupScope: 'project:project-1',
       baseImage: base,
       instance: 'i-1',
     });
@@ -150,7 +150,7 @@ describe('an upload', () => {
       },
     ];
     expect((await put(id, 16 * MIB)).status).toBe(status);
-    expect(await uploaded()).toMatchObject({ status, seeded: 'not-seeded', reason: 'GATEWAY_NOT_TAKEN' });
+    expect(await uploaded()).toMatchObject({ status, seeded: 'not-seeded', reason: 'GATEWAY_UPLOAD_REJECTED' });
     expect([images.published.size, images.ingesting]).toEqual([0, 0]);
   });
 
@@ -291,7 +291,7 @@ describe('the ingest of an upload', () => {
       return true;
     };
     expect((await put(record.id, MIB)).status).toBe(204);
-    expect(await uploaded()).toMatchObject({ seeded: 'not-seeded', reason: 'GATEWAY_NOT_TAKEN' });
+    expect(await uploaded()).toMatchObject({ seeded: 'not-seeded', reason: 'GATEWAY_UPLOAD_REJECTED' });
     expect(images.published.size).toBe(0);
   });
 

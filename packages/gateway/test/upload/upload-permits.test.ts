@@ -53,7 +53,7 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
     const id = add('qcow2');
     await show(id);
     expect(await put(id, bytes > 0 ? [TAIL.subarray(0, bytes)] : [])).toBe(502);
-    expect([uploadsInGlance(), (await running.uploaded()).reason]).toEqual([0, 'GATEWAY_UPLOAD_CUT']);
+    expect([uploadsInGlance(), (await running.uploaded()).reason]).toEqual([0, 'GATEWAY_UPLOAD_PARTIAL']);
   });
 
   test.for(['qcow2', 'raw'])('is rejected if this process has not sent the record (%s)', async (format) => {

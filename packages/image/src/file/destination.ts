@@ -24,7 +24,7 @@ export async function checkDestination(destination: string, mayOverwrite: boolea
 }
 
 /** Refuses before anything is written: a full disk also stops the guests and programs that write there. */
-export async function checkRoom(destination: string, neededBytes: number): Promise<void> {
+export async function checkSpace(destination: string, neededBytes: number): Promise<void> {
   const free = await statfs(dirname(destination)).catch((cause: unknown) => {
     throw destinationFailure(destination, 'checking its file system', cause);
   });

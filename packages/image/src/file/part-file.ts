@@ -4,7 +4,7 @@ import { basename, dirname } from 'node:path';
 import { digestHex } from '@quarry/content';
 import { createWriteBehind, errorCode, syncDirectory, type AbortOptions, type Random } from '@quarry/runtime';
 import type { ImageError } from '../image-error.ts';
-import { checkDestination, checkRoom, destinationExists, destinationFailure } from './destination.ts';
+import { checkDestination, checkSpace, destinationExists, destinationFailure } from './destination.ts';
 
 /** A file that takes its name only when it is whole. */
 export interface PartFile {
@@ -47,7 +47,7 @@ export async function createPartFile(
   await removeLeftovers(directory, prefix).catch((cause: unknown) => {
     throw failed('reading its directory', cause);
   });
-  await checkRoom(destination, options.dataBytes);
+  await checkSpace(destination, options.dataBytes);
   const random = Buffer.from(deps.random.bytes(RANDOM_BYTES)).toString('hex');
   const name = `${prefix}${process.pid}-${random}.part`;
   // `join` would take `link/..` for another directory than the kernel does.

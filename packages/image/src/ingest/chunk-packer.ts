@@ -1,9 +1,9 @@
-import { chunkDigest, digestEquals, limits, publicDomain } from '@quarry/content';
+import { chunkDigest, digestEquals, limits, publicScope } from '@quarry/content';
 import type { ChunkLocation, ManifestBuilder, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { cacheFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
-import type { ChunkSink } from './cut-image.ts';
+import type { ChunkSink } from './chunk-image.ts';
 import type { IngestReport } from './ingest-port.ts';
 import { shareOf } from './ingest-share.ts';
 import { createKnownChunks, type FoundChunks, type KnownChunks } from './known-chunks.ts';
@@ -56,12 +56,12 @@ export class ChunkPacker implements ChunkSink {
       readonly remotePacks?: ReadonlySet<PackId> | undefined;
     },
   ) {
-    const { domain, earlierPacks, remotePacks, signal } = options;
+    const { dedupScope, earlierPacks, remotePacks, signal } = options;
     this.#deps = deps;
     this.#signal = signal;
-    const domains = domain === publicDomain ? [publicDomain] : [domain, publicDomain];
+    const scopes = dedupScope === publicScope ? [publicScope] : [dedupScope, publicScope];
     const isOwn = (pack: PackId): boolean => this.#ownPacks.has(pack) || earlierPacks?.has(pack) === true;
-    this.#known = createKnownChunks(deps, { domains, isOwn, remotePacks, signal });
+    this.#known = createKnownChunks(deps, { scopes, isOwn, remotePacks, signal });
     this.#writer = new PackWriter(deps, {
       ...options,
       onPack: (pack) => {
@@ -103,7 +103,7 @@ export class ChunkPacker implements ChunkSink {
   }
 
   /** Flushes, and adds all chunks to the manifest. */
-  async finish(builder: ManifestBuilder): Promise<Omit<IngestReport, 'imageBytes' | 'cutter' | 'durationMs'>> {
+  async finish(builder: ManifestBuilder): Promise<Omit<IngestReport, 'imageBytes' | 'chunker' | 'durationMs'>> {
     const ids = await this.flush();
     for (const pack of this.#log.replay(builder, ids)) {
       const access = this.#deps.cache.access(pack);
@@ -162,7 +162,7 @@ export class ChunkPacker implements ChunkSink {
     }
     this.#writer.whenWritten(onWritten);
     this.#writer.forget(finishedPacks);
-    await this.#writer.awaitRoom();
+    await this.#writer.awaitSpace();
   }
 
   #placeOne(bytes: Uint8Array, digest: Buffer, found: FoundChunks, index: number): void {

@@ -1,5 +1,5 @@
 import { chunkDigest, createPackDescriptor, isSameOwnSalt, packSalt } from '@quarry/content';
-import type { Domain, PackDescriptor, PackId, PackCache } from '@quarry/content';
+import type { DedupScope, PackDescriptor, PackId, PackCache } from '@quarry/content';
 
 /** Maximum number of chunks of a pack that are looked up to find similar packs. */
 const MAX_SAMPLES = 512;
@@ -10,7 +10,7 @@ const MAX_SAMPLES = 512;
  */
 export async function describePack(
   cache: Pick<PackCache, 'findChunks' | 'findPack' | 'access'>,
-  parts: { readonly domain: Domain; readonly digests: Uint8Array; readonly lengths: readonly number[] },
+  parts: { readonly dedupScope: DedupScope; readonly digests: Uint8Array; readonly lengths: readonly number[] },
   { seed, signal }: { readonly seed?: Uint8Array | undefined; readonly signal?: AbortSignal | undefined },
 ): Promise<PackDescriptor> {
   if (!seed) return createPackDescriptor(parts);
@@ -23,8 +23,8 @@ export async function describePack(
     return false; // the search continues with the other packs that have the chunk
   };
   const digests = Buffer.concat(sample);
-  const domains = [parts.domain];
-  await cache.findChunks(digests, { domains, where: count, signal });
+  const scopes = [parts.dedupScope];
+  await cache.findChunks(digests, { scopes, where: count, signal });
   if (counts.size === 0) return alone;
   const ranked = [...counts].sort((a, b) => b[1] - a[1]);
   // The same image gets the same pack again, although the cache has changed since.
@@ -35,7 +35,7 @@ export async function describePack(
     if (createPackDescriptor({ ...parts, salt: earlier.salt }).id === pack) return earlier;
   }
   // The oldest pack with a chunk is usually that of the base image, which more hosts have than any snapshot.
-  const oldest = new Set((await cache.findChunks(digests, { domains, signal })).map((location) => location?.pack));
+  const oldest = new Set((await cache.findChunks(digests, { scopes, signal })).map((location) => location?.pack));
   ranked.sort(([a], [b]) => Number(oldest.has(b)) - Number(oldest.has(a)));
   const sources = ranked.flatMap(([pack]) => {
     const access = cache.access(pack);

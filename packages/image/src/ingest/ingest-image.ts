@@ -1,7 +1,7 @@
 import {
   createManifestBuilder,
   rawImageRef,
-  publicDomain,
+  publicScope,
   refuseRawImageName,
   saltSeed,
   signImageRecord,
@@ -22,7 +22,7 @@ import { withoutThoseInUse } from '../remove-image.ts';
 import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
 import { createImageHasher } from '../threads/image-hasher.ts';
 import { ChunkPacker } from './chunk-packer.ts';
-import { cutImage, sizeMismatch } from './cut-image.ts';
+import { chunkImage, sizeMismatch } from './chunk-image.ts';
 import type { ImageSource, IngestReport } from './ingest-port.ts';
 import { countIngest } from './ingest-share.ts';
 import { beginLater } from './source-blocks.ts';
@@ -92,18 +92,18 @@ export async function ingestImage(
   const reading = beginLater(source.bytes);
   checkHashes(source, signer);
   const algorithm = source.expectedHash?.algorithm ?? source.hash;
-  const seed = source.domain === publicDomain ? undefined : await saltSeed(signer, source);
+  const seed = source.dedupScope === publicScope ? undefined : await saltSeed(signer, source);
   const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest() });
-  const packOptions = { domain: source.domain, seed, earlierPacks, remotePacks, signal };
+  const packOptions = { dedupScope: source.dedupScope, seed, earlierPacks, remotePacks, signal };
   const packer = new ChunkPacker({ cache, compute }, packOptions);
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: packer.newBytes });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm, source.imageBytes);
   let isRefused = false;
   try {
-    const cutOptions = { signal, hasher, onBatch };
-    const { imageBytes, cutter } = await cutImage(compute, { ...source, bytes: reading }, packer, cutOptions);
+    const chunkOptions = { signal, hasher, onBatch };
+    const { imageBytes, chunker } = await chunkImage(compute, { ...source, bytes: reading }, packer, chunkOptions);
     const computedHash = await hasher?.finish();
     checkSize(source, imageBytes);
     checkHash(source, computedHash);
@@ -111,13 +111,13 @@ export async function ingestImage(
     const statedHash = await source.statedHash?.(imageBytes);
     if (computedHash) checkHash({ ref: source.ref, expectedHash: statedHash }, computedHash);
     const hash = statedHash ?? computedHash;
-    const builder = createManifestBuilder({ domain: source.domain, cutter, hash });
+    const builder = createManifestBuilder({ dedupScope: source.dedupScope, chunker, hash });
     const { newPacks, ...sums } = await packer.finish(builder);
     const manifest = builder.build();
     const record = await signImageRecord(
       {
         ref: source.ref,
-        domain: source.domain,
+        dedupScope: source.dedupScope,
         imageBytes: source.rawImageOf?.imageBytes ?? imageBytes,
         hash: source.rawImageOf?.hash ?? hash,
         manifest: manifest.id,
@@ -141,7 +141,7 @@ export async function ingestImage(
     } catch (error) {
       throw cacheFailure(`image ${source.ref} was published`, error, signal);
     }
-    const report = { imageBytes, ...sums, newPacks, cutter: cutter.name, durationMs: clock.now() - startedAtMs };
+    const report = { imageBytes, ...sums, newPacks, chunker: chunker.name, durationMs: clock.now() - startedAtMs };
     logger.info('image ingested', { image: source.ref, manifest: manifest.id, ...report });
     return { record, manifest, report };
   } catch (error) {
@@ -169,11 +169,11 @@ async function findEarlierPacks(
   source: ImageSource,
   abortOptions: AbortOptions,
 ): Promise<Set<PackId>> {
-  const { domain, rawImageOf } = source;
+  const { dedupScope, rawImageOf } = source;
   const [ref, expectedHash] = rawImageOf ? [rawImageOf.ref, rawImageOf.hash] : [source.ref, source.expectedHash];
   const packs = new Set<PackId>();
   for (const record of expectedHash ? await catalog.findRecords(ref, abortOptions) : []) {
-    if (record.domain !== domain || record.hash?.value !== expectedHash?.value) continue;
+    if (record.dedupScope !== dedupScope || record.hash?.value !== expectedHash?.value) continue;
     const manifest = await catalog.findManifest(record.manifest, abortOptions);
     // Any host can sign a record that names the manifest of another image.
     if (manifest?.hash?.value === expectedHash?.value)

@@ -1,10 +1,10 @@
-import type { CutterSpec, Domain, ImageHash, ImageKey, ImageRef } from '@quarry/content';
+import type { ChunkerSpec, DedupScope, ImageHash, ImageKey, ImageRef } from '@quarry/content';
 import type { BufferPool } from '@quarry/runtime';
 import type { SkippedZeros } from './open-sparse.ts';
 
 export interface ImageSource {
   readonly ref: ImageRef;
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   /** The whole image. The ingest owns the buffers. An incomplete source must throw. */
   readonly bytes: AsyncIterable<Uint8Array>;
   /** Zeros that `bytes` leaves out. */
@@ -42,6 +42,6 @@ export interface IngestReport {
   readonly newPacks: number;
   /** Chunks that are not zeros. */
   readonly chunks: number;
-  readonly cutter: CutterSpec['name'];
+  readonly chunker: ChunkerSpec['name'];
   readonly durationMs: number;
 }

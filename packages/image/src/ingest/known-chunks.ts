@@ -2,7 +2,7 @@ import { hasChunk } from '@quarry/content';
 import type {
   ChunkLocation,
   ChunkSet,
-  Domain,
+  DedupScope,
   PackDescriptor,
   PackId,
   PackReference,
@@ -35,7 +35,7 @@ export interface KnownChunks {
 export function createKnownChunks(
   deps: { readonly cache: PackCache },
   options: {
-    readonly domains: readonly Domain[];
+    readonly scopes: readonly DedupScope[];
     /** Whether a private pack belongs to this image. */
     readonly isOwn: (pack: PackId) => boolean;
     readonly remotePacks?: ReadonlySet<PackId> | undefined;
@@ -43,7 +43,7 @@ export function createKnownChunks(
   },
 ): KnownChunks {
   const { cache } = deps;
-  const { domains, isOwn, remotePacks, signal } = options;
+  const { scopes, isOwn, remotePacks, signal } = options;
   const where = (pack: PackId): boolean => {
     const kind = cache.access(pack)?.kind;
     return kind === 'open' || (kind === 'secret' && isOwn(pack));
@@ -77,10 +77,10 @@ export function createKnownChunks(
   };
   return {
     async find(digests) {
-      const found = await cache.findChunks(digests, { domains, where, signal });
+      const found = await cache.findChunks(digests, { scopes, where, signal });
       const remote =
         remotePacks && found.includes(undefined)
-          ? await cache.findChunks(digests, { domains, where: isRemote, allowAbsent: true, signal })
+          ? await cache.findChunks(digests, { scopes, where: isRemote, allowAbsent: true, signal })
           : [];
       const locations = found.map((local, i) => [local, remote[i]].find((location) => location && isKnown(location)));
       const descriptors = await load(new Set(locations.flatMap((location) => (location ? [location.pack] : []))));

@@ -23,7 +23,7 @@ interface SparseOptions extends AbortOptions {
 }
 
 /**
- * Bytes that are read at the start of each hole. After two chunks of the maximum size, the cutter cuts zeros evenly, so
+ * Bytes that are read at the start of each hole. After two chunks of the maximum size, the chunker cuts zeros evenly, so
  * whole chunks can be skipped without changing other chunks. The rest is a margin for the block size of the stream.
  */
 const READ_BYTES = 16 * 2 ** 20;

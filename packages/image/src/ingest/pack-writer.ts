@@ -1,5 +1,5 @@
 import { limits } from '@quarry/content';
-import type { Domain, PackId, PackStage, PackCache } from '@quarry/content';
+import type { DedupScope, PackId, PackStage, PackCache } from '@quarry/content';
 import { cacheFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
@@ -29,7 +29,7 @@ export interface PackWriterDeps {
 }
 
 export interface PackWriterOptions {
-  readonly domain: Domain;
+  readonly dedupScope: DedupScope;
   /** From `saltSeed`. Undefined for public packs. */
   readonly seed?: Uint8Array | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -104,7 +104,7 @@ export class PackWriter {
   }
 
   /** Resolves when at most `maxUnwrittenBytes` wait. Rejects with the error of the loop. */
-  async awaitRoom(): Promise<void> {
+  async awaitSpace(): Promise<void> {
     const maxBytes = shareOf(imageDefaults.maxUnwrittenBytes, limits.maxPieceBytes);
     while (!this.#failure && this.#addedBytes - this.#writtenBytes > maxBytes)
       await new Promise<void>((resolve) => (this.#wakeCaller = resolve));
@@ -213,9 +213,9 @@ export class PackWriter {
 
   async #finishPack(pack: NewPack, stage: PackStage): Promise<void> {
     const { cache } = this.#deps;
-    const { domain, seed, signal, onPack } = this.#options;
+    const { dedupScope, seed, signal, onPack } = this.#options;
     const digests = pack.digests.subarray(0, pack.lengths.length * limits.digestBytes);
-    const descriptor = await describePack(cache, { domain, digests, lengths: pack.lengths }, { seed, signal });
+    const descriptor = await describePack(cache, { dedupScope, digests, lengths: pack.lengths }, { seed, signal });
     this.#ids[pack.packNumber] = descriptor.id;
     const isNew = cache.present(descriptor.id) === undefined;
     onPack(descriptor.id);
@@ -244,17 +244,17 @@ function isShared(view: Uint8Array | undefined): boolean {
  */
 function takeFirst(views: Uint8Array[], maxBytes: number, onlyShared: boolean): Uint8Array[] {
   const taken: Uint8Array[] = [];
-  let room = maxBytes;
+  let space = maxBytes;
   let count = 0;
   for (const view of views) {
-    if (room === 0 || (onlyShared && !isShared(view))) break;
-    if (view.length > room) {
-      taken.push(view.subarray(0, room));
-      views[count] = view.subarray(room);
+    if (space === 0 || (onlyShared && !isShared(view))) break;
+    if (view.length > space) {
+      taken.push(view.subarray(0, space));
+      views[count] = view.subarray(space);
       break;
     }
     taken.push(view);
-    room -= view.length;
+    space -= view.length;
     count += 1;
   }
   views.splice(0, count);

@@ -13,11 +13,14 @@ export async function publishRawImage(
   disk: Manifest,
   options: AbortOptions,
 ): Promise<Manifest> {
-  if (disk.cutter.name !== fixed64k.name) throw new TypeError(`a raw image cannot be cut with ${disk.cutter.name}`);
+  if (disk.chunker.name !== fixed64k.name) throw new TypeError(`a raw image cannot be cut with ${disk.chunker.name}`);
   const manifest = decodeManifest(encodeManifest({ ...disk, hash: undefined }));
   const key = rawImageKey(image);
   const publishedAtMs = await nextPublishTime(catalog, key.ref, clock);
-  const record = await signImageRecord({ ...key, domain: disk.domain, manifest: manifest.id, publishedAtMs }, signer);
+  const record = await signImageRecord(
+    { ...key, dedupScope: disk.dedupScope, manifest: manifest.id, publishedAtMs },
+    signer,
+  );
   await catalog.putManifest(manifest, options);
   await catalog.putRecord(record, options);
   return manifest;

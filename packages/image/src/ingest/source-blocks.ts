@@ -13,7 +13,7 @@ export interface SourceBytes {
 }
 
 /**
- * Reads the source in large blocks. The first block is large enough to choose the cutter.
+ * Reads the source in large blocks. The first block is large enough to choose the chunker.
  * @throws ImageError IMAGE_SOURCE_FAILED; the signal's reason
  */
 export async function* sourceBlocks(
@@ -32,7 +32,7 @@ export async function* sourceBlocks(
       }
       head.push(block);
       headBytes += block.length;
-      if (headBytes < limits.cutterHeadBytes) continue;
+      if (headBytes < limits.chunkerHeadBytes) continue;
       yield joined(head);
       head = undefined;
     }

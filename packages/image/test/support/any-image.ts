@@ -26,7 +26,7 @@ const anySegment: fc.Arbitrary<Segment> = fc.record({
 
 /**
  * Up to about 2 MiB of zeros, data, and repeated data. With `isDisk` it has the head of a partitioned disk and whole
- * sectors, so that the fixed cutter is used; otherwise the content-defined one.
+ * sectors, so that the fixed chunker is used; otherwise the content-defined one.
  */
 export const anyImage: fc.Arbitrary<Uint8Array> = fc
   .record({ segments: fc.array(anySegment, { maxLength: 8 }), isDisk: fc.boolean() })

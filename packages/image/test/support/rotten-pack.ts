@@ -22,7 +22,7 @@ export async function plantRotten(
   const order = Array.from({ length: original.chunkCount }, (_, i) => i);
   if (options.asOther) order.reverse();
   const descriptor = createPackDescriptor({
-    domain: original.domain,
+    dedupScope: original.dedupScope,
     digests: Buffer.concat(order.map((chunk) => chunkDigest(original, chunk))),
     lengths: order.map((chunk) => chunkLength(original, chunk)),
   });

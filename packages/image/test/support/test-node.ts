@@ -1,4 +1,4 @@
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, PackCache, Signer } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -43,7 +43,7 @@ export function ingestBytes(
   const { ref = anyRef, hash, lengths } = options;
   return ingestImage(node, {
     ref,
-    domain: publicDomain,
+    dedupScope: publicScope,
     bytes: streamOf(bytes, lengths),
     imageBytes: bytes.length,
     hash,

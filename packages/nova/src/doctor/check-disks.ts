@@ -23,8 +23,8 @@ export async function checkDisks(
   if (status?.problems.length !== 0)
     warn('the writer cannot write base files', 'This ends with the other warning about the writer or its files.');
   await nova.check(options).catch((error: unknown) => {
-    const { reason, remedy } = slowByNovaError(error);
-    warn(reason, remedy);
+    const { reason, fix } = slowByNovaError(error);
+    warn(reason, fix);
   });
   const unreadable = status && (await findUnreadable(status.baseDirectory));
   if (unreadable !== undefined)

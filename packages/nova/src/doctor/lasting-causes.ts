@@ -22,7 +22,7 @@ export function findLastingCauses(records: readonly Ended[], wallMs: number): Sl
     .slice(recent.findLastIndex(({ via }) => via === 'unshelve') + 1)
     .flatMap(({ slowUnshelve }) => (slowUnshelve?.warns ? slowUnshelve : []));
   return [...Map.groupBy(suspects, ({ cause }) => cause).values()].flatMap((ofCause) => {
-    const isRepeated = new Set(ofCause.flatMap(({ domain }) => domain ?? [])).size > 1;
+    const isRepeated = new Set(ofCause.flatMap(({ dedupScope }) => dedupScope ?? [])).size > 1;
     return ofCause.findLast(({ warns }) => isRepeated || warns === 'at-once') ?? [];
   });
 }
@@ -37,10 +37,10 @@ export async function checkLastingCauses(
   const status = await writer.status(options).catch(() => undefined); // the check of base files has the reason
   return causes
     .filter(({ setup }) => setup === undefined || !status || setup === describeSetup(nova, status))
-    .map(({ reason, remedy }) => ({
+    .map(({ reason, fix }) => ({
       check: 'slow unshelves',
       level: 'warning',
       message: `unshelves on this host are slow: ${reason}`,
-      advice: `${remedy} The next fast unshelve ends this warning.`,
+      advice: `${fix} The next fast unshelve ends this warning.`,
     }));
 }

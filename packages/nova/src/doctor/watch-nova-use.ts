@@ -32,8 +32,8 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
     const directories = (await listInstances({ instancesPath })).map((instance) => join(instancesPath, instance));
     const births = await Promise.all(directories.map(async (path) => (await examine(path))?.birthtimeMs ?? 0));
     const sinceMs = Math.max(lastDownloadAtMs, Math.min(...births.filter((atMs) => atMs > startedAtMs)));
-    const unasked = (await listBaseFiles(baseDirectory)).filter(({ base }) => !asked.has(base));
-    const files = await Promise.all(unasked.map(({ base }) => examine(base)));
+    const background = (await listBaseFiles(baseDirectory)).filter(({ base }) => !asked.has(base));
+    const files = await Promise.all(background.map(({ base }) => examine(base)));
     // A file of Quarry is a link, or has a second name.
     return files.filter((file) => file?.isFile() && file.nlink === 1 && file.birthtimeMs >= sinceMs).length;
   };

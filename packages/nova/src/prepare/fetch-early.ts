@@ -35,12 +35,12 @@ export async function fetchEarly(
   { follow, signal }: Abortable & Pick<RunningDownload, 'follow'>,
 ): Promise<boolean> {
   const { rawImage, isWhole } = early;
-  let hasRoom = true;
+  let hasSpace = true;
   try {
     const ranges = await guessMissingChanges(deps, early, { signal });
     if (ranges.length === 0) return true;
-    using reservation = isWhole ? undefined : await deps.room.reserveInCache(bytesInRanges(ranges));
-    hasRoom = isWhole || reservation !== undefined;
+    using reservation = isWhole ? undefined : await deps.space.reserveInCache(bytesInRanges(ranges));
+    hasSpace = isWhole || reservation !== undefined;
     const cacheFile = reservation ? undefined : { directory: novaLazyDirectory(deps.settings.instancesPath) };
     const fetch: Swarm['fetch'] = async (wants, options = {}) =>
       (await fetchFromHosts(deps, wants, options)) ?? Promise.reject(new Error('no host has all chunks'));
@@ -49,7 +49,7 @@ export async function fetchEarly(
   } catch (error) {
     if (!signal.aborted) deps.logger.debug('cannot fetch beside the pass', { image: rawImage.record.ref, error });
   }
-  return hasRoom;
+  return hasSpace;
 }
 
 /** Expects the signed bytes of the base image in its file. Without those, only the holes of the file are known. */

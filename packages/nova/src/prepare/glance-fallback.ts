@@ -148,13 +148,13 @@ async function fillFile(
   const found = await findManifest(deps, image, { searchMs: 0, signal });
   if (!found) throw absent('no host has its chunks, or the manifest of its file');
   const { manifest } = found;
-  if (manifest.cutter.name !== fixed64k.name || !(await fetchFromHosts(deps, outsideOf(manifest, wants), { signal })))
+  if (manifest.chunker.name !== fixed64k.name || !(await fetchFromHosts(deps, outsideOf(manifest, wants), { signal })))
     throw absent('no host has all of its raw image, and Glance has it only in a compressed or other form');
 
   const isWanted = chunksInSets(new Map(wants.map(({ pack, chunks }) => [pack, chunks])));
   const isRead: ChunkTest = (pack, chunk) => isWanted(pack, chunk) || !isSpared?.(pack, chunk);
   const ranges = selectRanges(manifest, isRead, findAbsentRanges(deps.cache, manifest));
-  if (!(await deps.room.fitsOnDisk(bytesInRanges(ranges))))
+  if (!(await deps.space.fitsOnDisk(bytesInRanges(ranges))))
     throw new ImageError('IMAGE_NO_SPACE', 'this host has no space for its chunks. Free some space', {
       canRetry: true,
     });
@@ -173,8 +173,8 @@ function outsideOf(file: Manifest, wants: readonly PackWant[]): PackWant[] {
   return wants.filter(({ pack, chunks }) => chunksOf(chunks).some((chunk) => !isInFile(pack, chunk)));
 }
 
-function originImageOf({ ref, imageBytes, hash, domain }: GlanceImage): OriginImage {
-  return { ref, name: ref, imageBytes, hash, domain, format: undefined, version: hash.value };
+function originImageOf({ ref, imageBytes, hash, dedupScope }: GlanceImage): OriginImage {
+  return { ref, name: ref, imageBytes, hash, dedupScope, format: undefined, version: hash.value };
 }
 
 function sumOf(a: BytesBySource, b: BytesBySource): BytesBySource {

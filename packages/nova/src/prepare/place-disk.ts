@@ -32,7 +32,7 @@ type Running = Abortable & { readonly download: RunningDownload };
 type Place = (file: BaseFile, disk: NewDisk, onCloned?: () => void) => Promise<void>;
 
 /** The chunks of a whole base file lie in that file, so they need no room in the cache. */
-const NO_ROOM = 'the cache of this host has no room for its changes';
+const NO_SPACE = 'the cache of this host has no room for its changes';
 const BASE_GONE = slowBecause(
   'base-image',
   'Glance does not let its user read the base image, so the disk holds all data',
@@ -42,7 +42,7 @@ const NO_SEEDER = slowBecause(
   'no seeder was connected, so the disk holds all data, and Nova had to download the base image',
 );
 /** The errors of an image that no connected host can send. */
-const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHUNKS_ABSENT']);
+const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
  * Gets the base file and the disk of an unshelve, and gives both to `place`. Resolves to the number of bytes that it
@@ -54,7 +54,7 @@ export function placeDisk(deps: DiskDeps, unshelve: Unshelve, place: Place, opti
   const { manifest } = unshelve.rawImage;
   return freeingSpace(deps.cache, manifest, async () => {
     // Nova's own way needs more room than the changes and the disk together.
-    const reference = deps.cache.reference(manifest.packs, { mayUseReserve: await deps.room.isShared() });
+    const reference = deps.cache.reference(manifest.packs, { mayUseReserve: await deps.space.isShared() });
     return await fetchAndPlace(deps, unshelve, place, options).finally(() => reference.release());
   });
 }
@@ -143,7 +143,7 @@ async function readBacking(
   try {
     const file = await reading;
     if (file.rawBytes !== backing.rawBytes) throw new Error('its file in _base has changed its size');
-    return { below: file.digests, lazyObstacle: (await fetching) ? lazyObstacle : NO_ROOM };
+    return { below: file.digests, lazyObstacle: (await fetching) ? lazyObstacle : NO_SPACE };
   } catch (error) {
     throw signal.aborted ? error : asErrorOfBaseImage(error);
   }
@@ -160,9 +160,9 @@ async function placeChanges(
   const { manifest } = rawImage;
   await using snapshot = download.follow(openImageFile(deps, rawImage));
   const neededBytes = bytesInRanges(findAbsentRanges(deps.cache, manifest, changed)) + bytesInRanges(outsideBase);
-  using reservation = unshelve.lazyObstacle === undefined ? await deps.room.reserveInCache(neededBytes) : undefined;
-  const lazyObstacle = reservation ? undefined : (unshelve.lazyObstacle ?? NO_ROOM);
-  await deps.room.evictFor(bytesInRanges(changed) + (reservation ? neededBytes : dataBytesOf(manifest)));
+  using reservation = unshelve.lazyObstacle === undefined ? await deps.space.reserveInCache(neededBytes) : undefined;
+  const lazyObstacle = reservation ? undefined : (unshelve.lazyObstacle ?? NO_SPACE);
+  await deps.space.evictFor(bytesInRanges(changed) + (reservation ? neededBytes : dataBytesOf(manifest)));
   if (reservation) {
     await takeFromCopy(deps, snapshot, { copy, ranges: outsideBase }, { signal });
     // The lazy file reads its head at once, and cannot use Glance.

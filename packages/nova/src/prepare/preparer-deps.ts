@@ -19,7 +19,7 @@ export type PreparerDeps = ImageFileDeps &
     readonly baseDigests: BaseDigests;
     readonly downloads: Downloads;
     readonly reads: ImageReads;
-    readonly room: PreparerRoom;
+    readonly space: PreparerSpace;
     readonly writer: DiskWriter;
     readonly fileNames: Pick<FileNames, 'remove'>;
     /** Undefined: no disks are prepared. */
@@ -39,7 +39,7 @@ export type PreparerDeps = ImageFileDeps &
  * The space of this host. Chunks that the cache can evict count as free. On the disk of the instances, so does the space
  * that the cache leaves to other programs, because Nova would need more of it without Quarry.
  */
-export interface PreparerRoom {
+export interface PreparerSpace {
   /** Whether the cache is on the file system of Nova's base files. */
   isShared(): Promise<boolean>;
   /** Sets room aside for chunks that will be pinned, until the result is disposed. Undefined: they do not fit. */

@@ -113,8 +113,8 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
         const provided = await provideBaseFile(timed, { image, origin, rawImage, lazyObstacle }, place, placing);
         observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
       },
-      onFailed(error, isCut) {
-        if (isCut) failures.add(image.ref);
+      onFailed(error, cannotFallBack) {
+        if (cannotFallBack) failures.add(image.ref);
         if (!disk) return declines.base(image, error);
         notes.setCause(image.ref, slowByError(error));
         declines.disk(image, error);

@@ -1,5 +1,5 @@
 import { basename } from 'node:path';
-import { publicDomain, receivedOf } from '@quarry/content';
+import { publicScope, receivedOf } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
 import type { IdleOptions } from '@quarry/files';
@@ -63,7 +63,7 @@ export async function provideBaseFile(
   return await deps.downloads.run(start, async (download) => {
     // Many hosts want a public image at once. They wait for a seeder, so that the store sends it only once.
     // The base image of an unshelve has no origin. It does not wait for a seeder that is away.
-    if (image.domain === publicDomain && (origin || deps.hasSeeder(image.ref))) return await provideWhole(download);
+    if (image.dedupScope === publicScope && (origin || deps.hasSeeder(image.ref))) return await provideWhole(download);
     await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });
     download.follow(fallback);
     return await provideWhole(download, fallback.swarm);

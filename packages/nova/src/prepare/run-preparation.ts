@@ -35,8 +35,8 @@ type RunDeps = Pick<PreparerDeps, 'clock' | 'cacheLoss' | 'planMs'>;
 interface Work {
   /** Has the writer replace Nova's download. Nova opens its file after `onBuilt`. */
   place(options: Abortable & { readonly onBuilt: () => void }): Promise<void>;
-  /** `isCut`: the ordinary download cannot follow, so Nova's action fails. */
-  onFailed(error: unknown, isCut: boolean): void;
+  /** `cannotFallBack`: the ordinary download cannot follow, so Nova's action fails. */
+  onFailed(error: unknown, cannotFallBack: boolean): void;
 }
 
 /**
@@ -56,9 +56,9 @@ export async function runPreparation(deps: RunDeps, { beginAnswer, signal }: Run
     await work.place({ onBuilt, signal: AbortSignal.any([signal, stalled.signal]) });
     return true;
   } catch (error) {
-    const isCut = hasBegun || signal.aborted;
-    work.onFailed(error, isCut);
-    if (isCut) throw error;
+    const cannotFallBack = hasBegun || signal.aborted;
+    work.onFailed(error, cannotFallBack);
+    if (cannotFallBack) throw error;
     return false;
   } finally {
     stopWatching();

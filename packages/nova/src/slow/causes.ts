@@ -5,7 +5,7 @@ import type { NovaApi } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';
 import type { WriterStatus, Unconfirmed } from '../writer/disk-writer.ts';
 
-export const REMEDIES = {
+export const FIXES = {
   'turned-off': 'Run "quarry join --fast-unshelve" on this host.',
   'nova-url':
     'Set nova.url to the address that "openstack endpoint list --service nova" shows, up to "/v2.1", and check that the Nova API works.',
@@ -40,10 +40,10 @@ export const REMEDIES = {
   other: 'If this happens often, run "quarry doctor" on this host.',
 } as const;
 
-type SlowCause = keyof typeof REMEDIES;
+type SlowCause = keyof typeof FIXES;
 
 export function slowBecause(cause: SlowCause, reason: string, warns?: SlowUnshelve['warns']): SlowUnshelve {
-  return { cause, reason, remedy: REMEDIES[cause], warns };
+  return { cause, reason, fix: FIXES[cause], warns };
 }
 
 /** The settings of this host that an operator changes to repair an unshelve. */
@@ -70,8 +70,8 @@ const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
   [/^WRITER_(FAILED|NO_DOWNLOAD|BAD_REQUEST)$/, ['writer', 'if-repeated']],
   [/^(IMAGE_NO_SPACE|WRITER_DISK_FULL|ENOSPC|EIO|CACHE_\w+)$/, ['host-disk', 'if-repeated']],
   [/^EACCES$/, ['instances-path']],
-  [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_PARTS|SWARM_NO_SOURCE)$/, ['not-ready']],
-  [/^(IMAGE_STALLED|SWARM_CUT_OFF|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
+  [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_LAYOUT|SWARM_NO_SOURCE)$/, ['not-ready']],
+  [/^(IMAGE_STALLED|SWARM_PARTITIONED|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
 ];
 
 /** By `SeederObstacle`. */

@@ -55,7 +55,7 @@ function findHostCause({ writerError, status, baseDirectory }: CauseFacts): Slow
       `the writer has its base files in ${status.baseDirectory}, but nova.instancesPath leads to ${baseDirectory}`,
     );
   const problem = status.problems.find(({ isPermanent }) => isPermanent) ?? status.problems[0];
-  return problem && { ...slowBecause('nova-settings', problem.message), remedy: problem.advice };
+  return problem && { ...slowBecause('nova-settings', problem.message), fix: problem.advice };
 }
 
 function findApiCause({ novaError, disks }: CauseFacts): SlowUnshelve {
@@ -83,6 +83,6 @@ function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshe
   if (isLocked) return slowByError(error);
   return {
     ...slowBecause('writer', 'the writer does not see the lock that Nova has during a download', 'at-once'),
-    remedy: 'Run the writer with the process ids of the host, and remove disable_process_locking from nova.conf.',
+    fix: 'Run the writer with the process ids of the host, and remove disable_process_locking from nova.conf.',
   };
 }

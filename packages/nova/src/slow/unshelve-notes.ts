@@ -2,13 +2,13 @@
  * Carries the cause of a slow unshelve from its plan to the record of its download. Nova reads the metadata of a
  * snapshot for many purposes, so a note counts only if a download follows it.
  */
-import { isSuccess, publicDomain } from '@quarry/content';
+import { isSuccess, publicScope } from '@quarry/content';
 import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage } from '@quarry/gateway';
 import { formatBytes, setRecent, type Clock } from '@quarry/runtime';
 import { slowBecause } from './causes.ts';
 
-type Snapshot = Pick<GlanceImage, 'ref' | 'domain' | 'baseImage'>;
+type Snapshot = Pick<GlanceImage, 'ref' | 'dedupScope' | 'baseImage'>;
 
 interface Outcome {
   /** Nova's request id. */
@@ -102,8 +102,8 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
         return note.drawback?.cause === 'base-image' ? (notReady ?? note.drawback) : (note.drawback ?? notReady);
       }
       const { slow, snapshot } = note;
-      const domain = snapshot.domain === publicDomain ? undefined : snapshot.domain;
-      return slow && { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH), domain };
+      const dedupScope = snapshot.dedupScope === publicScope ? undefined : snapshot.dedupScope;
+      return slow && { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH), dedupScope };
     },
   };
 }

@@ -26,7 +26,7 @@ export function preparerDepsOf(
     fileNames: createFileNames(),
     nova: undefined,
     hasSeeder: () => true,
-    room: {
+    space: {
       isShared: async () => true,
       reserveInCache: async () => ({ [Symbol.dispose]() {} }),
       fitsOnDisk: async () => true,

@@ -43,10 +43,7 @@ export async function readCredentials(
  * Returns the file or directory in `OS_CACERT`. Returns undefined if this host does not have it: Kolla writes the path
  * of another host.
  */
-export function authorityFileOf(
-  path: string,
-  environment: Readonly<Record<string, string | undefined>>,
-): string | undefined {
+export function caFileOf(path: string, environment: Readonly<Record<string, string | undefined>>): string | undefined {
   try {
     const parse = () => parseOpenrc(readFileSync(path, 'utf8'), (sourced) => readSourced(path, sourced));
     const file = path === 'env' ? environment.OS_CACERT : parse().get('OS_CACERT')?.value;

@@ -72,7 +72,7 @@ export function createKeystoneTokens(
       if (text === undefined || text === '') {
         await response.discard();
         throw new OriginError(
-          'ORIGIN_BAD_ANSWER',
+          'ORIGIN_BAD_RESPONSE',
           `${what}: the answer has no token. Check that OS_AUTH_URL is the one of Keystone`,
         );
       }
@@ -104,5 +104,5 @@ function lifeOf(json: unknown): number {
   const ms = (value: unknown): number => (typeof value === 'string' ? Date.parse(value) : Number.NaN);
   const lifeMs = ms(token?.expires_at) - ms(token?.issued_at);
   if (lifeMs > 0) return lifeMs;
-  throw new OriginError('ORIGIN_BAD_ANSWER', 'Keystone sent a token without an expiry time');
+  throw new OriginError('ORIGIN_BAD_RESPONSE', 'Keystone sent a token without an expiry time');
 }

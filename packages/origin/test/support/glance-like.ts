@@ -7,7 +7,7 @@ export function glanceId(number: number): string {
 }
 
 /** What Glance 25.1 says of an active image. */
-export function glanceRecord(id: string, bytes: Uint8Array): Record<string, unknown> {
+export function glanceMetadata(id: string, bytes: Uint8Array): Record<string, unknown> {
   return {
     id,
     name: 'vm-shelved',
@@ -35,12 +35,12 @@ export function createGlanceLike({ hasRanges = true }: { readonly hasRanges?: bo
     answer(request, response) {
       const [, id = '', isFile] = /^\/v2\/images\/([^/?]+)(\/file)?$/.exec(request.url ?? '') ?? [];
       if (request.url?.startsWith('/v2/images?')) {
-        const records = [...images].map(([each, bytes]) => glanceRecord(each, bytes));
+        const records = [...images].map(([each, bytes]) => glanceMetadata(each, bytes));
         return void response.end(JSON.stringify({ images: records, first: '/v2/images' }));
       }
       const bytes = images.get(id);
       if (!bytes) return void response.writeHead(404).end();
-      if (isFile === undefined) return void response.end(JSON.stringify(glanceRecord(id, bytes)));
+      if (isFile === undefined) return void response.end(JSON.stringify(glanceMetadata(id, bytes)));
       if (!hasRanges && request.headers.range !== undefined) return void response.writeHead(400).end();
       const headers = { 'content-md5': digestOf('md5', bytes) };
       serveBytes(request, response, bytes, { headers });

@@ -4,7 +4,7 @@ import { imageRef, type ImageRef, type OriginImage } from '@quarry/content';
 import { createVirtualClock, type VirtualClock } from '@quarry/runtime';
 import { expect, onTestFinished } from 'vitest';
 import { createGlanceOrigin, type GlanceOrigin, type GlanceOriginOptions } from '../../src/index.ts';
-import { glanceId, glanceRecord } from './glance-like.ts';
+import { glanceId, glanceMetadata } from './glance-like.ts';
 import { startHttpServer, type TestServer } from './http-server.ts';
 
 /** What Glance has here, and the token that asks for it. */
@@ -44,7 +44,7 @@ export async function withData(
   const { record, ...rest } = options;
   const server = await startHttpServer((request, response) => {
     if (request.url?.endsWith('/file')) answer(request, response);
-    else response.end(JSON.stringify({ ...glanceRecord(ID, BYTES), ...record }));
+    else response.end(JSON.stringify({ ...glanceMetadata(ID, BYTES), ...record }));
   });
   const subject = originAt(server, rest);
   return { ...subject, image: await subject.origin.describe(REF) };

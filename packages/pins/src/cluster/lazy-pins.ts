@@ -1,5 +1,5 @@
 /** Pins the raw image of each incomplete lazy file on the seeders, and renews these pins. */
-import { publicDomain, type ImageRecord, type PeerId } from '@quarry/content';
+import { publicScope, type ImageRecord, type PeerId } from '@quarry/content';
 import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import { MAX_MEMBER_LIFE_MS, nameOfPin } from '../pin.ts';
@@ -103,7 +103,7 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
   const answerByMs = clock.now() + FIRST_ANSWER_MS;
   // A report can make a seeder read a private image from the store again. If no seeder has ever kept the raw image, the
   // file does not become lazy, and this host reads the store itself.
-  let mayReport = pin.record.domain === publicDomain;
+  let mayReport = pin.record.dedupScope === publicScope;
   // The request is not aborted by a release, because the removal could then overtake it.
   const renew = async (seeder: PeerId): Promise<void> => {
     const answer = await deps.requestPins(seeder, { add: [pin], waitMs: MAX_WAIT_MS }, {});

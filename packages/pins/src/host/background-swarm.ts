@@ -1,4 +1,4 @@
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type { ImageFileDeps } from '@quarry/download';
 
 /**
@@ -10,7 +10,7 @@ export function backgroundSwarm<Swarm extends Pick<ImageFileDeps['swarm'], 'repo
   { isPublicOnly }: { readonly isPublicOnly: boolean },
 ): Swarm {
   const reportNoSource: Swarm['reportNoSource'] = (record) => {
-    if (!isPublicOnly || record.domain === publicDomain) swarm.reportNoSource(record, { isPrefetch: true });
+    if (!isPublicOnly || record.dedupScope === publicScope) swarm.reportNoSource(record, { isPrefetch: true });
   };
   return { ...swarm, reportNoSource };
 }

@@ -11,7 +11,7 @@ export type PinNeeds = UsedChunks;
 export interface Reservation {
   readonly needs: PinNeeds;
   /** Whether it is the copy of a shelved snapshot. A seeder fits these into the room that the other pins leave. */
-  readonly isCopy: boolean;
+  readonly isReplica: boolean;
   /** Only for the pin of a lazy file. The pins with the same value share one budget. */
   readonly payer?: string | undefined;
 }
@@ -40,7 +40,7 @@ export function findLackOfSpace(
     if (bytes <= maxBytes || bytes <= totalBytesOf(unionOf(counted))) return undefined;
     return `${what} may take ${formatBytes(maxBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
   };
-  if (added.payer === undefined) return check('pins', maxPinnedBytes, ({ isCopy }) => !isCopy);
+  if (added.payer === undefined) return check('pins', maxPinnedBytes, ({ isReplica }) => !isReplica);
   return (
     check('the lazy files of one host', LAZY_PARTS.payer * maxPinnedBytes, ({ payer }) => payer === added.payer) ??
     check('lazy files', LAZY_PARTS.all * maxPinnedBytes, ({ payer }) => payer !== undefined)
@@ -48,17 +48,17 @@ export function findLackOfSpace(
 }
 
 /** See `PinAnswer`. */
-export interface CopyRoom {
-  readonly roomBytes: number;
-  readonly roomWithBasesBytes: number;
+export interface ReplicaCapacity {
+  readonly capacityBytes: number;
+  readonly capacityWithBasesBytes: number;
 }
 
 /** `localBytes`: the size of the operator's pins, which reserve nothing. */
-export function roomForCopies(all: readonly Reservation[], localBytes: number, space: Space): CopyRoom {
-  const otherBytes = totalBytesOf(unionOf(all)) - totalBytesOf(unionOf(all.filter(({ isCopy }) => isCopy)));
+export function capacityForReplicas(all: readonly Reservation[], localBytes: number, space: Space): ReplicaCapacity {
+  const otherBytes = totalBytesOf(unionOf(all)) - totalBytesOf(unionOf(all.filter(({ isReplica }) => isReplica)));
   const leftOf = (maxBytes: number): number =>
     Math.floor(Math.min(Number.MAX_SAFE_INTEGER, Math.max(0, maxBytes - otherBytes - localBytes)));
-  return { roomBytes: leftOf(space.maxPinnedBytes), roomWithBasesBytes: leftOf(space.maxWithBasesBytes) };
+  return { capacityBytes: leftOf(space.maxPinnedBytes), capacityWithBasesBytes: leftOf(space.maxWithBasesBytes) };
 }
 
 /** The size of each whole pack. A pin keeps whole packs, however few of their chunks it needs. */

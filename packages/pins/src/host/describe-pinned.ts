@@ -22,7 +22,7 @@ const BATCH_PACKS = 64;
 
 /**
  * Finds the chunks that an image has in the chosen packs. Keeps no descriptors, because those of 1 TiB take 576 MiB.
- * @throws ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST; the signal's reason
+ * @throws ImageError IMAGE_UNKNOWN_LAYOUT, IMAGE_BAD_MANIFEST; the signal's reason
  */
 export async function findNeeds(
   deps: DescribeDeps,
@@ -42,7 +42,7 @@ export async function findNeeds(
 
 /**
  * Finds the record and the manifest of a pin, here or on other hosts. Saves nothing.
- * @throws PinError PIN_REFUSED; ImageError IMAGE_UNKNOWN_PARTS; the signal's reason
+ * @throws PinError PIN_REFUSED; ImageError IMAGE_UNKNOWN_LAYOUT; the signal's reason
  */
 export async function findPinned(deps: DescribeDeps, { pin, record, signal }: PinJob): Promise<FoundManifest> {
   if (!record) {

@@ -9,8 +9,8 @@ import type { Requester } from '../pin-calls.ts';
 import { refusal } from '../pin-error.ts';
 import { findObstacle } from './decide-request.ts';
 import type { HostFacts } from './decide-request.ts';
-import { findLackOfSpace, roomForCopies, totalBytesOf, unionOf } from './decide-space.ts';
-import type { CopyRoom, PinNeeds, Reservation, Space } from './decide-space.ts';
+import { findLackOfSpace, capacityForReplicas, totalBytesOf, unionOf } from './decide-space.ts';
+import type { ReplicaCapacity, PinNeeds, Reservation, Space } from './decide-space.ts';
 import { createPinTable, keyOfPin } from './pin-table.ts';
 import type { Pin, PinTable } from './pin-table.ts';
 import type { PinWork } from './pin-work.ts';
@@ -104,14 +104,14 @@ export class PinService {
       if (decided instanceof RunningPin) added.push(decided);
       else refused.push(decided);
     await this.#awaitSettled([...added, ...removed], request.waitMs, { signal });
-    const room = request.isListing && from.isTrusted ? await this.#readRoom() : undefined;
+    const capacity = request.isListing && from.isTrusted ? await this.#readCapacity() : undefined;
 
     const isVisible = ({ pin }: RunningPin): boolean => from.isTrusted || pin.requester === from.peer;
     const listed = request.isListing ? this.#live().filter(isVisible) : [];
     const reported = new Set([...added, ...removed.filter(({ state }) => state === 'ending'), ...listed]);
     const statuses = Array.from(reported, (running) => running.status());
     for (const running of added) running.isReported = true;
-    return { ...room, pins: [...refused, ...statuses] };
+    return { ...capacity, pins: [...refused, ...statuses] };
   }
 
   /** Pins what this host has of an image, for an operator. @throws PinError PIN_REFUSED */
@@ -149,7 +149,7 @@ export class PinService {
    * Call it before the cache is shrunk to `allowedBytes`. The cache cannot evict the packs of a running download. So
    * weak downloads end if the pins alone take too much.
    */
-  async makeRoom(allowedBytes: number): Promise<void> {
+  async makeSpace(allowedBytes: number): Promise<void> {
     if (totalBytesOf(unionOf(this.#reservations())) <= allowedBytes) return;
     await this.#endAll(({ pin, state }) => ownerRules[pin.owner].isWeak && state === 'filling', EVICTED);
   }
@@ -210,7 +210,7 @@ export class PinService {
   #create(pin: Pin, record: ImageRecord | undefined): RunningPin {
     const { works, clock, logger } = this.#deps;
     const reserve = (running: RunningPin, needs: PinNeeds): Promise<void> => this.#reserve(running, needs);
-    const space = { reserve, readRoom: () => this.#readRoom() };
+    const space = { reserve, readCapacity: () => this.#readCapacity() };
     const running = new RunningPin(
       { table: this.#table, work: works[pin.owner], ...space, clock, logger },
       pin,
@@ -224,7 +224,7 @@ export class PinService {
     const space = await this.#deps.readSpace();
     // No await from here on: concurrent pins must not count the same free space.
     const { pin, record } = running;
-    const added = { needs, isCopy: pin.owner === 'shelve' };
+    const added = { needs, isReplica: pin.owner === 'shelve' };
     // Guests depend on the lazy pins of an earlier run, also if the cache is smaller now.
     const mustStay = record === undefined && !ownerRules[pin.owner].isWeak;
     const reason = findLackOfSpace({ ...added, payer: this.#payerOf(pin) }, this.#reservations(), space);
@@ -238,14 +238,14 @@ export class PinService {
     return this.#deps.isApproved(requester) ? requester : WAITING_HOSTS;
   }
 
-  async #readRoom(): Promise<CopyRoom & { readonly isVacating: boolean }> {
+  async #readCapacity(): Promise<ReplicaCapacity & { readonly isVacating: boolean }> {
     const { isDraining, readSpace } = this.#deps;
     // A host whose cache disk fails has no room, and its status reports the fault.
     const space = isDraining() ? undefined : await readSpace().catch(() => undefined);
     const local = this.list().filter(({ owner }) => ownerRules[owner].requester === 'none');
     const localBytes = local.reduce((sum, { presentBytes }) => sum + presentBytes, 0);
-    if (!space) return { roomBytes: 0, roomWithBasesBytes: 0, isVacating: true };
-    return { ...roomForCopies(this.#reservations(), localBytes, space), isVacating: false };
+    if (!space) return { capacityBytes: 0, capacityWithBasesBytes: 0, isVacating: true };
+    return { ...capacityForReplicas(this.#reservations(), localBytes, space), isVacating: false };
   }
 
   async #awaitSettled(pins: readonly RunningPin[], waitMs: number, { signal }: Abortable): Promise<void> {

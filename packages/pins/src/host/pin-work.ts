@@ -6,7 +6,7 @@ import { rangeNeeds } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { PinName, PinProgress } from '../pin.ts';
-import type { CopyRoom, PinNeeds } from './decide-space.ts';
+import type { ReplicaCapacity, PinNeeds } from './decide-space.ts';
 import type { Pin, SavedPin } from './pin-table.ts';
 
 /** One attempt to complete a pin. */
@@ -22,7 +22,7 @@ export interface PinJob extends Abortable {
   savedPins(): Iterable<SavedPin>;
   /** Reserves space in the cache. @throws PinError PIN_REFUSED */
   reserve(needs: PinNeeds): Promise<void>;
-  readonly readRoom: () => Promise<CopyRoom & { readonly isVacating: boolean }>;
+  readonly readCapacity: () => Promise<ReplicaCapacity & { readonly isVacating: boolean }>;
   /** Pins these packs. Afterwards the pin survives a restart. */
   save(packs: readonly PackId[]): Promise<void>;
   showProgress(read: () => PinProgress): void;

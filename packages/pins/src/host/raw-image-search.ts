@@ -32,7 +32,7 @@ export function createRawImageSearch(deps: RawImageSearchDeps): RawImageSearch {
     if (local) return local;
 
     const untilMs = clock.now() + waitMs;
-    const find = () => findRawImage(deps, { ...key, domain: record.domain }, { searchMs: 0, signal });
+    const find = () => findRawImage(deps, { ...key, dedupScope: record.dedupScope }, { searchMs: 0, signal });
     let mayRequest = true;
     const poll = async (): Promise<FoundManifest | 'working' | undefined> => {
       const found = await find();

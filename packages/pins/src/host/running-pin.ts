@@ -14,7 +14,7 @@ export interface RunningPinDeps {
   readonly work: PinWork;
   /** Sets `reservation` of the pin, or rejects with PIN_REFUSED. */
   readonly reserve: (pin: RunningPin, needs: PinNeeds) => Promise<void>;
-  readonly readRoom: PinJob['readRoom'];
+  readonly readCapacity: PinJob['readCapacity'];
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -174,7 +174,7 @@ export class RunningPin {
   }
 
   #jobOf(signal: AbortSignal): PinJob {
-    const { table, reserve, readRoom } = this.#deps;
+    const { table, reserve, readCapacity } = this.#deps;
     return {
       pin: this.pin,
       record: this.record,
@@ -183,7 +183,7 @@ export class RunningPin {
       savedPacks: () => this.packs,
       savedPins: () => table.all(),
       reserve: (needs) => reserve(this, needs),
-      readRoom,
+      readCapacity,
       save: (packs) => table.save(this.pin, packs),
       showProgress: (read) => void (this.#readProgress = read),
       repeatLater: () => this.#planRetry(),

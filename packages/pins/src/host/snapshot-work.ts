@@ -9,7 +9,7 @@ import { addPublicPacks, listImage, type FoundManifest } from '@quarry/download'
 import { createSemaphore, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { keepsBase } from '../pin.ts';
-import { createCopyPolicy, createPace } from './copy-policy.ts';
+import { createReplicaPolicy, createPace } from './replica-policy.ts';
 import { packSizesOf, progressOf, sumOf, unionOf } from './decide-space.ts';
 import { findNeeds, findPinned, type NeededImage } from './describe-pinned.ts';
 import { fillBase, readBaseAhead, type BaseDeps, type BasePolicy } from './fill-base.ts';
@@ -47,7 +47,7 @@ export class SnapshotWork implements PinWork {
 
   constructor(deps: SnapshotDeps) {
     this.#deps = deps;
-    const { pace, ...policy } = createCopyPolicy(deps.clock, deps.linkBytesPerSecond);
+    const { pace, ...policy } = createReplicaPolicy(deps.clock, deps.linkBytesPerSecond);
     this.#policy = policy;
     const diskPace = createPace(deps.clock, DISK_BYTES_PER_SECOND);
     // The pin of a new snapshot must not wait behind the long copy of another one.
@@ -118,7 +118,7 @@ export class SnapshotWork implements PinWork {
     const { swarm } = this.#deps;
     const key = imageKeyOf(record);
     const [seeder] = swarm.seedersFor(record.ref);
-    if (key && seeder) await swarm.askSeeder(seeder, { kind: 'copy', key }, options);
+    if (key && seeder) await swarm.askSeeder(seeder, { kind: 'replica', key }, options);
   }
 
   /** Rejects with the reason why this host cannot have all public chunks of these forms now. */
@@ -130,9 +130,9 @@ export class SnapshotWork implements PinWork {
     const describe = ({ found }: NeededImage): Promise<NeededImage> =>
       this.#describing.run(() => findNeeds(this.#deps, found, publicPacksOf(found.manifest), { signal }), { signal });
     const needs = unionOf(await Promise.all(forms.map(describe)));
-    const room = await job.readRoom();
-    if (room.isVacating) throw new Error('this host is drained, or its cache disk fails');
-    if (!keepsBase(sumOf(packSizesOf(needs).values()), room.roomWithBasesBytes))
+    const capacity = await job.readCapacity();
+    if (capacity.isVacating) throw new Error('this host is drained, or its cache disk fails');
+    if (!keepsBase(sumOf(packSizesOf(needs).values()), capacity.capacityWithBasesBytes))
       throw new Error('they would take more than half of the room for copies. Raise cache.maxBytes');
     await job.save([...new Set([...job.savedPacks(), ...packs])]);
     await fillBase(this.#deps, { snapshot: pin.image, baseImage: pin.baseImage, needs }, this.#basePolicy, { signal });

@@ -1,13 +1,13 @@
 /** The room of one host while the copies are decided, the most valuable one first. Pure. */
 import type { PackId } from '@quarry/content';
 import { keepsBase } from '../pin.ts';
-import type { HostRoom, Snapshot } from './copy-facts.ts';
+import type { HostCapacity, Snapshot } from './replica-facts.ts';
 
 type Size = Pick<Snapshot, 'bytes' | 'basePacks' | 'baseBytes'>;
 
 /** A copy that a host has already. */
 export interface Resident {
-  /** The place in the list of `rankCopies`. */
+  /** The place in the list of `rankReplicas`. */
   readonly rank: number;
   readonly tier: number;
   /** 0 as soon as the copy is decided. */
@@ -21,8 +21,8 @@ interface Bases {
 }
 
 export class Bin {
-  readonly host: HostRoom;
-  /** For `drawLot`. */
+  readonly host: HostCapacity;
+  /** For `placementScore`. */
   readonly seed: number;
   /** The size of the copies that stay or arrive, as far as they are decided. */
   #usedBytes = 0;
@@ -33,7 +33,7 @@ export class Bin {
   /** The base packs of the residents, and of the copies that arrive. */
   readonly #allBases: Bases = { packs: new Set(), bytes: 0 };
 
-  constructor(host: HostRoom, seed: number) {
+  constructor(host: HostCapacity, seed: number) {
     this.host = host;
     this.seed = seed;
   }
@@ -60,8 +60,8 @@ export class Bin {
   }
 
   /** Whether the copy fits beside all that are worth more. */
-  hasRoom(size: Size): boolean {
-    return this.host.roomBytes > 0 && this.#missingBytes(size, this.#usedBytes, this.#usedBases) <= 0;
+  hasSpace(size: Size): boolean {
+    return this.host.capacityBytes > 0 && this.#missingBytes(size, this.#usedBytes, this.#usedBases) <= 0;
   }
 
   /** The most valuable copy that loses its room to the new one. Undefined: the host has free room. */
@@ -77,16 +77,16 @@ export class Bin {
 
   /** 0 or less if the copy fits. */
   #missingBytes(size: Size, usedBytes: number, bases: Bases): number {
-    const { roomBytes, roomWithBasesBytes } = this.host;
-    const withoutBases = usedBytes + size.bytes - roomBytes;
-    let withBases = usedBytes + size.bytes + bases.bytes - roomWithBasesBytes;
-    if (keepsBase(size.baseBytes, roomWithBasesBytes))
+    const { capacityBytes, capacityWithBasesBytes } = this.host;
+    const withoutBases = usedBytes + size.bytes - capacityBytes;
+    let withBases = usedBytes + size.bytes + bases.bytes - capacityWithBasesBytes;
+    if (keepsBase(size.baseBytes, capacityWithBasesBytes))
       for (const [pack, bytes] of size.basePacks) withBases += bases.packs.has(pack) ? 0 : bytes;
     return Math.max(withoutBases, withBases);
   }
 
   #addBase(bases: Bases, { basePacks, baseBytes }: Size): void {
-    if (!keepsBase(baseBytes, this.host.roomWithBasesBytes)) return;
+    if (!keepsBase(baseBytes, this.host.capacityWithBasesBytes)) return;
     for (const [pack, bytes] of basePacks) {
       if (!bases.packs.has(pack)) bases.bytes += bytes;
       bases.packs.add(pack);

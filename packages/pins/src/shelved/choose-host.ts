@@ -4,10 +4,10 @@
  */
 import { digestHex } from '@quarry/content';
 import type { Bin } from './bin.ts';
-import type { Snapshot } from './copy-facts.ts';
-import { tiers } from './rank-copies.ts';
+import type { Snapshot } from './replica-facts.ts';
+import { tiers } from './rank-replicas.ts';
 
-interface NewCopy {
+interface NewReplica {
   readonly snapshot: Snapshot;
   readonly tier: number;
   /** The hosts that keep the snapshot. */
@@ -24,11 +24,11 @@ const SELECTED = { part: 1 / 4, maxHosts: 8 };
 export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[], minHosts: number): readonly Bin[] {
   const seed = seedOf(secret);
   const first = bins.filter(({ host }) => host.peer === firstHost);
-  const roundedPart = Math.floor(SELECTED.part * (bins.length - first.length) + drawLot(seed, 0));
+  const roundedPart = Math.floor(SELECTED.part * (bins.length - first.length) + placementScore(seed, 0));
   const count = Math.max(minHosts, Math.min(SELECTED.maxHosts, roundedPart));
   const lowest: { readonly bin: Bin; readonly lot: number }[] = [];
   for (const bin of bins) {
-    const lot = drawLot(seed, bin.seed);
+    const lot = placementScore(seed, bin.seed);
     const last = lowest[count - 1];
     if ((last && lot >= last.lot) || bin === first[0]) continue;
     lowest.splice(lowest.findLastIndex((other) => other.lot <= lot) + 1, 0, { bin, lot });
@@ -40,14 +40,14 @@ export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[
  * Takes one of the `selected` hosts: one with free room, or else the one on which the copy evicts the least. Among
  * equal ones it prefers a further zone. Undefined if the copy is not worth the room on any of them.
  */
-export function chooseHost({ snapshot, tier, taken }: NewCopy, selected: readonly Bin[]): Bin | undefined {
+export function chooseHost({ snapshot, tier, taken }: NewReplica, selected: readonly Bin[]): Bin | undefined {
   const { copies, unable } = snapshot;
   const { recentSpare } = tiers;
   /** Lower is better. Infinity: the copy is not worth the room. */
   const harmOn = (bin: Bin): number => {
     const { peer } = bin.host;
     if (unable.has(peer) || taken.includes(bin) || copies.some(({ host }) => host === peer)) return Infinity;
-    if (!bin.hasRoom(snapshot)) return Infinity;
+    if (!bin.hasSpace(snapshot)) return Infinity;
     const victim = bin.findVictim(snapshot);
     if (!victim) return -Infinity;
     // Spare copies would otherwise chase each other from host to host.
@@ -71,7 +71,7 @@ export function seedOf(text: string): number {
  * A number from 0 to 1 for rendezvous hashing. A digest for each of millions of pairs would take seconds, so this mixes
  * two seeds by multiplicative hashing (Knuth, TAOCP 6.4).
  */
-function drawLot(one: number, other: number): number {
+function placementScore(one: number, other: number): number {
   const GOLDEN_RATIO = 0x9e3779b1;
   const mixed = Math.imul(one ^ other, GOLDEN_RATIO);
   return (Math.imul(mixed ^ (mixed >>> 16), GOLDEN_RATIO) >>> 0) / 2 ** 32;

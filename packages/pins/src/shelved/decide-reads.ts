@@ -1,8 +1,8 @@
 /** Decides which snapshots without a copy are worth a read of the store, and why the others get none. Pure. */
-import type { HostRoom, Snapshot } from './copy-facts.ts';
-import { decideCopies } from './decide-copies.ts';
+import type { HostCapacity, Snapshot } from './replica-facts.ts';
+import { decideReplicas } from './decide-replicas.ts';
 import type { Unready } from './forecast.ts';
-import { rankCopies, tierOf, tiers } from './rank-copies.ts';
+import { rankReplicas, tierOf, tiers } from './rank-replicas.ts';
 
 export interface ReadPlan<T> {
   /** The candidates that would get a place, the most valuable first. */
@@ -27,34 +27,34 @@ export function sentBySeeder<T extends Snapshot>(snapshot: T): T {
  */
 export function decideReads<T extends Snapshot>(
   { candidates, others }: { readonly candidates: readonly T[]; readonly others: readonly Snapshot[] },
-  hosts: readonly HostRoom[],
-  { wantedCopies, pinnedPart }: { readonly wantedCopies: number; readonly pinnedPart: number },
+  hosts: readonly HostCapacity[],
+  { wantedReplicas, pinnedPart }: { readonly wantedReplicas: number; readonly pinnedPart: number },
 ): ReadPlan<T> {
   if (candidates.length === 0) return { placed: [], unplaced: new Map() };
   const assumed = candidates.map((candidate) => ({ candidate, snapshot: sentBySeeder(candidate), count: 1 }));
   const all = [...others, ...assumed.map(({ snapshot }) => snapshot)];
-  const changes = new Map(decideCopies(all, hosts, wantedCopies).map((change) => [change.snapshot, change]));
+  const changes = new Map(decideReplicas(all, hosts, wantedReplicas).map((change) => [change.snapshot, change]));
   const countOf = (snapshot: Snapshot): number => {
     const { add = [], remove = [] } = changes.get(snapshot) ?? {};
     return snapshot.copies.length + add.length - remove.length;
   };
-  const ranked = rankCopies(assumed, hosts).map(({ wish }) => wish);
+  const ranked = rankReplicas(assumed, hosts).map(({ wish }) => wish);
   const { placed = [], left = [] } = Object.groupBy(ranked, ({ snapshot }) =>
     countOf(snapshot) > 0 ? 'placed' : 'left',
   );
 
   // New room goes to the spare copies of the last day first. So it must be enough for these too.
-  const maxCopies = Math.min(wantedCopies, hosts.length);
+  const maxReplicas = Math.min(wantedReplicas, hosts.length);
   const missingOf = (snapshot: Snapshot): number => {
-    const isTonight = tierOf(snapshot, 0) === tiers.tonight;
-    return snapshot.bytes * Math.max(0, (isTonight ? maxCopies : 1) - countOf(snapshot));
+    const isFromLastDay = tierOf(snapshot, 0) === tiers.lastDay;
+    return snapshot.bytes * Math.max(0, (isFromLastDay ? maxReplicas : 1) - countOf(snapshot));
   };
   const missingBytes = all.reduce((sum, one) => sum + (one.isRecent && one.group ? missingOf(one) : 0), 0);
   const leftBytes = left.reduce((sum, { snapshot }) => sum + snapshot.bytes, 0);
-  const maxRoomBytes = hosts.reduce((max, { roomBytes }) => Math.max(max, roomBytes), 0);
+  const maxCapacityBytes = hosts.reduce((max, { capacityBytes }) => Math.max(max, capacityBytes), 0);
   const explain = ({ bytes }: Snapshot): Unready => ({
-    reason: 'no-room',
-    detail: bytes > maxRoomBytes ? 'it is larger than the room of each host' : undefined,
+    reason: 'no-capacity',
+    detail: bytes > maxCapacityBytes ? 'it is larger than the room of each host' : undefined,
     missingCacheBytes: Math.ceil((missingBytes * bytes) / Math.max(1, leftBytes) / pinnedPart),
   });
   return {

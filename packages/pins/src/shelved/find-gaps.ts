@@ -2,7 +2,7 @@
 import { intersect, isEmpty } from '@quarry/content';
 import type { ChunkSet, ImageRef, PackId, PeerId, UsedChunks } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
-import { findUncopied, type ChunksByPack, type Holdings } from '../cluster/find-uncopied.ts';
+import { findUnreplicated, type ChunksByPack, type Holdings } from '../cluster/find-unreplicated.ts';
 import { unionOf } from '../host/decide-space.ts';
 import type { GlanceSnapshot, SnapshotCache } from './snapshots.ts';
 
@@ -12,7 +12,7 @@ export interface GapDeps extends Pick<SnapshotCache, 'cache'> {
   readonly nodes: () => readonly PeerId[];
   /** The connected seeders. */
   readonly seeders: () => readonly PeerId[];
-  /** See `ShelvedCopies.hasWholeCopy`. */
+  /** See `ShelvedReplicas.hasWholeCopy`. */
   readonly hasWholeCopy: (image: ImageRef) => boolean;
 }
 
@@ -40,9 +40,9 @@ export async function findGaps(
     [...new Set([file, needs])].filter((form) => form !== undefined),
   );
   const { chunks } = unionOf(forms.map((needs) => ({ needs })));
-  const notOnHosts = await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options);
+  const notOnHosts = await findUnreplicated(deps.holdings, { chunks, hosts: deps.nodes() }, options);
   const seeders = notOnHosts.size > 0 ? deps.seeders() : [];
-  const onlyInStore = await findUncopied(deps.holdings, { chunks: notOnHosts, hosts: seeders }, options);
+  const onlyInStore = await findUnreplicated(deps.holdings, { chunks: notOnHosts, hosts: seeders }, options);
   const isPublic = (pack: PackId): boolean => deps.cache.access(pack)?.kind === 'open';
 
   return snapshots.map(({ snapshot, file, needs }): Gap => {

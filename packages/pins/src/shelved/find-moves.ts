@@ -1,14 +1,14 @@
 /** Finds out what a decision means for the snapshots of a host that is being drained. Pure. */
 import type { ImageRef, PeerId } from '@quarry/content';
-import type { HostRoom } from './copy-facts.ts';
-import type { CopyChange } from './decide-copies.ts';
-import { roomOf, type KnownSnapshot } from './listed-pins.ts';
+import type { HostCapacity } from './replica-facts.ts';
+import type { ReplicaChange } from './decide-replicas.ts';
+import { capacityOf, type KnownSnapshot } from './listed-pins.ts';
 import type { Listing } from './listings.ts';
 
 /** The last round of the seeder that decides. */
 export interface Decision {
   readonly snapshots: ReadonlyMap<ImageRef, readonly KnownSnapshot[]>;
-  readonly changes: ReadonlyMap<KnownSnapshot, CopyChange<KnownSnapshot>>;
+  readonly changes: ReadonlyMap<KnownSnapshot, ReplicaChange<KnownSnapshot>>;
   /** The hosts that were vacating in that round. */
   readonly drainedHosts: ReadonlySet<PeerId>;
   /** False while hosts may still return after a start of the seeder. It adds no copies until then. */
@@ -32,8 +32,8 @@ export interface HostStates {
 
 export function decisionOf(
   snapshots: readonly KnownSnapshot[],
-  changes: readonly CopyChange<KnownSnapshot>[],
-  hosts: readonly HostRoom[],
+  changes: readonly ReplicaChange<KnownSnapshot>[],
+  hosts: readonly HostCapacity[],
   hasSeenHosts: boolean,
 ): Decision {
   return {
@@ -54,7 +54,7 @@ export function findMoves(decision: Decision | undefined, listing: Listing, offe
     const snapshot = pinned ?? known.find(({ wanted }) => wanted !== undefined);
     if (!snapshot) return listing.unknownImages.includes(image) && decision.hasSeenHosts ? 'unplaced' : 'moving';
     const { add = [], remove = [] } = decision.changes.get(snapshot) ?? {};
-    const pins = snapshot.pins.filter((listed) => roomOf(listed.listing).isAvailable);
+    const pins = snapshot.pins.filter((listed) => capacityOf(listed.listing).isAvailable);
     const hasOtherHost = pins.some((listed) => listed.pin.state === 'complete' && !listed.listing.isVacating);
     if (!pinned && hasOtherHost) return 'moved';
     if (add.length > 0 || remove.includes(peer) || pins.some(({ pin }) => pin.state === 'filling')) return 'moving';

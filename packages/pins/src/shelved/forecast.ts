@@ -4,26 +4,26 @@ import type { ImageRef } from '@quarry/content';
 /**
  * Why compute hosts lack chunks of a snapshot.
  * - `copying`: it has a place, and its copy runs or waits for its turn.
- * - `no-room`: no selected host has room for it beside the copies that are worth more.
+ * - `no-capacity`: no selected host has room for it beside the copies that are worth more.
  * - `no-host`: no approved host can take a copy.
  * - `no-group`: the cluster has several groups, and the host that has shelved it is unknown.
- * - `copies-off`: `pins.shelvedCopies` allows no copy on another host.
- * - `hosts-away`: its hosts have left, or may not have returned since the start of the seeder.
- * - `read-before`: the seeder has read it unasked once, and these chunks are lost.
+ * - `replication-off`: `pins.shelvedReplicas` allows no copy on another host.
+ * - `hosts-offline`: its hosts have left, or may not have returned since the start of the seeder.
+ * - `already-read`: the seeder has read it unasked once, and these chunks are lost.
  * - `seeder-refused`: the seeder does not read it. The detail says why.
- * - `copy-failed`: its host cannot complete the copy. The detail says why.
+ * - `replication-failed`: its host cannot complete the copy. The detail says why.
  * - `old`: it is older than `pins.recentMs`, so it gets no new copy.
  */
 export const unreadyReasons = [
-  'copying',
-  'no-room',
+  'replicating',
+  'no-capacity',
   'no-host',
   'no-group',
-  'copies-off',
-  'hosts-away',
-  'read-before',
+  'replication-off',
+  'hosts-offline',
+  'already-read',
   'seeder-refused',
-  'copy-failed',
+  'replication-failed',
   'old',
 ] as const;
 export type UnreadyReason = (typeof unreadyReasons)[number];
@@ -32,7 +32,7 @@ export interface Unready {
   readonly reason: UnreadyReason;
   /** A clause for operators, from the seeder or the host. */
   readonly detail?: string | undefined;
-  /** For `no-room`: by how much the caches of the hosts must grow for one copy of it. */
+  /** For `no-capacity`: by how much the caches of the hosts must grow for one copy of it. */
   readonly missingCacheBytes?: number | undefined;
 }
 
@@ -50,7 +50,7 @@ export interface SnapshotForecast {
 }
 
 /** The reads of shelved snapshots from the store for which no download has waited, on this seeder. */
-export interface UnaskedReads {
+export interface BackgroundReads {
   /** Since the start of the daemon. */
   readonly bytes: number;
   /** The mean speed of the reads that run now. */

@@ -1,6 +1,6 @@
 import type { ImageRef } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
-import { findUncopied } from '../cluster/find-uncopied.ts';
+import { findUnreplicated } from '../cluster/find-unreplicated.ts';
 import type { GapDeps } from './find-gaps.ts';
 import { readNeeds, type SnapshotCache } from './snapshots.ts';
 
@@ -13,5 +13,5 @@ export async function isOnHosts(
   const needs = await readNeeds(deps, ref);
   if (!needs) return false;
   const chunks = new Map(needs.chunks.entries().filter(([pack]) => deps.cache.access(pack)?.kind === 'secret'));
-  return (await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options)).size === 0;
+  return (await findUnreplicated(deps.holdings, { chunks, hosts: deps.nodes() }, options)).size === 0;
 }

@@ -3,7 +3,7 @@ import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { findHome, renewedHome, type HostGroups } from '../groups.ts';
 import type { ShelvedOn, WantedPin } from '../pin.ts';
-import type { Snapshot } from './copy-facts.ts';
+import type { Snapshot } from './replica-facts.ts';
 import { copyOf, holdersIn, isFromStore, unprovenSnapshotOf } from './listed-pins.ts';
 import type { KnownSnapshot, ListedPin } from './listed-pins.ts';
 import type { SizedRecord, SnapshotTable } from './snapshot-table.ts';
@@ -54,7 +54,7 @@ export async function findKnownSnapshots(
       ...round.findRecent(record),
       image: record.ref,
       secret: deps.secretOf(record.ref),
-      project: record.domain,
+      project: record.dedupScope,
       group: home?.group,
       firstHost: home?.host,
       isMisplaced: hasSeveralGroups && holders.some(isFromStore),

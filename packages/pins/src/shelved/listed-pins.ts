@@ -3,7 +3,7 @@ import type { ImageRef } from '@quarry/content';
 import { renewedHome } from '../groups.ts';
 import type { Holder } from '../groups.ts';
 import type { PinStatus, ShelvedOn, WantedPin } from '../pin.ts';
-import type { Copy, HostRoom, Snapshot } from './copy-facts.ts';
+import type { Replica, HostCapacity, Snapshot } from './replica-facts.ts';
 import type { Listing } from './listings.ts';
 
 export interface ListedPin {
@@ -18,12 +18,12 @@ export interface KnownSnapshot extends Snapshot {
   readonly wanted: WantedPin | undefined;
 }
 
-export function roomOf(listing: Listing): HostRoom {
-  const { host, roomBytes, roomWithBasesBytes, isVacating, isConnected, isAnswering } = listing;
-  return { ...host, roomBytes, roomWithBasesBytes, isVacating, isAvailable: isConnected && isAnswering };
+export function capacityOf(listing: Listing): HostCapacity {
+  const { host, capacityBytes, capacityWithBasesBytes, isVacating, isConnected, isAnswering } = listing;
+  return { ...host, capacityBytes, capacityWithBasesBytes, isVacating, isAvailable: isConnected && isAnswering };
 }
 
-export function copyOf({ listing, pin: { state } }: ListedPin): Copy {
+export function copyOf({ listing, pin: { state } }: ListedPin): Replica {
   return { host: listing.host.peer, state: state === 'complete' || state === 'failed' ? state : 'filling' };
 }
 

@@ -4,15 +4,15 @@ import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { FollowDeps } from '../cluster/follow-pins.ts';
 import type { PinAnswer, PinRequest, PinStatus } from '../pin.ts';
-import type { CopyHost } from './copy-facts.ts';
+import type { ReplicaHost } from './replica-facts.ts';
 
 export interface Listing {
-  host: CopyHost;
+  host: ReplicaHost;
   isConnected: boolean;
   pins: ReadonlyMap<ImageRef, PinStatus>;
-  /** See `PinAnswer.roomBytes`. Pins of images that the seeder does not know are subtracted. */
-  roomBytes: number;
-  roomWithBasesBytes: number;
+  /** See `PinAnswer.capacityBytes`. Pins of images that the seeder does not know are subtracted. */
+  capacityBytes: number;
+  capacityWithBasesBytes: number;
   isVacating: boolean;
   /** The pinned images that the seeder does not know. */
   unknownImages: readonly ImageRef[];
@@ -27,7 +27,7 @@ export interface Listing {
 
 export interface Listings {
   /** Takes the hosts that are connected now. Returns them, and those that have left a short time ago. */
-  update(hosts: readonly CopyHost[]): readonly Listing[];
+  update(hosts: readonly ReplicaHost[]): readonly Listing[];
   /** Counts the pins of the images that the seeder has got to know since their hosts have answered. */
   recognize(): void;
   all(): readonly Listing[];
@@ -55,13 +55,13 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
   const slots = createSemaphore(MAX_HOSTS_AT_ONCE);
 
   const take = (listing: Listing, answer: PinAnswer): void => {
-    const { pins: all, roomBytes = Infinity, roomWithBasesBytes = roomBytes } = answer;
+    const { pins: all, capacityBytes = Infinity, capacityWithBasesBytes = capacityBytes } = answer;
     const pins = all.filter(({ owner, state }) => owner === 'shelve' && state !== 'refused' && state !== 'ending');
     const { known = [], unknown = [] } = Object.groupBy(pins, ({ image }) => (isKnown(image) ? 'known' : 'unknown'));
     listing.pins = new Map(known.map((status) => [status.image, status]));
     const unknownBytes = unknown.reduce((sum, { wantedBytes }) => sum + wantedBytes, 0);
-    listing.roomBytes = Math.max(0, roomBytes - unknownBytes);
-    listing.roomWithBasesBytes = Math.max(0, roomWithBasesBytes - unknownBytes);
+    listing.capacityBytes = Math.max(0, capacityBytes - unknownBytes);
+    listing.capacityWithBasesBytes = Math.max(0, capacityWithBasesBytes - unknownBytes);
     listing.unknownImages = unknown.map(({ image }) => image);
     listing.answer = answer;
     if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
@@ -114,8 +114,8 @@ function newListing(peer: PeerId): Listing {
     host: { peer, zone: '', group: undefined },
     isConnected: false,
     pins: new Map(),
-    roomBytes: 0,
-    roomWithBasesBytes: 0,
+    capacityBytes: 0,
+    capacityWithBasesBytes: 0,
     isVacating: false,
     unknownImages: [],
     answer: undefined,

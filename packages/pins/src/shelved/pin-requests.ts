@@ -1,8 +1,8 @@
 /** Turns a decision into one request for each host. Pure. */
 import type { PeerId } from '@quarry/content';
 import type { PinName, WantedPin } from '../pin.ts';
-import type { CopyChange } from './decide-copies.ts';
-import { hasOldHome, roomOf, type KnownSnapshot } from './listed-pins.ts';
+import type { ReplicaChange } from './decide-replicas.ts';
+import { hasOldHome, capacityOf, type KnownSnapshot } from './listed-pins.ts';
 import type { Listing } from './listings.ts';
 
 interface HostRequest {
@@ -16,11 +16,12 @@ const FRESH_MS = 10_000;
 /** An old list may name a copy that is gone. So a change waits until the hosts in `outdated` have listed again. */
 export function requestsFor(
   snapshots: readonly KnownSnapshot[],
-  changes: readonly CopyChange<KnownSnapshot>[],
+  changes: readonly ReplicaChange<KnownSnapshot>[],
   nowMs: number,
 ): { readonly requests: ReadonlyMap<PeerId, HostRequest>; readonly outdated: ReadonlySet<Listing> } {
   const changeOf = new Map(changes.map((change) => [change.snapshot, change]));
-  const isStale = (listing: Listing): boolean => roomOf(listing).isAvailable && nowMs - listing.answeredAtMs > FRESH_MS;
+  const isStale = (listing: Listing): boolean =>
+    capacityOf(listing).isAvailable && nowMs - listing.answeredAtMs > FRESH_MS;
   const requests = new Map<PeerId, HostRequest>();
   const outdated = new Set<Listing>();
   const requestOf = (host: PeerId): HostRequest => {

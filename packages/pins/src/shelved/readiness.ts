@@ -1,11 +1,11 @@
 /** Finds out what a mass unshelve would read from the store now. */
-import { possibleRawImageRef, publicDomain } from '@quarry/content';
+import { possibleRawImageRef, publicScope } from '@quarry/content';
 import type { ImageRef, UsedChunks } from '@quarry/content';
 import { counted, formatBytes, isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { sumOf, unionOf } from '../host/decide-space.ts';
 import { findGaps, type Gap, type GapDeps } from './find-gaps.ts';
-import type { SnapshotForecast, UnaskedReads, Unready } from './forecast.ts';
+import type { SnapshotForecast, BackgroundReads, Unready } from './forecast.ts';
 import { isOnHosts } from './is-on-hosts.ts';
 import { ageOf, findSigned, readNeeds, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
 
@@ -18,7 +18,7 @@ export interface Readiness {
   /** Sentences for operators: why these numbers may be wrong. Undefined: they are exact. */
   readonly caveat: string | undefined;
   readonly forecasts: readonly SnapshotForecast[];
-  readonly unaskedReads: UnaskedReads;
+  readonly backgroundReads: BackgroundReads;
 }
 
 /** What a host reads in an unshelve: the file in Glance, or its raw image if the host prepares disks. */
@@ -32,9 +32,9 @@ export interface ReadinessDeps extends SnapshotCache, GapDeps {
   readonly listedAtMs: () => number | undefined;
   /** The shelved snapshots that this seeder knows, signed or not. */
   readonly snapshots: () => readonly GlanceSnapshot[];
-  /** See `ShelvedCopies.explain`. */
+  /** See `ShelvedReplicas.explain`. */
   readonly explain: (image: ImageRef) => Unready;
-  readonly unaskedReads: () => UnaskedReads;
+  readonly backgroundReads: () => BackgroundReads;
   readonly recentMs: number;
   /** Undefined: Glance does not list the image. */
   readonly describe: (image: ImageRef) => GlanceSnapshot | undefined;
@@ -94,7 +94,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
       storeBytes,
       caveat,
       forecasts,
-      unaskedReads: deps.unaskedReads(),
+      backgroundReads: deps.backgroundReads(),
     };
     validUntilMs = clock.now() + REST_FACTOR * workMs;
   };
@@ -135,10 +135,10 @@ async function findAbsentBases(deps: ReadinessDeps, snapshots: readonly GlanceSn
   const recent = snapshots.filter((snapshot) => ageOf(snapshot, deps.clock.wallMs(), deps.recentMs).isRecent);
   for (const ref of new Set(recent.flatMap(({ baseImage }) => baseImage ?? []))) {
     const base = deps.describe(ref);
-    if (!base || base.domain === publicDomain) continue;
+    if (!base || base.dedupScope === publicScope) continue;
     const forms = [ref, possibleRawImageRef(ref) ?? []].flat();
     // The record from the time when the image was public no longer counts.
-    const isSigned = (await findSigned(deps, ref)).some(({ domain }) => domain !== publicDomain);
+    const isSigned = (await findSigned(deps, ref)).some(({ dedupScope }) => dedupScope !== publicScope);
     const onHosts = isSigned ? await Promise.all(forms.map((form) => isOnHosts(deps, form, options))) : [];
     if (!onHosts.includes(true)) absent.push(base);
   }

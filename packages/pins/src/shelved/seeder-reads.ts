@@ -7,7 +7,7 @@ import type { Unready } from './forecast.ts';
 
 export interface Refusal extends Pick<Unready, 'detail'> {
   readonly image: ImageRef;
-  readonly reason: 'read-before' | 'seeder-refused';
+  readonly reason: 'already-read' | 'seeder-refused';
 }
 
 export interface SeederReadsDeps {
@@ -29,7 +29,7 @@ const MAX_DELIVERIES = 8;
 const FIRST_POLL_MS = 100;
 const MAX_POLL_MS = 2000;
 /** Time after which a seeder is asked again. Each request costs one to Glance. */
-const RETRY_MS = { 'seeder-refused': 600_000, 'read-before': 3_600_000 } as const;
+const RETRY_MS = { 'seeder-refused': 600_000, 'already-read': 3_600_000 } as const;
 
 export class SeederReads {
   /** The snapshot on which a seeder works. */
@@ -112,11 +112,11 @@ export class SeederReads {
     }
     // A refused snapshot causes no pause. The pause could outlast the refusal, and it would then take each turn.
     this.#nextReadAtMs = 0;
-    if (answer.obstacle === 'no-room' && this.delivered.size > 0) this.#isCrowded = true;
+    if (answer.obstacle === 'no-capacity' && this.delivered.size > 0) this.#isCrowded = true;
     else {
-      const isReadBefore = answer.obstacle === 'read-before';
+      const isReadBefore = answer.obstacle === 'already-read';
       const refusal: Refusal = isReadBefore
-        ? { image, reason: 'read-before' }
+        ? { image, reason: 'already-read' }
         : { image, reason: 'seeder-refused', detail: answer.reason };
       this.noteRefusal(refusal);
       reportRefusal(refusal);
@@ -133,8 +133,8 @@ export class SeederReads {
     let answer: SignAnswer | undefined;
     try {
       for (const [index, seeder] of swarm.seedersFor(key.ref).entries()) {
-        answer = await swarm.askSeeder(seeder, { kind: 'copy', key, wasReadUnasked: index > 0 }, options);
-        if (answer.obstacle !== 'read-before') break;
+        answer = await swarm.askSeeder(seeder, { kind: 'replica', key, wasReadInBackground: index > 0 }, options);
+        if (answer.obstacle !== 'already-read') break;
       }
       return answer;
     } catch (error) {

@@ -3,7 +3,7 @@ import { countChunks, possibleRawImageRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, PackId, UsedChunks } from '@quarry/content';
 import { packSizesOf, sumOf, totalBytesOf, unionOf } from '../host/decide-space.ts';
 import type { PinStatus } from '../pin.ts';
-import type { Snapshot } from './copy-facts.ts';
+import type { Snapshot } from './replica-facts.ts';
 import { findSigned, readNeeds, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
 
 /** The seeder counts the size itself, because a host could charge a project any size. */
@@ -48,7 +48,8 @@ export function createSnapshotTable(
   const find: SnapshotTable['find'] = async (image, pins) => {
     const isPinned = ({ manifest }: ImageRecord): boolean => pins.some((pin) => pin.manifest === manifest);
     // No host uses a record that names an earlier owner.
-    const hasOwner = ({ domain }: ImageRecord): boolean => domain === (deps.describe(image)?.domain ?? domain);
+    const hasOwner = ({ dedupScope }: ImageRecord): boolean =>
+      dedupScope === (deps.describe(image)?.dedupScope ?? dedupScope);
     const earlier = rows.get(image);
     if (earlier && !hasOwner(earlier.record)) rows.delete(image);
     const known = rows.get(image);

@@ -1,9 +1,17 @@
 import { usedChunks } from '@quarry/content';
-import type { Domain, ImageCatalog, ImageHash, ImageRecord, ImageRef, PackCache, UsedChunks } from '@quarry/content';
+import type {
+  DedupScope,
+  ImageCatalog,
+  ImageHash,
+  ImageRecord,
+  ImageRef,
+  PackCache,
+  UsedChunks,
+} from '@quarry/content';
 import { usableRecords } from '@quarry/download';
 import type { Trust } from '@quarry/download';
 import type { ShelvedOn } from '../pin.ts';
-import type { Snapshot } from './copy-facts.ts';
+import type { Snapshot } from './replica-facts.ts';
 
 /** An image as Glance describes it, with its state on this seeder. */
 export interface GlanceSnapshot {
@@ -11,16 +19,16 @@ export interface GlanceSnapshot {
   readonly name: string;
   readonly imageBytes: number;
   readonly hash?: ImageHash | undefined;
-  readonly domain: Domain | undefined;
+  readonly dedupScope: DedupScope | undefined;
   readonly baseImage?: ImageRef | undefined;
   /** The `disk_format` in Glance. */
   readonly format?: string | undefined;
   /** Unix time from Glance. Users cannot change it. */
   readonly createdAtMs?: number | undefined;
-  /** See `ShelvedCopiesDeps.noteShelvedOn`. */
+  /** See `ShelvedReplicasDeps.noteShelvedOn`. */
   readonly shelvedOn?: ShelvedOn | undefined;
   /** The bytes that seeders have read from the store while no download waited. */
-  readonly unaskedBytes?: number | undefined;
+  readonly backgroundBytes?: number | undefined;
   /** `queued`: the seeder is about to sign it, or waits for its offer. */
   readonly stage: 'queued' | 'seeded' | 'skipped';
   /** False if the seeder never reads it unasked: a rule forbids that, or Glance has deactivated it. */

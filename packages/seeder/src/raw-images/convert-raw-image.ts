@@ -32,7 +32,7 @@ export interface ConvertOptions extends Abortable {
   readonly format: string;
   /** Whether qemu-img leaves the processor to other programs. */
   readonly isNice: boolean;
-  /** Replaces the earlier reservation. Rejects with SEEDER_NO_ROOM. */
+  /** Replaces the earlier reservation. Rejects with SEEDER_NO_SPACE. */
   readonly reserve: (space: NeededSpace) => Promise<void>;
 }
 
@@ -43,7 +43,7 @@ const RAW_NAME = imageRef('rawImage');
 
 /**
  * Publishes the raw image of an image.
- * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM, SEEDER_NO_QEMU_IMG; ImageError; the signal's reason
+ * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_SPACE, SEEDER_NO_QEMU_IMG; ImageError; the signal's reason
  */
 export async function convertRawImage(
   deps: ConvertRawImageDeps,
@@ -92,7 +92,7 @@ async function ingestRaw(
     const rawImage = {
       ref: rawImageRef(key.ref),
       rawImageOf: key,
-      domain: manifest.domain,
+      dedupScope: manifest.dedupScope,
       imageBytes: raw.imageBytes,
       pool,
     };

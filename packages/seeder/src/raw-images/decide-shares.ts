@@ -1,16 +1,16 @@
 /** Decides how the operator and the projects share the time and the space that raw images take. */
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type { OriginImage } from '@quarry/content';
 
 /** The fields that name the owner of an image. */
-export type Ownership = Pick<OriginImage, 'isOfUser' | 'owner' | 'domain'>;
+export type Ownership = Pick<OriginImage, 'isOfUser' | 'owner' | 'dedupScope'>;
 
 /** The name of a project's share. Undefined stands for the operator. */
 export type Project = string | undefined;
 
 /** A community image is in the public domain, but it counts for its owner. */
-export function projectOf({ isOfUser, owner, domain = publicDomain }: Ownership): Project {
-  if (domain !== publicDomain) return domain;
+export function projectOf({ isOfUser, owner, dedupScope = publicScope }: Ownership): Project {
+  if (dedupScope !== publicScope) return dedupScope;
   return isOfUser ? `project:${owner ?? ''}` : undefined;
 }
 

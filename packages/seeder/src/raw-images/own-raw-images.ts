@@ -26,7 +26,7 @@ export async function findWithoutRawImage(deps: OwnRawImagesDeps, ref: ImageRef)
 }
 
 export function isRawImageOf(image: ImageRecord, rawImage: ImageRecord): boolean {
-  return isOfImage(image)(rawImage) && rawImage.domain === image.domain;
+  return isOfImage(image)(rawImage) && rawImage.dedupScope === image.dedupScope;
 }
 
 export async function findOwn(deps: OwnRawImagesDeps, ref: ImageRef): Promise<ImageRecord | undefined> {

@@ -1,6 +1,6 @@
 /** One attempt to find or make the raw image of an image. */
 import { rawImageKey, imageKeyOf, isOfImage, possibleRawImageRef } from '@quarry/content';
-import type { Domain, ImageKey, ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
+import type { DedupScope, ImageKey, ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
 import { ImageError, isAllPresent, rangeOf } from '@quarry/image';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -19,11 +19,11 @@ export interface ProvideRawImageDeps extends ConvertRawImageDeps, OwnRawImagesDe
    * has the key of the raw image, not that of its image.
    */
   readonly adoptRawImage?: (
-    rawImage: ImageKey & { readonly domain: Domain },
+    rawImage: ImageKey & { readonly dedupScope: DedupScope },
     options: Abortable & { readonly needsChunks: boolean },
   ) => Promise<Manifest | undefined>;
   /** The cache as if it had all chunks. Those that it lacks come from hosts, and are not cached. */
-  readonly withHosts?: (domain: Domain, options: Abortable) => RawImageSource['cache'];
+  readonly withHosts?: (dedupScope: DedupScope, options: Abortable) => RawImageSource['cache'];
 }
 
 /** What all attempts share. There are two queues, so that a raw image from tables never waits for qemu-img. */
@@ -122,7 +122,7 @@ async function findOrShare(
 }
 
 function sourceOf(deps: ProvideRawImageDeps, key: ImageKey, manifest: Manifest, options: Abortable): RawImageSource {
-  return { key, manifest, cache: deps.withHosts?.(manifest.domain, options) ?? deps.cache };
+  return { key, manifest, cache: deps.withHosts?.(manifest.dedupScope, options) ?? deps.cache };
 }
 
 async function adopt(
@@ -131,7 +131,10 @@ async function adopt(
   needsChunks: boolean,
   options: Abortable,
 ) {
-  return await deps.adoptRawImage?.({ ...rawImageKey(key), domain: manifest.domain }, { ...options, needsChunks });
+  return await deps.adoptRawImage?.(
+    { ...rawImageKey(key), dedupScope: manifest.dedupScope },
+    { ...options, needsChunks },
+  );
 }
 
 function logPublished(

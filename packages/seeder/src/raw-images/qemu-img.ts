@@ -81,7 +81,7 @@ function checkedBytes(value: unknown): number {
 
 /**
  * Writes the raw form as a new sparse file. `dataBytes` is the result of `measureImage`.
- * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM, SEEDER_NO_QEMU_IMG; the signal's reason
+ * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_SPACE, SEEDER_NO_QEMU_IMG; the signal's reason
  */
 export async function convertImage(
   { path, format }: InspectedFile,

@@ -4,7 +4,7 @@
  */
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
-import { imageOfRawImage, publicDomain } from '@quarry/content';
+import { imageOfRawImage, publicScope } from '@quarry/content';
 import type { ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';
 import type { AbortOptions, Lifecycle } from '@quarry/runtime';
@@ -98,8 +98,8 @@ export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle)
     needsHosts: (ref) => tasks.get(ref)?.needsHosts() === true,
     isMaking: (ref) => tasks.get(ref)?.making !== undefined,
     findObstacle: (ref) => (refused.has(ref) ? REFUSED : tasks.get(ref)?.obstacle),
-    makeRoom: (imageBytes, ownership) => space.makeRoom(imageBytes, projectOf(ownership)),
-    onNoRoom: (evict) => void (evictImages = evict),
+    makeSpace: (imageBytes, ownership) => space.makeSpace(imageBytes, projectOf(ownership)),
+    onNoSpace: (evict) => void (evictImages = evict),
   };
 }
 
@@ -110,6 +110,6 @@ async function awaitBaseImage(
 ): Promise<void> {
   if (!baseImage?.making) return;
   const { attempt, ended } = baseImage.making;
-  const isPublic = baseImage.source.domain === publicDomain;
+  const isPublic = baseImage.source.dedupScope === publicScope;
   if (waitsFor(projectOf(image), { ...attempt, isPublic })) await unlessAborted(ended, options);
 }

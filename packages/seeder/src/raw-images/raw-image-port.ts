@@ -39,7 +39,7 @@ export interface RawImageMaker {
    * room. If the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still
    * be evicted.
    */
-  makeRoom(imageBytes: number, ownership: Ownership): Promise<number>;
+  makeSpace(imageBytes: number, ownership: Ownership): Promise<number>;
   /** Sets the function that makes room for a raw image of the operator if evicting those of users frees too little. */
-  onNoRoom(evict: EvictImages): void;
+  onNoSpace(evict: EvictImages): void;
 }

@@ -35,11 +35,11 @@ export interface RawImageSpace {
   /**
    * Sets `reserver.reserved`, or clears it and rejects. It evicts the chunks that no image keeps. Only a raw image of
    * the operator evicts kept images.
-   * @throws SeederError SEEDER_NO_ROOM; the signal's reason
+   * @throws SeederError SEEDER_NO_SPACE; the signal's reason
    */
   reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
-  /** As `RawImageMaker.makeRoom`. */
-  makeRoom(imageBytes: number, project: Project): Promise<number>;
+  /** As `RawImageMaker.makeSpace`. */
+  makeSpace(imageBytes: number, project: Project): Promise<number>;
 }
 
 /** `holders` lists all seeded images, and `reservers` the conversions that wait or run. */
@@ -65,7 +65,7 @@ export function createRawImageSpace(
     const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
     return neededBytes - freeBytes - (keptBytes - protectedBytes);
   };
-  const makeRoom = async (project: Project, space: NeededSpace): Promise<void> => {
+  const makeSpace = async (project: Project, space: NeededSpace): Promise<void> => {
     let missingBytes = await missingForRawImage(space);
     if (missingBytes <= 0) return;
     const bytes = space.temporaryBytes + space.cachedBytes;
@@ -83,17 +83,17 @@ export function createRawImageSpace(
     await evict(findEvicted(), () => missingForRawImage(space));
     if ((await missingForRawImage(space)) <= 0) return;
     const message = `the cache has no room for ${formatBytes(space.temporaryBytes)}. Raise cache.maxBytes, or free disk space`;
-    throw new SeederError('SEEDER_NO_ROOM', message);
+    throw new SeederError('SEEDER_NO_SPACE', message);
   };
 
   return {
     reserve: (reserver, space, options) =>
       reserving.run(async () => {
         reserver.reserved = undefined;
-        await makeRoom(reserver.project, space);
+        await makeSpace(reserver.project, space);
         reserver.reserved = space;
       }, options),
-    makeRoom: (imageBytes, project) =>
+    makeSpace: (imageBytes, project) =>
       evict(evictedFor({ kind: 'image', project, bytes: imageBytes }, holders()), () => missingForImage(imageBytes)),
   };
 }

@@ -12,7 +12,7 @@ import type { RawImageObstacle } from './raw-image-port.ts';
 import type { Holder } from './raw-image-space.ts';
 
 /** Without the extents, which can take megabytes for each image. */
-type Outline = Pick<Manifest, 'id' | 'imageBytes' | 'domain' | 'packs'>;
+type Outline = Pick<Manifest, 'id' | 'imageBytes' | 'dedupScope' | 'packs'>;
 
 export interface TaskOwner {
   readonly queues: Queues;
@@ -137,7 +137,7 @@ export class RawImageTask {
   }
 
   #project(): Project {
-    return projectOf({ ...this.#image, domain: this.source.domain });
+    return projectOf({ ...this.#image, dedupScope: this.source.dedupScope });
   }
 
   #begin(): void {
@@ -210,7 +210,7 @@ export class RawImageTask {
 
   async #evict(): Promise<void> {
     const deps = this.#deps;
-    this.making?.stopping.abort(new SeederError('SEEDER_NO_ROOM', 'another image needs the room in the cache'));
+    this.making?.stopping.abort(new SeederError('SEEDER_NO_SPACE', 'another image needs the room in the cache'));
     await this.making?.ended;
     if (!this.rawImage) return;
     deps.logger.warn('the cache is full, so a raw image is evicted', { image: this.ref });
@@ -219,11 +219,13 @@ export class RawImageTask {
   }
 }
 
-function outlineOf({ id, imageBytes, domain, packs }: Manifest): Outline {
-  return { id, imageBytes, domain, packs };
+function outlineOf({ id, imageBytes, dedupScope, packs }: Manifest): Outline {
+  return { id, imageBytes, dedupScope, packs };
 }
 
 function obstacleOf(code = 'no error code'): RawImageObstacle {
   if (code === 'SEEDER_NO_QEMU_IMG') return { obstacle: 'no-raw-images', reason: 'the seeder cannot run qemu-img' };
-  return { reason: code === 'SEEDER_NO_ROOM' ? 'the cache of the seeder is full' : `the attempt has failed (${code})` };
+  return {
+    reason: code === 'SEEDER_NO_SPACE' ? 'the cache of the seeder is full' : `the attempt has failed (${code})`,
+  };
 }

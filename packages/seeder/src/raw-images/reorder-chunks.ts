@@ -2,7 +2,7 @@
  * The raw image of an uncompressed qcow2 file is the same chunks in another order. The file's tables give that order.
  */
 import { createManifestBuilder, createPackDescriptor, digestOf, fixed64k, isZero } from '@quarry/content';
-import { limits, packSalt, publicDomain, hashedPiece } from '@quarry/content';
+import { limits, packSalt, publicScope, hashedPiece } from '@quarry/content';
 import type { Manifest, ManifestBuilder, PackDescriptor, VerifiedPiece } from '@quarry/content';
 import { extentAtOffset } from '@quarry/image';
 import type { ReadRange } from '@quarry/image';
@@ -32,7 +32,7 @@ const SALT_CONTEXT = Buffer.from('quarry raw image salt v1\0', 'latin1');
 export async function reorderChunks(secret: Uint8Array, file: Manifest, read: ReadRange): Promise<ReorderedChunks> {
   const { virtualBytes, tables } = await readGuestRuns({ fileBytes: file.imageBytes, read });
   if (virtualBytes > limits.maxImageBytes) throw refusal('its disk is larger than 16 TiB');
-  const builder = createManifestBuilder({ domain: file.domain, cutter: fixed64k });
+  const builder = createManifestBuilder({ dedupScope: file.dedupScope, chunker: fixed64k });
   for (const [pack, packSecret] of file.secrets) builder.addSecret(pack, packSecret);
   const newPacks: ReorderedChunks['newPacks'][number][] = [];
   const head = Buffer.alloc(CHUNK_BYTES);
@@ -83,9 +83,9 @@ function addChunksOf(builder: ManifestBuilder, file: Manifest, from: number, to:
 /**
  * The salt of a private pack comes from the secret of the image. A host that knows it may read the raw image anyway.
  */
-function describeChunk(secret: Uint8Array, { domain }: Manifest, bytes: Uint8Array): PackDescriptor {
+function describeChunk(secret: Uint8Array, { dedupScope }: Manifest, bytes: Uint8Array): PackDescriptor {
   const digests = digestOf(bytes);
   const seed = digestOf(Buffer.concat([SALT_CONTEXT, secret]));
-  const salt = domain === publicDomain ? undefined : packSalt(seed, digests, []);
-  return createPackDescriptor({ domain, digests, lengths: [bytes.length], salt });
+  const salt = dedupScope === publicScope ? undefined : packSalt(seed, digests, []);
+  return createPackDescriptor({ dedupScope, digests, lengths: [bytes.length], salt });
 }

@@ -34,7 +34,7 @@ const FILE_UNIT_BYTES = 512;
 
 /**
  * Resolves to stdout. Settles only after the process has ended, so that it writes no file afterwards.
- * @throws SeederError SEEDER_NO_QEMU_IMG, SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM; the signal's reason
+ * @throws SeederError SEEDER_NO_QEMU_IMG, SEEDER_IMAGE_REFUSED, SEEDER_NO_SPACE; the signal's reason
  */
 export async function runQemuImg(words: readonly string[], limits: Limits, options: RunOptions): Promise<string> {
   const { signal, isNice } = options;
@@ -63,7 +63,7 @@ export async function runQemuImg(words: readonly string[], limits: Limits, optio
   // An image that has taken control of qemu-img can end it with any code.
   if (code === NO_SANDBOX_EXIT_CODE && limits.input === undefined) throw noSandbox(detail);
   const reason = `qemu-img ${words[0]} failed: ${detail}`;
-  if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new SeederError('SEEDER_NO_ROOM', reason);
+  if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new SeederError('SEEDER_NO_SPACE', reason);
   throw refusal(reason);
 }
 

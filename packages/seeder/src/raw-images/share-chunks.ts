@@ -32,7 +32,7 @@ export async function shareChunks(
   const { key, manifest, cache, declared } = source;
   const read = createRangeReader({ ...deps, cache }, manifest, { signal });
   const format = inspectImage(await readHead(read, manifest.imageBytes), declared);
-  if (manifest.cutter.name !== fixed64k.name) return { format };
+  if (manifest.chunker.name !== fixed64k.name) return { format };
   if (format === 'raw') return { rawImage: await publishRawImage(deps, key, manifest, { signal }) };
   if (format !== 'qcow2') return { format };
   try {

@@ -1,6 +1,6 @@
 /** Finds the manifests that seeders have signed for an image, and makes one of them this seeder's own. */
 import { chunkNeeds, isOfImage, minus, plainBytesOf, signImageRecord } from '@quarry/content';
-import type { Domain, ImageKey, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
+import type { DedupScope, ImageKey, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { addPacks, fillFromSwarm, fits, getDescriptors, usableRecords, type DescribedManifest } from '@quarry/download';
 import { isAllPresent, keepShared, nextPublishTime } from '@quarry/image';
 import { errorCode, type Abortable } from '@quarry/runtime';
@@ -9,7 +9,7 @@ import type { AdoptDeps } from './signing-port.ts';
 import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
 
 /** An image or a raw image as its record must describe it. */
-export type WantedImage = Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash' | 'domain'>;
+export type WantedImage = Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash' | 'dedupScope'>;
 
 /** Maximum number of manifests of one image that are tried. */
 const MAX_MANIFESTS = 3;
@@ -25,16 +25,17 @@ export async function* signedManifests(
   { signal }: Abortable,
 ): AsyncGenerator<Manifest, void, undefined> {
   const { cache, catalog, swarm, trust, logger } = deps;
-  const { ref, imageBytes, hash, domain } = image;
+  const { ref, imageBytes, hash, dedupScope } = image;
   const searches = [
     () => catalog.findRecords(ref, { signal }),
-    async () => ((await deps.hasPeers({ signal })) ? swarm.findRecords(ref, { imageBytes, hash, domain, signal }) : []),
+    async () =>
+      (await deps.hasPeers({ signal })) ? swarm.findRecords(ref, { imageBytes, hash, dedupScope, signal }) : [],
   ];
   const tried = new Set<string>();
   for (const search of searches) {
     for (const record of usableRecords(await search(), trust, image)) {
       const isNew = !tried.has(record.manifest) && tried.size < MAX_MANIFESTS;
-      if (!isNew || record.domain !== domain || !isOfImage(image)(record)) continue;
+      if (!isNew || record.dedupScope !== dedupScope || !isOfImage(image)(record)) continue;
       const manifest =
         (await catalog.findManifest(record.manifest, { signal })) ??
         (await swarm.findManifest(record.manifest, { signal }));
@@ -46,7 +47,7 @@ export async function* signedManifests(
           await addPacks(deps, descriptors.values(), { signal });
         yield manifest;
       } catch (error) {
-        if (errorCode(error) !== 'IMAGE_UNKNOWN_PARTS') throw error;
+        if (errorCode(error) !== 'IMAGE_UNKNOWN_LAYOUT') throw error;
         logger.info('no host has all packs of a signed manifest', { image: ref, manifest: manifest.id });
       } finally {
         reference.release();
@@ -55,7 +56,7 @@ export async function* signedManifests(
   }
 }
 
-/** See `manifestParts`. @throws ImageError IMAGE_UNKNOWN_PARTS */
+/** See `manifestParts`. @throws ImageError IMAGE_UNKNOWN_LAYOUT */
 export async function* describedParts(
   deps: AdoptDeps,
   whole: Manifest,
@@ -109,13 +110,16 @@ export function isComplete({ cache }: Pick<AdoptDeps, 'cache'>, manifest: Manife
  */
 export async function signManifest(
   { cache, catalog, signer, clock }: AdoptDeps,
-  { ref, imageBytes, hash, domain }: WantedImage,
+  { ref, imageBytes, hash, dedupScope }: WantedImage,
   manifest: Manifest,
   { signal }: Abortable,
 ): Promise<void> {
   await cache.sync();
   const publishedAtMs = await nextPublishTime(catalog, ref, clock);
-  const record = await signImageRecord({ ref, imageBytes, hash, domain, manifest: manifest.id, publishedAtMs }, signer);
+  const record = await signImageRecord(
+    { ref, imageBytes, hash, dedupScope, manifest: manifest.id, publishedAtMs },
+    signer,
+  );
   await catalog.putManifest(manifest, { signal });
   await catalog.putRecord(record, { signal });
   await keepShared(cache, manifest);
@@ -124,10 +128,10 @@ export async function signManifest(
 /** Takes over a raw image that a seeder has signed. Undefined if the cluster lacks it, or chunks that are needed. */
 export async function adoptRawImage(
   deps: AdoptDeps,
-  rawImage: ImageKey & { readonly domain: Domain },
+  rawImage: ImageKey & { readonly dedupScope: DedupScope },
   { signal, needsChunks }: Abortable & { readonly needsChunks: boolean },
 ): Promise<Manifest | undefined> {
-  const slack = createSlack(rawImage.domain);
+  const slack = createSlack(rawImage.dedupScope);
   for await (const manifest of signedManifests(deps, rawImage, { signal })) {
     if (needsChunks && !(await takeFromHosts(deps, rawImage, manifest, { signal, slack, onBytes() {} }))) continue;
     await signManifest(deps, rawImage, manifest, { signal });

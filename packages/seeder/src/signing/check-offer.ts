@@ -4,7 +4,7 @@
  */
 import {
   asImage,
-  chooseCutter,
+  chooseChunker,
   chunkNeeds,
   countChunks,
   decodeManifest,
@@ -13,9 +13,9 @@ import {
   isRawImage,
   isOfImage,
   limits,
-  publicDomain,
+  publicScope,
 } from '@quarry/content';
-import type { Domain, ImageKey, Manifest, PackDescriptor, PackId } from '@quarry/content';
+import type { DedupScope, ImageKey, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { addPacks, type DescribedManifest } from '@quarry/download';
 import { withoutThoseInUse } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
@@ -32,19 +32,20 @@ function badOffer(reason: string): SeederError {
 
 /**
  * `image` is what the origin states. If its format is raw, its raw image has the same bytes, and is an offer too.
- * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; the signal's reason
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT; the signal's reason
  */
 export async function requestOffered(
   { swarm }: CheckDeps,
   { peer, record }: Offer,
-  image: ImageKey & { readonly domain: Domain },
+  image: ImageKey & { readonly dedupScope: DedupScope },
   { signal }: Abortable,
 ): Promise<Manifest> {
-  const isSameImage = asImage(record).ref === image.ref && isOfImage(image)(record) && record.domain === image.domain;
+  const isSameImage =
+    asImage(record).ref === image.ref && isOfImage(image)(record) && record.dedupScope === image.dedupScope;
   if (!isSameImage) throw badOffer('its size, hash or owner is not that in Glance');
   const sent = await swarm.requestManifest(peer, record, { signal });
   signal.throwIfAborted();
-  if (!sent) throw new SeederError('SEEDER_LATE_OFFER', 'the host did not send its manifest');
+  if (!sent) throw new SeederError('SEEDER_OFFER_TIMEOUT', 'the host did not send its manifest');
   const manifest = isRawImage(record.ref) ? decodeManifest(encodeManifest({ ...sent, hash: image.hash })) : sent;
   if (!isOfKey(manifest, image)) throw badOffer('its manifest is that of another image');
   return manifest;
@@ -53,7 +54,7 @@ export async function requestOffered(
 /**
  * Checks the packs of an offered manifest, and caches their descriptors. Resolves to false if it names public packs of
  * other images that the seeder does not know. Some descriptors may be cached then, and after an error.
- * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; ContentError CONTENT_MALFORMED; the signal's reason
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(
   { cache, catalog, swarm }: CheckDeps,
@@ -66,7 +67,7 @@ export async function addOfferedPacks(
   const knownPacks = [...ownPacks].filter((pack) => cache.access(pack) !== undefined);
   const unusedPacks = await withoutThoseInUse(catalog, knownPacks, { signal });
   if (unusedPacks.length < knownPacks.length) throw badOffer('it names a pack of another private image');
-  const isPublic = manifest.domain === publicDomain;
+  const isPublic = manifest.dedupScope === publicScope;
   if (!isPublic && ownPacks.values().some((pack) => !manifest.secrets.has(pack))) return false;
   if (ownPacks.size > maxOwnPacks(manifest)) return false;
 
@@ -77,7 +78,7 @@ export async function addOfferedPacks(
         ? await swarm.requestDescriptor(peer, pack, { secret: manifest.secrets.get(pack), signal })
         : await cache.findPack(pack, { signal });
       signal.throwIfAborted();
-      if (!descriptor) throw new SeederError('SEEDER_LATE_OFFER', `the host did not send pack ${pack}`);
+      if (!descriptor) throw new SeederError('SEEDER_OFFER_TIMEOUT', `the host did not send pack ${pack}`);
       if (ownPacks.has(pack)) onBytes(descriptor.digests.length);
       descriptors.set(pack, descriptor);
     }
@@ -90,14 +91,14 @@ export async function addOfferedPacks(
 }
 
 /**
- * An image with another cutter would share no chunks with its snapshots. `head` has its first bytes.
+ * An image with another chunker would share no chunks with its snapshots. `head` has its first bytes.
  * @throws SeederError SEEDER_BAD_OFFER
  */
-export function checkCutter({ record }: Offer, { cutter, imageBytes }: Manifest, head: Uint8Array): void {
+export function checkChunker({ record }: Offer, { chunker, imageBytes }: Manifest, head: Uint8Array): void {
   // A host may have cut an upload before it knew the size.
-  const ofImage = [imageBytes, limits.maxImageBytes].map((size) => chooseCutter(head, size));
+  const ofImage = [imageBytes, limits.maxImageBytes].map((size) => chooseChunker(head, size));
   const possible = isRawImage(record.ref) ? [fixed64k] : ofImage;
-  if (!possible.some(({ name }) => name === cutter.name)) throw badOffer(`Quarry never cuts it with ${cutter.name}`);
+  if (!possible.some(({ name }) => name === chunker.name)) throw badOffer(`Quarry never cuts it with ${chunker.name}`);
 }
 
 /** The readers of the image can read all of each new pack, so it must contain nothing else. */
@@ -108,8 +109,8 @@ function findOversizedPack(
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
   for (const [pack, used] of chunkNeeds(manifest, descriptorOf)) {
     if (!ownPacks.has(pack)) continue;
-    const { domain, chunkCount } = descriptorOf(pack);
-    if (domain !== manifest.domain) throw badOffer(`pack ${pack} has another owner than the image`);
+    const { dedupScope, chunkCount } = descriptorOf(pack);
+    if (dedupScope !== manifest.dedupScope) throw badOffer(`pack ${pack} has another owner than the image`);
     if (countChunks(used) < chunkCount) return pack;
   }
   return undefined;
@@ -120,6 +121,6 @@ function isOfKey({ imageBytes, hash }: Manifest, key: ImageKey): boolean {
 }
 
 /** An ingest fills each pack before it begins the next one. */
-function maxOwnPacks({ imageBytes, cutter }: Manifest): number {
-  return Math.ceil(imageBytes / cutter.minBytes / limits.maxChunksPerPack) + 1;
+function maxOwnPacks({ imageBytes, chunker }: Manifest): number {
+  return Math.ceil(imageBytes / chunker.minBytes / limits.maxChunksPerPack) + 1;
 }

@@ -43,7 +43,7 @@ interface Entry {
  * The caller references the packs. The result covers only chunks that match their digests.
  * @throws SeederError SEEDER_BAD_OFFER if a pack has a chunk of zeros;
  * ImageError IMAGE_CHUNK_BAD if chunks in the cache were damaged, which are absent afterwards;
- * IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_PARTS, IMAGE_CACHE_FAILED, IMAGE_THREAD_FAILED; as the locator and the signal
+ * IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_LAYOUT, IMAGE_CACHE_FAILED, IMAGE_THREAD_FAILED; as the locator and the signal
  */
 export async function hashManifest(deps: HashDeps, manifest: Manifest, options: HashOptions): Promise<ImageHash> {
   const { locator, hasher } = deps;

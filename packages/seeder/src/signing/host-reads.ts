@@ -1,6 +1,6 @@
 /** Reads chunks from hosts into memory, so that a seeder needs no room for an image that it hashes or inspects. */
 import { addRun, chunkOffset, createChunkSet, fullChunkSet } from '@quarry/content';
-import type { Domain, PackId, PackCache, PackWant, ReadChunks, VerifiedPiece } from '@quarry/content';
+import type { DedupScope, PackId, PackCache, PackWant, ReadChunks, VerifiedPiece } from '@quarry/content';
 import { chunksOfPiece } from '@quarry/download';
 import { hasRun, type CachedImageDeps } from '@quarry/image';
 import { CodedError, copyBytes, type Abortable } from '@quarry/runtime';
@@ -26,7 +26,7 @@ interface ChunkReceiver {
 
 /**
  * Caches nothing. Each want must have its descriptor.
- * @throws SeederError SEEDER_LATE_OFFER if the hosts are too slow; SWARM_NO_SOURCE; the signal's reason
+ * @throws SeederError SEEDER_OFFER_TIMEOUT if the hosts are too slow; SWARM_NO_SOURCE; the signal's reason
  */
 export type FetchFromHosts = (wants: readonly PackWant[], receiver: ChunkReceiver) => Promise<void>;
 
@@ -88,9 +88,9 @@ export function readThrough(cache: PackCache, readAbsent: ReadChunks): CachedIma
 /** See `RawImageMakerDeps.withHosts`. */
 export function withHosts(
   deps: Pick<AdoptDeps, 'cache' | 'swarm' | 'clock'>,
-  domain: Domain,
+  dedupScope: DedupScope,
   { signal }: Abortable,
 ): CachedImageDeps['cache'] {
-  const options = { signal, slack: createSlack(domain), awaitsSource: false, onBytes() {} };
+  const options = { signal, slack: createSlack(dedupScope), awaitsSource: false, onBytes() {} };
   return readThrough(deps.cache, createHostReader(deps, options));
 }

@@ -9,7 +9,7 @@
  * memory (`host-reads.ts`).
  *
  * After a new cluster key, each old record on a host is an offer. If it names public packs that this seeder has not
- * made, the seeder cuts the offered bytes itself (`cut-offer.ts`). If a host still reads the manifest of a lost seeder,
+ * made, the seeder cuts the offered bytes itself (`rechunk-offer.ts`). If a host still reads the manifest of a lost seeder,
  * the seeder copies its chunks into those packs (`restore-manifest.ts`).
  */
 export { adoptRawImage } from './adopt-manifest.ts';

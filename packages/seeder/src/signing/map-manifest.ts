@@ -10,7 +10,7 @@ interface MapOptions extends Abortable {
 
 /**
  * Compares each chunk and each run of zeros of a manifest with the origin's bytes, and caches the missing chunks.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of the origin and of the cache
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of the origin and of the cache
  */
 export async function mapManifest(
   { cache }: { readonly cache: PackCache },

@@ -5,33 +5,33 @@ import { ingestImage, openSparse, type IngestProgress, type SparseSource } from 
 import { isCodedError, type BufferPool, type Clock } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { mapManifest } from './map-manifest.ts';
-import { reserveForCut, type FollowCut } from './room.ts';
+import { reserveForChunking, type FollowChunking } from './reserve-space.ts';
 import type { Job, SignedImage, SigningDeps } from './signing-port.ts';
 
 /** Maximum number of requests in a row that bring no byte. Before the n-th, the seeder pauses n times as long. */
 const RESUME = { maxTries: 8, pauseMs: 500 };
 
-/** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_ROOM; as `ingestImage` */
-export async function cutFromOrigin(deps: SigningDeps, job: Job): Promise<SignedImage> {
+/** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_SPACE; as `ingestImage` */
+export async function chunkFromOrigin(deps: SigningDeps, job: Job): Promise<SignedImage> {
   const { image, signal, confirm, discardOnFailure, progress } = job;
-  const { ref, domain, imageBytes, hash: expectedHash } = image;
+  const { ref, dedupScope, imageBytes, hash: expectedHash } = image;
   checkDemand(job);
-  let followCut: FollowCut | undefined;
+  let followChunking: FollowChunking | undefined;
   let newBytes = 0;
   const pace = async (bytes: number): Promise<void> => {
     await job.pace?.(bytes);
-    await followCut?.({ readBytes: progress.storeBytes, newBytes });
+    await followChunking?.({ readBytes: progress.storeBytes, newBytes });
   };
   const onProgress = (cut: IngestProgress): void => void (newBytes = cut.newBytes);
   const options = { signal, discardOnFailure, onProgress, ...(confirm && { confirm }) };
   const { manifest, report } = await readOrigin(deps, { ...job, pace }, async (source, pool) => {
-    followCut = await reserveForCut(job, progress.leftBytes);
-    return await ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool }, options);
+    followChunking = await reserveForChunking(job, progress.leftBytes);
+    return await ingestImage(deps, { ...source, ref, dedupScope, imageBytes, expectedHash, pool }, options);
   }).catch((error: unknown) => {
     // The ingest reports the errors of `pace` as failures of its source.
     throw error instanceof Error && error.cause instanceof SeederError ? error.cause : error;
   });
-  return { manifest, way: 'cut', newBytes: report.newBytes };
+  return { manifest, method: 'chunked', newBytes: report.newBytes };
 }
 
 /** @throws as `mapManifest` */

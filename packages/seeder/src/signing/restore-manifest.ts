@@ -2,7 +2,7 @@
  * An image can have two signed manifests, after a split of the cluster or the loss of a seeder. A host that reads the
  * other one finds no source, and reports that. This seeder then copies its chunks into the packs of that manifest.
  */
-import { isOfImage, isOwnRecord, publicDomain } from '@quarry/content';
+import { isOfImage, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId, PackDescriptor, PackId, PeerId } from '@quarry/content';
 import { fillFromManifest, fits, type FoundManifest } from '@quarry/download';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, within } from '@quarry/runtime';
@@ -107,8 +107,10 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
 async function findOwnCopy({ catalog, signer }: AdoptDeps, record: ImageRecord): Promise<Manifest | undefined> {
   const records = await catalog.findRecords(record.ref);
   const own = records.find((one) => isOwnRecord(signer, one));
-  if (!own || own.manifest === record.manifest || own.domain !== record.domain) return undefined;
-  return own.domain === publicDomain || isOfImage(own)(record) ? await catalog.findManifest(own.manifest) : undefined;
+  if (!own || own.manifest === record.manifest || own.dedupScope !== record.dedupScope) return undefined;
+  return own.dedupScope === publicScope || isOfImage(own)(record)
+    ? await catalog.findManifest(own.manifest)
+    : undefined;
 }
 
 async function requestManifest(

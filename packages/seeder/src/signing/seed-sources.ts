@@ -45,7 +45,7 @@ export interface Seeding {
   seed(sources: readonly SeedSource[], options: SeedOptions): Promise<SeedReport>;
 }
 
-const SAME_NAME: SeederErrorCode = 'SEEDER_SAME_NAME';
+const SAME_NAME: SeederErrorCode = 'SEEDER_DUPLICATE_NAME';
 /** Nodes notice lost chunks one after another. */
 const READ_AGAIN_AFTER_MS = 1000;
 /** Doubles with each time that the image is read again. */
@@ -84,7 +84,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
     deps.labels.note(image.ref, image);
-    if (!(await catalog.findRecords(image.ref)).length) await deps.rawImageMaker?.makeRoom(image.imageBytes, image);
+    if (!(await catalog.findRecords(image.ref)).length) await deps.rawImageMaker?.makeSpace(image.imageBytes, image);
     const begunMs = clock.now();
     const { manifest, newBytes } = await signing.signImage(origin, image, {
       signal,

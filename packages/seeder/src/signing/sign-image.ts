@@ -1,11 +1,11 @@
-import { publicDomain, refuseRawImageName } from '@quarry/content';
+import { publicScope, refuseRawImageName } from '@quarry/content';
 import type { ImageRef, Manifest } from '@quarry/content';
 import { codesOf, createKeyedSemaphore, errorCode, messageOf, setRecent } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { countMissingBytes, isComplete, signedManifests, signManifest, takeFromHosts } from './adopt-manifest.ts';
-import { cutFromOrigin, mapOntoOrigin } from './read-origin.ts';
+import { chunkFromOrigin, mapOntoOrigin } from './read-origin.ts';
 import { createReadTurns } from './read-turns.ts';
-import { usingRoom } from './room.ts';
+import { usingSpace } from './reserve-space.ts';
 import { signOffer } from './sign-offer.ts';
 import type { Job, Offer, SignedImage, Signing, SigningDeps, SignProgress } from './signing-port.ts';
 import { createSlack } from './slack.ts';
@@ -29,15 +29,15 @@ export function createSigning(deps: SigningDeps): Signing {
     running,
     lastStoreBytes,
     async signImage(origin, image, { signal = new AbortController().signal, ...options }) {
-      const { ref, imageBytes, domain = publicDomain } = image;
+      const { ref, imageBytes, dedupScope = publicScope } = image;
       refuseRawImageName(ref);
       const progress = { leftBytes: imageBytes, storeBytes: 0, askedStoreAtMs: undefined, isQueued: false };
       const job: Job = {
         ...options,
         origin,
-        image: { ...image, domain },
+        image: { ...image, dedupScope },
         demand: options.demand ?? (() => 'kept'),
-        slack: createSlack(domain, options.isAwaited),
+        slack: createSlack(dedupScope, options.isAwaited),
         progress,
         signal,
         inTurn: (read) => turns(read, { kind: origin.kind, hasDownload: () => hasDownload(ref), signal }),
@@ -84,12 +84,13 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
       if (signed) return signed;
     } catch (error) {
       rejectOffer(deps, job, offer, error);
-      if (codesOf(error).some((code) => code === 'SEEDER_LATE_OFFER' || code === 'SWARM_NO_SOURCE')) lateError = error;
+      if (codesOf(error).some((code) => code === 'SEEDER_OFFER_TIMEOUT' || code === 'SWARM_NO_SOURCE'))
+        lateError = error;
     }
   }
   if (lateError && job.mayRetryOffers && ['speculative', 'none'].includes(job.demand()))
-    throw new SeederError('SEEDER_LATE_OFFER', messageOf(lateError));
-  return await cutFromOrigin(deps, job);
+    throw new SeederError('SEEDER_OFFER_TIMEOUT', messageOf(lateError));
+  return await chunkFromOrigin(deps, job);
 }
 
 /** Undefined if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */
@@ -97,15 +98,15 @@ async function adopt(deps: SigningDeps, job: Job, manifest: Manifest): Promise<S
   const needsChunks = job.demand() === 'kept' || !job.image.hash;
   const newBytes = needsChunks ? await countMissingBytes(deps, manifest, job) : 0;
   try {
-    if (needsChunks) await job.room?.reserve(newBytes, { mayEvict: true });
-    if (needsChunks) await getChunks(deps, usingRoom(job, newBytes), manifest);
+    if (needsChunks) await job.space?.reserve(newBytes, { mayEvict: true });
+    if (needsChunks) await getChunks(deps, usingSpace(job, newBytes), manifest);
   } catch (error) {
-    if (errorCode(error) === 'IMAGE_ORIGIN_DIFFERS') return undefined;
+    if (errorCode(error) === 'IMAGE_ORIGIN_MISMATCH') return undefined;
     throw error;
   }
   await job.confirm?.();
   await signManifest(deps, job.image, manifest, job);
-  return { manifest, way: 'adopted', newBytes };
+  return { manifest, method: 'adopted', newBytes };
 }
 
 async function getChunks(deps: SigningDeps, job: Job, manifest: Manifest): Promise<void> {
@@ -119,6 +120,6 @@ async function getChunks(deps: SigningDeps, job: Job, manifest: Manifest): Promi
 function rejectOffer({ logger }: SigningDeps, job: Job, { peer }: Offer, error: unknown): void {
   job.signal.throwIfAborted();
   const code = errorCode(error);
-  if (code === 'SEEDER_WITHDRAWN' || code === 'SEEDER_NO_ROOM') throw error;
+  if (code === 'SEEDER_WITHDRAWN' || code === 'SEEDER_NO_SPACE') throw error;
   logger.warn('offer rejected', { image: job.image.ref, peer, code, reason: messageOf(error) });
 }

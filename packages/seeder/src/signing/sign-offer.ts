@@ -4,26 +4,26 @@ import type { ImageHash, Manifest, PackId } from '@quarry/content';
 import { fillFromSwarm } from '@quarry/download';
 import { createImageHasher, ImageError, withoutThoseInUse } from '@quarry/image';
 import { countMissingBytes, describedParts, signManifest } from './adopt-manifest.ts';
-import { addOfferedPacks, checkCutter, requestOffered } from './check-offer.ts';
-import { cutOffer } from './cut-offer.ts';
+import { addOfferedPacks, checkChunker, requestOffered } from './check-offer.ts';
+import { rechunkOffer } from './rechunk-offer.ts';
 import { hashManifest } from './hash-manifest.ts';
 import { createHostFetch } from './host-reads.ts';
 import { createChunkLocator } from './locate-chunks.ts';
-import { tryReserve, usingRoom } from './room.ts';
+import { tryReserve, usingSpace } from './reserve-space.ts';
 import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
 import { withinSlack } from './slack.ts';
 
 /**
  * Computes the origin's hash over the offered chunks, and signs the manifest if it is equal. After an error, the packs
- * that the offer has brought are deleted. Undefined if the image has no hash. See also `cutOffer`.
- * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER, SEEDER_NO_ROOM; ImageError; as `confirm` and the signal
+ * that the offer has brought are deleted. Undefined if the image has no hash. See also `rechunkOffer`.
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT, SEEDER_NO_SPACE; ImageError; as `confirm` and the signal
  */
 export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
   const { cache, catalog, clock } = deps;
   const { image, slack } = job;
   const key = imageKeyOf(image);
   if (!key) return undefined;
-  const wanted = { ...key, domain: image.domain };
+  const wanted = { ...key, dedupScope: image.dedupScope };
   const manifest = await withinSlack(clock, slack, job, (paced) => requestOffered(deps, offer, wanted, paced));
   const newPacks = manifest.packs.filter((pack) => cache.access(pack) === undefined);
   const reference = cache.reference(manifest.packs);
@@ -34,18 +34,18 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
   try {
     if (!(await withinSlack(clock, slack, job, (paced) => addOfferedPacks(deps, offer, manifest, paced)))) {
       await removeNewPacks();
-      return await cutOffer(deps, job, offer, manifest);
+      return await rechunkOffer(deps, job, offer, manifest);
     }
     const newBytes = await countMissingBytes(deps, manifest, job);
     job.progress.leftBytes = newBytes + image.imageBytes;
     const freshPacks = findEmptyPacks(deps, manifest);
     await cacheIfFitting(deps, job, manifest, newBytes);
-    const head = new Uint8Array(Math.min(manifest.imageBytes, limits.cutterHeadBytes));
+    const head = new Uint8Array(Math.min(manifest.imageBytes, limits.chunkerHeadBytes));
     await compareHash(deps, job, manifest, { expected: key.hash, freshPacks, head });
-    checkCutter(offer, manifest, head);
+    checkChunker(offer, manifest, head);
     await job.confirm?.();
     await signManifest(deps, image, manifest, job);
-    return { manifest, way: 'offered', newBytes };
+    return { manifest, method: 'offered', newBytes };
   } catch (error) {
     if (!job.signal.aborted) await removeNewPacks();
     throw error;
@@ -56,9 +56,9 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
 
 /** A transfer into the cache is faster than one into memory, and leaves a further source. */
 async function cacheIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, newBytes: number): Promise<void> {
-  if (job.demand() === 'kept') await job.room?.reserve(newBytes, { mayEvict: true });
-  else if (!(await tryReserve(job.room, newBytes))) return;
-  const filling = usingRoom(job, newBytes);
+  if (job.demand() === 'kept') await job.space?.reserve(newBytes, { mayEvict: true });
+  else if (!(await tryReserve(job.space, newBytes))) return;
+  const filling = usingSpace(job, newBytes);
   const { ref } = job.image;
   for await (const part of describedParts(deps, manifest, job))
     await withinSlack(deps.clock, job.slack, filling, (paced) => fillFromSwarm(deps, part, { ...paced, ref }));
@@ -90,7 +90,7 @@ async function compareHash(
   const { signal, onBytes, slack } = job;
   const { algorithm } = expected;
   const fetchAbsent = createHostFetch(deps, { signal, onBytes, slack, awaitsSource: true });
-  job.room?.shrink(0);
+  job.space?.shrink(0);
   const hasher = createImageHasher(algorithm, manifest.imageBytes);
   const chunkFiles = hasher.isThreaded ? cache.chunkFiles : undefined;
   const pool = compute.blocks.openPool();

@@ -1,4 +1,4 @@
-import type { Domain, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
+import type { DedupScope, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
 import type { PackReference, PeerId, Swarm } from '@quarry/content';
 import type { SeederCalls, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
@@ -18,7 +18,7 @@ import type { Slack } from './slack.ts';
  *   room either, except for an offer with unknown public packs.
  */
 export interface Signing {
-  /** @throws SeederError SEEDER_WITHDRAWN, SEEDER_NO_ROOM, SEEDER_NOT_NEEDED; as `ingestImage` and the origin */
+  /** @throws SeederError SEEDER_WITHDRAWN, SEEDER_NO_SPACE, SEEDER_NOT_NEEDED; as `ingestImage` and the origin */
   signImage(origin: Origin, image: OriginImage, options: SignOptions): Promise<SignedImage>;
   /** Keeps a signed image and its raw image from eviction. A missing raw image is made only with `image`. */
   retain(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
@@ -52,7 +52,7 @@ export type Demand = 'kept' | 'awaited' | 'speculative' | 'none';
 
 /** The room in the cache for one image. Its size is that of the chunks which the cache does not count yet. */
 export interface Reservation {
-  /** Replaces the reservation by one of this size. @throws SeederError SEEDER_NO_ROOM */
+  /** Replaces the reservation by one of this size. @throws SeederError SEEDER_NO_SPACE */
   reserve(bytes: number, options: { readonly mayEvict: boolean }): Promise<void>;
   /** Lowers the reservation to at most this size. */
   shrink(bytes: number): void;
@@ -61,7 +61,7 @@ export interface Reservation {
 export interface SignOptions extends AbortOptions {
   /** The seeder tries the offers in this order. */
   readonly offers?: readonly Offer[] | undefined;
-  /** If an offer is late and no host waits, the call rejects with SEEDER_LATE_OFFER instead of reading the origin. */
+  /** If an offer is late and no host waits, the call rejects with SEEDER_OFFER_TIMEOUT instead of reading the origin. */
   readonly mayRetryOffers?: boolean | undefined;
   /** Whether a download or a prefetch waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
@@ -70,9 +70,9 @@ export interface SignOptions extends AbortOptions {
   /** The demand can change while the image is signed. Default: `kept`. */
   readonly demand?: (() => Demand) | undefined;
   /** Default: there is room for any image. */
-  readonly room?: Reservation | undefined;
-  /** The room that an earlier read has asked for, in the details of its SEEDER_NO_ROOM. */
-  readonly minRoomBytes?: number | undefined;
+  readonly space?: Reservation | undefined;
+  /** The room that an earlier read has asked for, in the details of its SEEDER_NO_SPACE. */
+  readonly minSpaceBytes?: number | undefined;
   /** Called before a buffer from the origin is used. Delays the read until it resolves. */
   readonly pace?: ((bytes: number) => Promise<void>) | undefined;
   /** Called with the position in the origin's image. */
@@ -86,7 +86,7 @@ export interface SignOptions extends AbortOptions {
 /** One call of `signImage`. */
 export interface Job extends Omit<SignOptions, 'signal'>, Abortable {
   readonly origin: Origin;
-  readonly image: OriginImage & { readonly domain: Domain };
+  readonly image: OriginImage & { readonly dedupScope: DedupScope };
   readonly demand: () => Demand;
   readonly slack: Slack;
   readonly progress: SignProgress;
@@ -105,7 +105,7 @@ export interface Offer {
 export interface SignedImage {
   readonly manifest: Manifest;
   /** `adopted`: a seeder had signed it. `offered`: it came from hosts. `cut`: it came from the origin. */
-  readonly way: 'adopted' | 'offered' | 'cut';
+  readonly method: 'adopted' | 'offered' | 'chunked';
   /** Bytes of the chunks that this seeder did not have before. */
   readonly newBytes: number;
 }

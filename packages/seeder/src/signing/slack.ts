@@ -1,5 +1,5 @@
 /** Bounds the time that a seeder waits for other hosts. After that it reads the origin. */
-import { publicDomain, type Domain } from '@quarry/content';
+import { publicScope, type DedupScope } from '@quarry/content';
 import { CodedError, type Abortable, type Clock } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 
@@ -30,9 +30,9 @@ const MIN_BYTES_PER_SECOND = {
 };
 const TICK_MS = 1000;
 
-export function createSlack(domain: Domain, isAwaited: () => boolean = () => false): Slack {
+export function createSlack(dedupScope: DedupScope, isAwaited: () => boolean = () => false): Slack {
   const minBytesPerSecond = (): number => {
-    if (domain !== publicDomain) return MIN_BYTES_PER_SECOND.private;
+    if (dedupScope !== publicScope) return MIN_BYTES_PER_SECOND.private;
     return isAwaited() ? MIN_BYTES_PER_SECOND.awaitedPublic : MIN_BYTES_PER_SECOND.public;
   };
   return { leftMs: MAX_SLACK_MS, minBytesPerSecond };
@@ -43,14 +43,14 @@ function slackAfter({ leftMs, minBytesPerSecond }: Slack, passedMs: number, byte
   return Math.min(MAX_SLACK_MS, leftMs - passedMs + (1000 * bytes) / minBytesPerSecond());
 }
 
-/** Runs `work`, and aborts it with SEEDER_LATE_OFFER when the slack is used up. */
+/** Runs `work`, and aborts it with SEEDER_OFFER_TIMEOUT when the slack is used up. */
 export async function withinSlack<T>(
   clock: Clock,
   slack: Slack,
   { signal, onBytes }: Pick<PacedOptions, 'signal' | 'onBytes'>,
   work: (options: PacedOptions) => Promise<T>,
 ): Promise<T> {
-  const tooSlow = new SeederError('SEEDER_LATE_OFFER', 'the other hosts send the image too slowly');
+  const tooSlow = new SeederError('SEEDER_OFFER_TIMEOUT', 'the other hosts send the image too slowly');
   if (slack.leftMs <= 0) throw tooSlow;
   const late = new AbortController();
   let bytes = 0;

@@ -3,7 +3,7 @@ import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import type { Wait } from './waiters.ts';
 
 export interface DemandFacts {
-  readonly image: Pick<WatchedImage, 'domain' | 'isRequested' | 'isAwaited'>;
+  readonly image: Pick<WatchedImage, 'dedupScope' | 'isRequested' | 'isAwaited'>;
   readonly wait: Wait;
   /** Whether the store has sent a part of the image. */
   readonly hasBegun: boolean;
@@ -21,6 +21,6 @@ export function decideDemand({ image, wait, hasBegun, mayRead, triesAllOffers, n
   // A host that has gone without a word does not read the store either, and its user will try again.
   if (wait === 'signature' || (hasBegun && image.isAwaited)) return 'awaited';
   if (wait === 'ended' || !(mayRead || hasBegun)) return 'none';
-  if (wait === 'copy') return 'kept';
+  if (wait === 'replica') return 'kept';
   return needsPlace || (image.isRequested && !triesAllOffers) ? 'none' : 'speculative';
 }

@@ -15,7 +15,7 @@ export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | '
 
 export interface Deliveries {
   /** Keeps the image and its raw image from eviction. A download needs one of the two, and a copy needs both. */
-  begin(image: OriginImage, manifest: Manifest, options: { readonly isCopy: boolean }): void;
+  begin(image: OriginImage, manifest: Manifest, options: { readonly isReplica: boolean }): void;
   end(ref: ImageRef): void;
   /** Asks the tracker which images have arrived, and lets these go. Never rejects. */
   endFinished(): Promise<void>;
@@ -29,20 +29,20 @@ const LONGEST = { ms: 600_000, bytesPerSecond: 2 ** 20 };
 const TRACKER_TIMEOUT_MS = 5000;
 
 export function createDeliveries({ signing, rawImageMaker, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
-  const running = new Map<ImageRef, PackReference & { readonly imageBytes: number; readonly isCopy: boolean }>();
+  const running = new Map<ImageRef, PackReference & { readonly imageBytes: number; readonly isReplica: boolean }>();
   const end = (ref: ImageRef): void => {
     running.get(ref)?.release();
     running.delete(ref);
   };
   const endFinished = async (options: Abortable): Promise<void> => {
-    for (const [ref, { isCopy }] of running) {
+    for (const [ref, { isReplica }] of running) {
       const rawImage = rawImageMaker && !rawImageMaker.findObstacle(ref) ? possibleRawImageRef(ref) : undefined;
       const arrived = await Promise.all([ref, rawImage ?? []].flat().map((form) => isOnHosts(form, options)));
-      if (isCopy ? !arrived.includes(false) : arrived.includes(true)) end(ref);
+      if (isReplica ? !arrived.includes(false) : arrived.includes(true)) end(ref);
     }
   };
   return {
-    begin(image, manifest, { isCopy }) {
+    begin(image, manifest, { isReplica }) {
       const { ref, imageBytes } = image;
       const reference = signing.retain(ref, manifest, image);
       end(ref);
@@ -51,7 +51,7 @@ export function createDeliveries({ signing, rawImageMaker, isOnHosts, clock, log
         cancel();
         reference.release();
       };
-      running.set(ref, { imageBytes, isCopy, release });
+      running.set(ref, { imageBytes, isReplica, release });
     },
     end,
     endFinished: () =>

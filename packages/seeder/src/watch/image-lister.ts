@@ -66,13 +66,13 @@ export function listOrigin(origin: Origin, skipped: SkippedItems): ImageLister {
       });
       for await (const image of images) {
         const { ref, name, imageBytes, version: content, writtenAtMs, tags = [] } = image;
-        const facts = { ref, name, imageBytes, content, writtenAtMs, tags, domain: image.domain };
+        const facts = { ref, name, imageBytes, content, writtenAtMs, tags, dedupScope: image.dedupScope };
         yield { listed: { ...unknown, ...facts, status: 'active' }, image };
       }
       for (const { name, reason } of unreadable) {
         const ref = refOf(name);
         if (ref === undefined) continue;
-        const facts = { ref, name, imageBytes: undefined, content: undefined, tags: [], domain: undefined };
+        const facts = { ref, name, imageBytes: undefined, content: undefined, tags: [], dedupScope: undefined };
         yield { listed: { ...unknown, ...facts, status: 'unreadable', unreadable: reason }, image: undefined };
       }
     },

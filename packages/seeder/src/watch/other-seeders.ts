@@ -28,12 +28,12 @@ export async function isSignedEarlier(
 /** Asks the other seeders to adopt a private image, and not to read it unasked. Never rejects. */
 export async function requestAdoption(
   { swarm, self, logger }: SeedersDeps,
-  { key, wasReadUnasked }: Pick<SignRequest, 'key' | 'wasReadUnasked'>,
+  { key, wasReadInBackground }: Pick<SignRequest, 'key' | 'wasReadInBackground'>,
   options: Abortable,
 ): Promise<void> {
   const logFailure = (error: unknown): void =>
     logger.debug('a seeder did not take a report', { image: key.ref, error });
   const others = swarm.seedersFor(key.ref).filter((seeder) => seeder !== self.peer);
-  const request = { kind: 'adopt', key, wasReadUnasked } as const;
+  const request = { kind: 'adopt', key, wasReadInBackground } as const;
   await Promise.all(others.map((seeder) => swarm.askSeeder(seeder, request, options).catch(logFailure)));
 }

@@ -23,14 +23,14 @@ export interface AttemptDeps {
   readonly logger: Logger;
 }
 
-export interface SeedAttempt extends Omit<SeedOptions, 'minRoomBytes' | 'mayRetryOffers' | 'isAwaited'> {
+export interface SeedAttempt extends Omit<SeedOptions, 'minSpaceBytes' | 'mayRetryOffers' | 'isAwaited'> {
   /** The entry of the table when the attempt began. */
   readonly image: WatchedImage;
   /** Whether hosts wait, and the store has sent nothing yet. */
   readonly awaitsStore: () => boolean;
   /** Whether this attempt has read the store while no download waited. */
-  readonly hasReadUnasked: () => boolean;
-  readonly isForCopy: () => boolean;
+  readonly hasReadInBackground: () => boolean;
+  readonly isForReplica: () => boolean;
 }
 
 /** Errors of the store, of this host or of the cluster, not of a single image. */
@@ -48,14 +48,14 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
     const { ref, name } = image;
     // A host has made a request meanwhile, so the next attempt may end differently.
     if (error.code === 'SEEDER_NOT_NEEDED' && table.find(ref) !== image) return false;
-    const { missingBytes, minRoomBytes } = error.details as Partial<Record<string, number>>;
-    const why = { reason: error.message, missingBytes, minRoomBytes, wallMs: clock.wallMs() };
+    const { missingBytes, minSpaceBytes } = error.details as Partial<Record<string, number>>;
+    const why = { reason: error.message, missingBytes, minSpaceBytes, wallMs: clock.wallMs() };
     for (const evicted of table.postponed(ref, why)) seedService.letGo(evicted);
-    if (error.code === 'SEEDER_NO_ROOM' && clock.now() - warnedAtMs >= FULL_WARNING_MS) {
+    if (error.code === 'SEEDER_NO_SPACE' && clock.now() - warnedAtMs >= FULL_WARNING_MS) {
       warnedAtMs = clock.now();
       logger.warn('image not seeded', { image: ref, name, error });
     }
-    return minRoomBytes !== undefined;
+    return minSpaceBytes !== undefined;
   };
 
   return async (attempt) => {
@@ -64,11 +64,11 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
       return await seed(deps, attempt);
     } catch (error) {
       if (signal.aborted) return false;
-      if (errorCode(error) === 'SEEDER_LATE_OFFER') {
+      if (errorCode(error) === 'SEEDER_OFFER_TIMEOUT') {
         table.late(image.ref, clock.wallMs());
         return false;
       }
-      if (isCodedError(error) && ['SEEDER_NO_ROOM', 'SEEDER_NOT_NEEDED'].includes(error.code))
+      if (isCodedError(error) && ['SEEDER_NO_SPACE', 'SEEDER_NOT_NEEDED'].includes(error.code))
         return postpone(image, error);
       metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
       const codes = codesOf(error);
@@ -84,26 +84,26 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
 
 /** Resolves to false if the image waits for another seeder. */
 async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
-  const { image, signal, demand, offers, onRead, isForCopy, hasDownload } = attempt;
+  const { image, signal, demand, offers, onRead, isForReplica, hasDownload } = attempt;
   const { table, seedService, findListed, isComing, onHandled, metrics, clock, logger } = deps;
-  const { ref, name, reason, imageBytes, minRoomBytes } = image;
+  const { ref, name, reason, imageBytes, minSpaceBytes } = image;
   const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
   if (!(await seedService.keepSame(described, demand() === 'kept' ? 'chunks' : 'descriptors'))) {
     const key = imageKeyOf(described);
-    const mayDefer = !image.isRequested && !isForCopy();
+    const mayDefer = !image.isRequested && !isForReplica();
     if (key && mayDefer && (await isComing(key, { signal, isAwaited: image.isAwaited === true }))) {
       table.deferred(ref, clock.wallMs());
       return false;
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
-    const earlier = { minRoomBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
+    const earlier = { minSpaceBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
     const reading = { onRead, isAwaited, hasDownload, demand };
-    const way = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
+    const method = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
     // The holes of a file are not read, so a whole read can have fewer bytes than the image.
-    if (attempt.hasReadUnasked()) table.readUnasked(ref, imageBytes);
-    metrics.count('quarry_watch_signed_images_total', 1, { way });
-    logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
-    if (key && isPrivate(image) && way !== 'adopted') onHandled(key);
+    if (attempt.hasReadInBackground()) table.readInBackground(ref, imageBytes);
+    metrics.count('quarry_watch_signed_images_total', 1, { method });
+    logger.info('image seeded', { image: ref, name, reason, method, bytes: imageBytes });
+    if (key && isPrivate(image) && method !== 'adopted') onHandled(key);
   }
   // A deletion during the read has left the table, so no later list would find the new record.
   if (table.find(ref)) table.seeded(image, clock.wallMs());

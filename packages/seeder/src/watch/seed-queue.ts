@@ -1,7 +1,7 @@
 import type { ImageRef } from '@quarry/content';
 import { mayReadAt, minutesToNextEdge, type HourSpan } from '../reading-hours.ts';
 import type { Demand, Signing } from '../signing/signing-port.ts';
-import { isPrivate, wasReadUnasked, type WatchedImage } from '../watch-state.ts';
+import { isPrivate, wasReadInBackground, type WatchedImage } from '../watch-state.ts';
 import { decideDemand } from './decide-demand.ts';
 import { createOfferTable, type OfferTable } from './offer-table.ts';
 import { createSeedAttempts, type AttemptDeps } from './seed-attempt.ts';
@@ -20,7 +20,7 @@ interface Read {
   readonly begunMs: number;
   doneBytes: number;
   /** The part of `doneBytes` that was read for a copy or on speculation. */
-  unaskedBytes: number;
+  backgroundBytes: number;
 }
 
 /** A large table is not saved after each read. After a crash, the seeder finds such images in its cache. */
@@ -39,7 +39,7 @@ export interface SeedQueue {
   /** Bytes read from the origin since the start. */
   readBytes(): number;
   /** The part of these bytes that belongs to private images for which no download has waited, and its speed now. */
-  unaskedReads(): { readonly bytes: number; readonly bytesPerSecond: number };
+  backgroundReads(): { readonly bytes: number; readonly bytesPerSecond: number };
   /** Resolves when no image is being read. The signal must be aborted before. */
   close(): Promise<void>;
 }
@@ -57,7 +57,7 @@ export function createSeedQueue(
   const waiters = createWaiters(clock);
   const attempt = createSeedAttempts(deps);
   let readBytes = 0;
-  let unaskedBytes = 0;
+  let backgroundBytes = 0;
   let unsaved = 0;
   let cancelWake = (): void => {};
   const minuteOfDay = (): number => {
@@ -75,7 +75,7 @@ export function createSeedQueue(
         image: table.find(ref) ?? image,
         wait: waiters.find(ref),
         hasBegun: (signing.running.get(ref)?.storeBytes ?? 0) > 0,
-        mayRead: mayRead() && !wasReadUnasked(image),
+        mayRead: mayRead() && !wasReadInBackground(image),
         triesAllOffers: tried.length > 0 && tried === offers.find(ref),
         needsPlace: deps.needsPlace(image),
       });
@@ -83,21 +83,21 @@ export function createSeedQueue(
       read.doneBytes += bytes;
       readBytes += bytes;
       metrics.count('quarry_watch_read_bytes_total', bytes);
-      const isUnasked = waiters.find(ref) === 'copy' || (demand() === 'speculative' && tried.length === 0);
-      if (!isUnasked || !isPrivate(image)) return;
-      read.unaskedBytes += bytes;
-      unaskedBytes += bytes;
-      table.readUnasked(ref, bytes);
+      const isBackgroundRead = waiters.find(ref) === 'replica' || (demand() === 'speculative' && tried.length === 0);
+      if (!isBackgroundRead || !isPrivate(image)) return;
+      read.backgroundBytes += bytes;
+      backgroundBytes += bytes;
+      table.readInBackground(ref, bytes);
     };
     const awaitsStore = (): boolean => read.doneBytes === 0 && waiters.find(ref) === 'signature';
-    const isForCopy = (): boolean => waiters.find(ref) === 'copy';
-    const hasReadUnasked = (): boolean => read.unaskedBytes > 0;
+    const isForReplica = (): boolean => waiters.find(ref) === 'replica';
+    const hasReadInBackground = (): boolean => read.backgroundBytes > 0;
     const hasDownload = (): boolean =>
       table.find(ref)?.isAwaited === true &&
       waiters.downloads().some((awaited) => awaited === ref || table.find(awaited)?.baseImage === ref);
-    const facts = { image, offers: tried, demand, awaitsStore, isForCopy, hasReadUnasked, hasDownload };
+    const facts = { image, offers: tried, demand, awaitsStore, isForReplica, hasReadInBackground, hasDownload };
     if (await attempt({ ...facts, onRead, signal })) unsaved += 1;
-    if (!hasReadUnasked() && (unsaved === 0 || unsaved * IMAGES_PER_UNSAVED_READ < table.size())) return;
+    if (!hasReadInBackground() && (unsaved === 0 || unsaved * IMAGES_PER_UNSAVED_READ < table.size())) return;
     unsaved = 0;
     await save();
   };
@@ -113,7 +113,7 @@ export function createSeedQueue(
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
       busy.add(ref);
-      const read: Read = { image, begunMs: clock.now(), doneBytes: 0, unaskedBytes: 0 };
+      const read: Read = { image, begunMs: clock.now(), doneBytes: 0, backgroundBytes: 0 };
       const done = readOne(read)
         .catch((error: unknown) => logger.error('cannot save what was read from the origin', { error }))
         .finally(() => {
@@ -144,9 +144,9 @@ export function createSeedQueue(
         tookMs: clock.now() - begunMs,
       })),
     readBytes: (): number => readBytes,
-    unaskedReads() {
-      const speedOf = (read: Read): number => (1000 * read.unaskedBytes) / Math.max(1, clock.now() - read.begunMs);
-      return { bytes: unaskedBytes, bytesPerSecond: reads.values().reduce((sum, read) => sum + speedOf(read), 0) };
+    backgroundReads() {
+      const speedOf = (read: Read): number => (1000 * read.backgroundBytes) / Math.max(1, clock.now() - read.begunMs);
+      return { bytes: backgroundBytes, bytesPerSecond: reads.values().reduce((sum, read) => sum + speedOf(read), 0) };
     },
     async close(): Promise<void> {
       cancelWake();

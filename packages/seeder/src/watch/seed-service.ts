@@ -1,5 +1,5 @@
 /** Signs images for the watcher, finds those that are here already, and drops those that are gone. */
-import { imageKeyOf, isOfImage, publicDomain } from '@quarry/content';
+import { imageKeyOf, isOfImage, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, Origin, OriginImage } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode } from '@quarry/runtime';
@@ -8,10 +8,10 @@ import { SeederError } from '../seeder-error.ts';
 import type { Demand, Offer, SignedImage, SignOptions } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
 import { createDeliveries, type DeliveriesDeps } from './deliveries.ts';
-import { createReservations, type RoomDeps } from './reservations.ts';
+import { createReservations, type SpaceDeps } from './reservations.ts';
 import { createServedImages, type Need, type ServedDeps, type ServedImages } from './served-images.ts';
 
-export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps {
+export interface SeedServiceDeps extends ServedDeps, SpaceDeps, DeliveriesDeps {
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
   readonly images: {
@@ -24,7 +24,7 @@ export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps {
   readonly rate: RateLimit;
 }
 
-export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes' | 'mayRetryOffers' | 'hasDownload'> {
+export interface SeedOptions extends Abortable, Pick<SignOptions, 'minSpaceBytes' | 'mayRetryOffers' | 'hasDownload'> {
   readonly demand: () => Demand;
   readonly offers: readonly Offer[];
   readonly isAwaited: () => boolean;
@@ -36,7 +36,7 @@ export interface SeedService extends Pick<ServedImages, 'keep' | 'letGo' | 'clos
   /** Like `keep`, if this seeder has signed the same content. */
   keepSame(image: OriginImage, need: Need): Promise<boolean>;
   /** Signs an image, and serves it. An older image with the same id is dropped first. @throws as `Signing.signImage` */
-  seed(image: OriginImage, options: SeedOptions): Promise<SignedImage['way']>;
+  seed(image: OriginImage, options: SeedOptions): Promise<SignedImage['method']>;
   /** Whether this seeder has signed the image with this key. */
   hasSigned(key: ImageKey): Promise<boolean>;
   describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
@@ -45,7 +45,7 @@ export interface SeedService extends Pick<ServedImages, 'keep' | 'letGo' | 'clos
    * the origin does not answer.
    */
   isDeleted(
-    image: Pick<WatchedImage, 'ref' | 'domain'>,
+    image: Pick<WatchedImage, 'ref' | 'dedupScope'>,
     options: Abortable & { readonly needsProof: boolean },
   ): Promise<boolean>;
   /**
@@ -66,7 +66,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     record.hash?.algorithm === image.hash.algorithm &&
     record.hash.value === image.hash.value &&
     record.imageBytes === image.imageBytes &&
-    record.domain === (image.domain ?? publicDomain);
+    record.dedupScope === (image.dedupScope ?? publicScope);
   /**
    * Drops an older image with the same id. Other nodes must not find it, and its chunks may belong to another domain.
    */
@@ -92,18 +92,18 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
       const confirm = (): Promise<void> => confirmReturn(deps, image, options);
       await confirm();
       await dropOther(image);
-      using room = openReservation(image);
-      const { manifest, way } = await signing.signImage(origin, image, {
+      using space = openReservation(image);
+      const { manifest, method } = await signing.signImage(origin, image, {
         ...options,
-        room,
+        space,
         confirm,
         async pace(bytes) {
           if (!options.isAwaited()) await rate.take(bytes, options);
           onRead(bytes);
         },
       });
-      await served.add(image, manifest, needAfter(way, options.demand()));
-      return way;
+      await served.add(image, manifest, needAfter(method, options.demand()));
+      return method;
     },
     async hasSigned(key) {
       const record = await served.ownRecord(key.ref);
@@ -124,19 +124,19 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
 }
 
 /** What must stay of a private image that was just signed in this way. */
-function needAfter(way: SignedImage['way'], demand: Demand): Need {
-  if (demand === 'kept' || (demand === 'awaited' && way === 'cut')) return 'chunks';
-  return way === 'adopted' && demand !== 'awaited' ? 'descriptors' : 'rawImage';
+function needAfter(method: SignedImage['method'], demand: Demand): Need {
+  if (demand === 'kept' || (demand === 'awaited' && method === 'chunked')) return 'chunks';
+  return method === 'adopted' && demand !== 'awaited' ? 'descriptors' : 'rawImage';
 }
 
 async function isDeleted(
   { glance, origin }: SeedServiceDeps,
-  ...[{ ref, domain }, { needsProof, ...options }]: Parameters<SeedService['isDeleted']>
+  ...[{ ref, dedupScope }, { needsProof, ...options }]: Parameters<SeedService['isDeleted']>
 ): Promise<boolean> {
   const presence = await glance?.presenceOf(ref, options);
   if (needsProof) return presence?.kind === 'deleted';
   // An image that became private must not stay public in the cluster.
-  if (presence) return presence.kind === 'hidden' ? domain === publicDomain : presence.kind !== 'present';
+  if (presence) return presence.kind === 'hidden' ? dedupScope === publicScope : presence.kind !== 'present';
   try {
     await origin.describe(ref, options);
     return false;

@@ -21,7 +21,7 @@ export interface ServedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'sig
  * - `chunks`: they stay for a delivery.
  * - `copy`: they stay until hosts have both the file and its raw image.
  */
-export type Need = 'record' | 'descriptors' | 'rawImage' | 'chunks' | 'copy';
+export type Need = 'record' | 'descriptors' | 'rawImage' | 'chunks' | 'replica';
 
 export interface ServedImages {
   ownRecord(ref: ImageRef): Promise<ImageRecord | undefined>;
@@ -49,7 +49,7 @@ interface ServedPublic extends Served {
 }
 
 function needsChunks(need: Need): boolean {
-  return need === 'chunks' || need === 'copy';
+  return need === 'chunks' || need === 'replica';
 }
 
 export function createServedImages(deps: ServedDeps, deliveries: Deliveries): ServedImages {
@@ -84,7 +84,7 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
   };
   const add = async (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined, need: Need): Promise<void> => {
     if (!isPrivate(manifest)) return addPublic(ref, manifest, image);
-    if (image && needsChunks(need)) deliveries.begin(image, manifest, { isCopy: need === 'copy' });
+    if (image && needsChunks(need)) deliveries.begin(image, manifest, { isReplica: need === 'replica' });
     await addPrivate(ref, manifest.id, image, need);
   };
   const ownRecord: ServedImages['ownRecord'] = async (ref) =>

@@ -12,7 +12,7 @@ import { entryOf, type ListedEntry } from './image-lister.ts';
 import type { SeedService } from './seed-service.ts';
 
 export interface ShowDeps {
-  readonly glance: Pick<GlanceOrigin, 'showRecord' | 'presenceOf'>;
+  readonly glance: Pick<GlanceOrigin, 'showMetadata' | 'presenceOf'>;
   readonly table: WatchTable;
   readonly seedService: SeedService;
   /** Whether the seeder lists Glance regularly. */
@@ -103,7 +103,7 @@ async function showOnce(
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.record.baseImage, { signal });
     deps.onShown(entry);
-    table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: !['follow', 'deleted', 'copy'].includes(kind) });
+    table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: !['follow', 'deleted', 'replica'].includes(kind) });
     return undefined;
   }
   const presence = await glance.presenceOf(key.ref, { signal });
@@ -124,7 +124,7 @@ async function showOnce(
 
 /** Undefined if Glance does not show the image. */
 async function findRecord({ glance }: ShowDeps, ref: ImageRef, options: Abortable): Promise<GlanceListing | undefined> {
-  const listing = await glance.showRecord(ref, options).catch((error: unknown) => {
+  const listing = await glance.showMetadata(ref, options).catch((error: unknown) => {
     if (errorCode(error) !== 'ORIGIN_NOT_FOUND' && errorCode(error) !== 'ORIGIN_GONE') throw error;
   });
   return listing && !['deleted', 'pending_delete'].includes(listing.record.status) ? listing : undefined;

@@ -12,7 +12,7 @@ import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
 import type { RawImageMaker, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
-import { createCopyRequests } from './copy-requests.ts';
+import { createReplicaRequests } from './replica-requests.ts';
 import { describeWait } from './describe-wait.ts';
 import type { AttemptDeps } from './seed-attempt.ts';
 import type { SeedQueue } from './seed-queue.ts';
@@ -33,7 +33,7 @@ const RAW_IMAGES_OFF: RawImageObstacle = { obstacle: 'no-raw-images', reason: 's
 /** The seeder waits for an offer, a raw image or another seeder. None of these counts bytes. */
 const QUEUED: Verdict = { ...WORKING, isQueued: true };
 
-const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'copy'>, Need>> = {
+const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'replica'>, Need>> = {
   follow: 'record',
   deleted: 'record',
   leave: 'record',
@@ -49,7 +49,7 @@ const REFILLS = { keepMs: 600_000, maxWeight: 65_536 };
 export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): AnswerRequest {
   const { table, queue, seedService, listed, clock } = deps;
   const ask = createImageQuestions(deps, { signal });
-  const answerCopy = createCopyRequests(deps, { signal });
+  const answerReplica = createReplicaRequests(deps, { signal });
   const refilled = createExpiringMap<ImageRef, true>(clock, REFILLS);
   signal.addEventListener('abort', refilled.clear);
 
@@ -71,8 +71,8 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
     const refusal = wasQueued ? undefined : await ask(request, from);
     if (refusal) return refusal;
-    if (request.wasReadUnasked) table.readUnasked(ref, key.imageBytes);
-    if (kind === 'copy') return await answerCopy(key);
+    if (request.wasReadInBackground) table.readInBackground(ref, key.imageBytes);
+    if (kind === 'replica') return await answerReplica(key);
     if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
 
     const known = table.find(ref);
@@ -127,7 +127,7 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   if (kind === 'offer' && offer && asImage(offer).ref === ref)
     return offers.add({ peer, record: offer }) && table.request(ref, 'offer');
   if (kind === 'adopt') return isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer');
-  if (kind !== 'leave' || ['never', 'copy', 'ended'].includes(waiters.find(ref))) return false;
+  if (kind !== 'leave' || ['never', 'replica', 'ended'].includes(waiters.find(ref))) return false;
   waiters.leave(ref, peer);
   if (waiters.find(ref) !== 'ended') return false;
   table.left(ref);

@@ -5,7 +5,7 @@ import type { Clock } from '@quarry/runtime';
  * `never`: no host has waited. `copy`: none has, but one will keep the image.
  * `ended`: all that did have left, were refused, or have stopped polling.
  */
-export type Wait = 'never' | 'copy' | 'ended' | 'signature' | 'chunks';
+export type Wait = 'never' | 'replica' | 'ended' | 'signature' | 'chunks';
 
 /** The hosts that wait for queued images. */
 export interface Waiters {
@@ -15,7 +15,7 @@ export interface Waiters {
   downloads(): readonly ImageRef[];
   leave(ref: ImageRef, peer: PeerId): void;
   /** Notes the request `copy`. It needs no polls, so a read goes on when another seeder begins to decide. */
-  noteCopy(ref: ImageRef): void;
+  noteReplica(ref: ImageRef): void;
   find(ref: ImageRef): Wait;
   /** Forgets the images that `which` selects. */
   remove(which: (ref: ImageRef) => boolean): void;
@@ -37,7 +37,7 @@ export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
   const hasLivePoll = (times: Map<PeerId, number>): boolean =>
     times.values().some((atMs) => clock.now() - atMs < POLL_LASTS_MS);
   return {
-    noteCopy: (ref) => void copies.add(ref),
+    noteReplica: (ref) => void copies.add(ref),
     downloads: () => [...images].flatMap(([ref, { downloadsAtMs }]) => (hasLivePoll(downloadsAtMs) ? ref : [])),
     poll(ref, peer, { needsChunks, isPrefetch }) {
       const image = images.get(ref) ?? { polledAtMs: new Map(), downloadsAtMs: new Map(), needsChunks };
@@ -52,7 +52,7 @@ export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
     },
     find(ref) {
       const image = images.get(ref);
-      if (!image) return copies.has(ref) ? 'copy' : 'never';
+      if (!image) return copies.has(ref) ? 'replica' : 'never';
       if (!hasLivePoll(image.polledAtMs)) return 'ended';
       return image.needsChunks ? 'chunks' : 'signature';
     },

@@ -50,7 +50,7 @@ export interface Watch {
   lastPass: PassSummary | undefined;
   suspended: SuspendedDeletion | undefined;
   cancelPass: () => void;
-  passing: Promise<void>;
+  passthrough: Promise<void>;
 }
 
 export function background({ running, closing, deps }: Watch, work: Promise<void>): void {
@@ -65,7 +65,7 @@ export function background({ running, closing, deps }: Watch, work: Promise<void
 /** Lists the store, one list at a time. The timer for the next list starts at the end. */
 export function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = false): Promise<void> {
   const { closing, deps, everyMs } = watch;
-  const result = watch.passing.then(async () => {
+  const result = watch.passthrough.then(async () => {
     if (closing.signal.aborted) return;
     watch.cancelPass();
     watch.nextPassAtMs = undefined;
@@ -81,7 +81,7 @@ export function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = fa
       }
     }
   });
-  watch.passing = result.catch(() => {}); // one that fails does not keep the next from being made
+  watch.passthrough = result.catch(() => {}); // one that fails does not keep the next from being made
   return result;
 }
 
@@ -98,7 +98,7 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   const isWhole = changedSinceMs === undefined;
   const finish = (counts: Pick<PassSummary, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
     watch.lastPass = { isWhole, atMs, tookMs: clock.now() - begunMs, ...counts, error };
-    metrics.count('quarry_watch_passes_total', 1, { result: error === undefined ? 'ok' : 'failed' });
+    metrics.count('quarry_watch_polls_total', 1, { result: error === undefined ? 'ok' : 'failed' });
   };
   let entries: readonly ListedEntry[];
   const shown = new Map<ImageRef, ListedEntry>();

@@ -61,6 +61,6 @@ export interface WatchMetrics {
 type WatchCounter =
   | 'quarry_ingested_images_total'
   | 'quarry_watch_signed_images_total'
-  | 'quarry_watch_passes_total'
+  | 'quarry_watch_polls_total'
   | 'quarry_watch_read_bytes_total'
   | 'quarry_watch_dropped_images_total';

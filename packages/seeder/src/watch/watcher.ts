@@ -7,7 +7,7 @@ import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { HourSpan } from '../reading-hours.ts';
-import { wasReadUnasked, type WatchedImage, type WatchStage } from '../watch-state.ts';
+import { wasReadInBackground, type WatchedImage, type WatchStage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { ListedEntry } from './image-lister.ts';
 import { createLeaseAnswers, type AnswerLease } from './lease-answers.ts';
@@ -52,7 +52,7 @@ export interface Watcher {
   readonly answerLease: AnswerLease | undefined;
   /** A host is cutting this image. The seeder waits for its offer: see `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
-  readonly unaskedReads: SeedQueue['unaskedReads'];
+  readonly backgroundReads: SeedQueue['backgroundReads'];
   /** All images of the last list, and those that hosts have named since. */
   readonly table: Pick<WatchTable, 'images' | 'find' | 'noteShelvedOn'>;
   summary(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchSummary;
@@ -76,7 +76,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const handOver = async (key: ImageKey): Promise<void> => {
     if (rawImageMaker) await unlessAborted(rawImageMaker.attempted(key.ref), { signal });
     const image = table.find(key.ref);
-    await requestAdoption(deps, { key, wasReadUnasked: image && wasReadUnasked(image) }, { signal });
+    await requestAdoption(deps, { key, wasReadInBackground: image && wasReadInBackground(image) }, { signal });
   };
   const onHandled = (key: ImageKey): void => background(watch, handOver(key));
   const queue = createSeedQueue({ ...deps, save, findListed, isComing, onHandled }, { ...options, signal });
@@ -101,7 +101,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     lastPass: undefined,
     suspended: undefined,
     cancelPass() {},
-    passing: Promise.resolve(),
+    passthrough: Promise.resolve(),
   };
   metrics.onScrape(() => {
     for (const [stage, images] of Object.entries(table.counts())) metrics.set('quarry_watch_images', images, { stage });
@@ -129,7 +129,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
     answerLease: glance && createLeaseAnswers(watch, { glance, onHidden: deps.onHidden }),
     noteUpload: queue.offers.noteUpload,
-    unaskedReads: () => queue.unaskedReads(),
+    backgroundReads: () => queue.backgroundReads(),
     table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
     async close() {

@@ -2,7 +2,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { domain, imageRef } from '@quarry/content';
+import { dedupScope, imageRef } from '@quarry/content';
 import type { OriginImage } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import * as fc from 'fast-check';
@@ -80,7 +80,7 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
   test('a snapshot gets its raw image from its tables, even one of the same project', async () => {
     await keepBusy([undefined, 'eve', 'mallory'], 4);
     const snapshot = writeQcow2({ virtualBytes: BYTES, clusters: new Map([[1, noise(1, 65_536)]]) });
-    await seeder.seed('vm-shelved', snapshot, { format: 'qcow2', domain: domain('project:eve') });
+    await seeder.seed('vm-shelved', snapshot, { format: 'qcow2', dedupScope: dedupScope('project:eve') });
     expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
   });
 
@@ -112,8 +112,8 @@ describe('in a full cache', () => {
     for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');
     seeder.limits.maxBytes = seeder.cache.usage().cachedBytes;
     const eve = { isOfUser: true, owner: 'eve' };
-    expect(await seeder.maker().makeRoom(3 * BYTES, eve)).toBe(2 * BYTES);
-    expect(await seeder.maker().makeRoom(2 * BYTES, eve)).toBe(0);
+    expect(await seeder.maker().makeSpace(3 * BYTES, eve)).toBe(2 * BYTES);
+    expect(await seeder.maker().makeSpace(2 * BYTES, eve)).toBe(0);
     expect(await withRawImages('of-operator', 'of-alice', 'of-eve-3', 'of-eve-4')).toEqual(['of-operator', 'of-alice']);
   });
 
@@ -125,7 +125,7 @@ describe('in a full cache', () => {
     table.list([listed], { isWhole: true, wallMs: 1 });
     table.seeded(table.find(listed.ref) as WatchedImage, 1);
     const seedService = { letGo: () => image.release() };
-    seeder.maker().onNoRoom((bytes) => evictImages({ cache: seeder.cache, table, seedService }, bytes));
+    seeder.maker().onNoSpace((bytes) => evictImages({ cache: seeder.cache, table, seedService }, bytes));
     seeder.limits.maxBytes = 3 * BYTES;
     await seedAndConvert('first', 2);
     expect([await withRawImages('of-eve', 'first'), table.find(listed.ref)?.stage]).toEqual([['first'], 'seeded']);

@@ -3,8 +3,8 @@
 import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { addChunk, createChunkSet, domain, rawImageKey, rawImageRef, imageKeyOf, imageRef } from '@quarry/content';
-import { publicDomain } from '@quarry/content';
+import { addChunk, createChunkSet, dedupScope, rawImageKey, rawImageRef, imageKeyOf, imageRef } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackId } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
@@ -44,15 +44,15 @@ const expectRawImage = async (name: string, bytes: Buffer): Promise<void> => {
 const recordOf = async (ref: string): Promise<ImageRecord> =>
   (await seeder.catalog.findRecords(imageRef(ref)))[0] as ImageRecord;
 
-test.each([publicDomain, domain('project:a')])('the raw image of a raw disk in %s takes no space', async (owner) => {
-  const { manifest } = await seeder.seed('a', disk(1), { format: 'raw', domain: owner });
+test.each([publicScope, dedupScope('project:a')])('the raw image of a raw disk in %s takes no space', async (owner) => {
+  const { manifest } = await seeder.seed('a', disk(1), { format: 'raw', dedupScope: owner });
   await expectRawImage('a', disk(1));
-  expect(await rawImageOf('a')).toMatchObject({ domain: owner, packs: manifest.packs, hash: undefined });
+  expect(await rawImageOf('a')).toMatchObject({ dedupScope: owner, packs: manifest.packs, hash: undefined });
   expect(seeder.cache.usage().presentBytes).toBe(BYTES);
 });
 
 test('the raw image of a private image has only private packs', async () => {
-  await seeder.seed('a', noise(1), { format: 'raw', domain: domain('project:a') });
+  await seeder.seed('a', noise(1), { format: 'raw', dedupScope: dedupScope('project:a') });
   await expectRawImage('a', noise(1));
   const { packs, secrets } = await rawImageOf('a');
   expect([...secrets.keys()]).toEqual(packs);
@@ -115,8 +115,8 @@ test('a raw image is evicted for an image that then fits, and comes back when th
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
-  for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().makeRoom(imageBytes, {})).toBe(BYTES);
-  expect(await seeder.maker().makeRoom(BYTES, {})).toBe(0);
+  for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().makeSpace(imageBytes, {})).toBe(BYTES);
+  expect(await seeder.maker().makeSpace(BYTES, {})).toBe(0);
   expect(await seeder.outcome('a')).toContain('the cache is full');
   expect([await seeder.rawImageOf('a'), seeder.cache.usage().cachedBytes]).toEqual([undefined, BYTES]);
   await seeder.clock.advance(1000);
@@ -127,7 +127,7 @@ test('a raw image does not take back the room of an image that is still being re
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
-  await seeder.maker().makeRoom(BYTES, {});
+  await seeder.maker().makeSpace(BYTES, {});
   expect(await seeder.outcome('a')).toContain('the cache is full');
   seeder.limits.arrivingBytes = BYTES;
   await seeder.clock.advance(1000);
@@ -208,7 +208,7 @@ test('the raw image of another seeder replaces a conversion, but no raw image th
   await adopting.seed('a', noise(1), { format: 'raw' });
   await adopting.seed('b', disk(1));
   expect([await adopting.outcome('a'), await adopting.outcome('b')]).toEqual([PUBLISHED, PUBLISHED]);
-  expect(asked).toEqual([{ ...rawImageKey(imageKeyOf(await recordOf('a')) as ImageKey), domain: publicDomain }]);
+  expect(asked).toEqual([{ ...rawImageKey(imageKeyOf(await recordOf('a')) as ImageKey), dedupScope: publicScope }]);
   expect(adopting.cache.usage().cachedBytes).toBe(2 * BYTES);
   await adopting.close();
 });

@@ -1,5 +1,5 @@
 // test/integration/raw-image-oracle.test.ts compares raw images from tables with qemu-img.
-import { domain, imageRef, publicDomain } from '@quarry/content';
+import { dedupScope, imageRef, publicScope } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import { readGuestRuns } from '@quarry/qcow2';
 import { createSeededRandom } from '@quarry/runtime';
@@ -29,7 +29,7 @@ test('the raw image of a snapshot caches nothing, and reads only the header, the
   expect(await seeder.outcome('baseImage')).toBe(PUBLISHED);
   const reads = vi.spyOn(seeder.cache, 'readChunks');
   const file = writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(9, 0, 2, 7, 8, 19), zeroed: [8] });
-  const { manifest } = await seeder.seed('vm-shelved', file, { format: 'qcow2', domain: domain('project:a') });
+  const { manifest } = await seeder.seed('vm-shelved', file, { format: 'qcow2', dedupScope: dedupScope('project:a') });
   const { cachedBytes } = seeder.cache.usage();
   expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
   const readChunks = new Set(reads.mock.calls.map(([pack, first, count]) => `${pack} ${first} ${count}`));
@@ -42,18 +42,18 @@ test('the raw image of a snapshot caches nothing, and reads only the header, the
   expect((await readImage(seeder, rawImage)).equals(disk)).toBe(true);
 });
 
-test.each([publicDomain, domain('project:a')])('all seeders make the same last chunk in %s', async (owner) => {
+test.each([publicScope, dedupScope('project:a')])('all seeders make the same last chunk in %s', async (owner) => {
   const other = createSeederWithRawImages('/nonexistent/converting');
   onTestFinished(() => other.close());
   const file = writeQcow2({ virtualBytes: CHUNK + 512, clusters: clustersAt(1) });
   const rawImages: Manifest[] = [];
   for (const one of [seeder, other]) {
-    await one.seed('a', file, { domain: owner });
+    await one.seed('a', file, { dedupScope: owner });
     expect(await one.outcome('a')).toBe(PUBLISHED);
     rawImages.push((await one.rawImageOf('a')) as Manifest);
   }
   expect(rawImages[0]).toEqual(rawImages[1]);
-  expect(rawImages[0]?.secrets.size).toBe(owner === publicDomain ? 0 : 1);
+  expect(rawImages[0]?.secrets.size).toBe(owner === publicScope ? 0 : 1);
 });
 
 test('a disk of 16 TiB costs no more than its tables, and a larger one is refused', async () => {

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import { rawImageRef, imageRef, publicDomain } from '@quarry/content';
-import type { Domain, ImageCatalog, Manifest, OriginImage, PackReference, PackCache } from '@quarry/content';
+import { rawImageRef, imageRef, publicScope } from '@quarry/content';
+import type { DedupScope, ImageCatalog, Manifest, OriginImage, PackReference, PackCache } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createCompute, ingestImage, removeImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
@@ -15,7 +15,7 @@ const clusterKey = createSigner();
 
 interface SeedOptions {
   readonly format?: string | undefined;
-  readonly domain?: Domain;
+  readonly dedupScope?: DedupScope;
   readonly hasHash?: boolean;
   /** The project of a community image. */
   readonly owner?: string;
@@ -89,14 +89,14 @@ export function createSeederWithRawImages(
     lines,
     limits,
     maker: () => maker,
-    async seed(name, bytes, { format, domain = publicDomain, hasHash = true, owner } = {}) {
+    async seed(name, bytes, { format, dedupScope = publicScope, hasHash = true, owner } = {}) {
       const [ref, imageBytes] = [imageRef(name), bytes.length];
       const hash = hasHash
         ? ({ algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') } as const)
         : undefined;
       const { manifest } = await ingestImage(deps, {
         ref,
-        domain,
+        dedupScope,
         imageBytes,
         expectedHash: hash,
         bytes: streamOf(bytes),

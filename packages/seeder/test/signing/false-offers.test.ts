@@ -1,5 +1,5 @@
 // Whatever hosts offer, the signed manifest has the bytes of the image, nothing else stays, and the effort is bounded.
-import { countChunks, publicDomain, type PackDescriptor } from '@quarry/content';
+import { countChunks, publicScope, type PackDescriptor } from '@quarry/content';
 import { imageDefaults } from '@quarry/image';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -20,7 +20,7 @@ interface Scene {
 
 const [FOREIGN = Buffer.of()] = diskChunks(1, 999);
 
-async function offerOf({ host, image }: Scene, chunks: readonly Buffer[], whose = image.domain): Promise<Offer> {
+async function offerOf({ host, image }: Scene, chunks: readonly Buffer[], whose = image.dedupScope): Promise<Offer> {
   return await forgeOffer(host, image, await writePack(host, whose, chunks));
 }
 
@@ -37,11 +37,12 @@ const lies = {
     offerOf(scene, [...scene.chunks.toSpliced(scene.at, 1), ...scene.chunks.slice(scene.at, scene.at + 1)]),
   'a shorter image': (scene) => offerOf(scene, scene.chunks.slice(0, scene.at + 1)),
   'the domain of another project': (scene) =>
-    offerOf({ ...scene, image: { ...scene.image, domain: BLUE } }, scene.chunks),
-  'the public domain': (scene) => offerOf({ ...scene, image: { ...scene.image, domain: publicDomain } }, scene.chunks),
+    offerOf({ ...scene, image: { ...scene.image, dedupScope: BLUE } }, scene.chunks),
+  'the public domain': (scene) =>
+    offerOf({ ...scene, image: { ...scene.image, dedupScope: publicScope } }, scene.chunks),
   'a pack of another project': (scene) => offerOf(scene, scene.chunks, BLUE),
   'a wrong chunk in an unknown public pack': (scene) =>
-    offerOf(scene, scene.chunks.with(scene.at, FOREIGN), publicDomain),
+    offerOf(scene, scene.chunks.with(scene.at, FOREIGN), publicScope),
   async 'a pack of another private image'({ seeder, host, image, chunks }) {
     const twin = await putImage(seeder, `twin-of-${host.peer}`, Buffer.concat(chunks));
     const { packs } = (await seeder.signing.signImage(seeder.origin, twin, {})).manifest;
@@ -86,15 +87,15 @@ async function signWith(offered: readonly Kind[], chunkCount: number, at: number
       offers.push(await offerKinds[kind]({ seeder, host: seeder.addHost(), image, chunks, at: at % (chunkCount - 1) }));
     seeder.originUse.readBytes = 0;
 
-    const { manifest, way } = await seeder.signing.signImage(seeder.origin, image, { offers });
+    const { manifest, method } = await seeder.signing.signImage(seeder.origin, image, { offers });
 
     expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
     expect(await seeder.catalog.findRecords(image.ref)).toMatchObject([
-      { manifest: manifest.id, domain: RED, hash: image.hash, publisher: seeder.signer.publicKey },
+      { manifest: manifest.id, dedupScope: RED, hash: image.hash, publisher: seeder.signer.publicKey },
     ]);
     const falseOffers = offers.filter((_, i) => (offered[i] ?? '') in lies);
     expect(falseOffers.map(({ record }) => record.manifest)).not.toContain(manifest.id);
-    expect(way).toBe('cut');
+    expect(method).toBe('chunked');
     expect(seeder.logged('offer rejected')).toHaveLength(offers.length);
     expect(await strayPacks(seeder)).toEqual([]);
     expect([...manifest.secrets.keys()]).toEqual(manifest.packs);
@@ -125,7 +126,7 @@ describe('a seeder', () => {
     const lie = await lies['a wrong chunk']({ seeder, host: seeder.addHost(), image, chunks, at: 1 });
     const truth = await trueOffer(seeder.addHost(), image, Buffer.concat(chunks));
     const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [lie, truth] });
-    expect(signed).toMatchObject({ way: 'offered', manifest: { id: truth.record.manifest } });
+    expect(signed).toMatchObject({ method: 'offered', manifest: { id: truth.record.manifest } });
     expect(await strayPacks(seeder)).toEqual([]);
   });
 });
@@ -140,7 +141,7 @@ test.for(kinds)(
     const sign = (offer: Offer) => seeder.signing.signImage(seeder.origin, image, { offers: [offer], ...FULL });
     const lie = await offerKinds[kind]({ seeder, host: seeder.addHost(), image, chunks, at: 2 });
     seeder.originUse.readBytes = 0;
-    await expect(sign(lie)).rejects.toMatchObject({ code: 'SEEDER_NO_ROOM' });
+    await expect(sign(lie)).rejects.toMatchObject({ code: 'SEEDER_NO_SPACE' });
     expect(await seeder.catalog.findRecords(image.ref)).toEqual([]);
     expect(await strayPacks(seeder)).toEqual([]);
     const truth = await trueOffer(seeder.addHost(), image, Buffer.concat(chunks));
@@ -151,17 +152,17 @@ test.for(kinds)(
 
 test.for([
   { what: 'a chunk of zeros', chunk: Buffer.alloc(CHUNK_BYTES), at: 2, reason: 'chunk of zeros' },
-  { what: 'another cutter', chunk: Buffer.alloc(CHUNK_BYTES, 'no disk'), at: 0, reason: 'never cuts' },
+  { what: 'another chunker', chunk: Buffer.alloc(CHUNK_BYTES, 'no disk'), at: 0, reason: 'never cuts' },
 ])('a true offer with $what is refused, because no host would make it', async ({ chunk, at, reason }) => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   // The larger image is hashed on a thread.
-  for (const whose of [RED, publicDomain])
+  for (const whose of [RED, publicScope])
     for (const length of [5, imageDefaults.threadsFromBytes / CHUNK_BYTES + 1]) {
       const chunks = diskChunks(length, whose.length + length).with(at, chunk);
       const image = await putImage(seeder, `${whose.length}-${length}`, Buffer.concat(chunks), whose);
       const offers = [await offerOf({ seeder, host: seeder.addHost(), image, chunks, at }, chunks)];
-      expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ way: 'cut' });
+      expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ method: 'chunked' });
       expect(JSON.stringify(seeder.logged('offer rejected').at(-1))).toContain(reason);
     }
   expect(seeder.logged('chunks in the cache are damaged')).toEqual([]);
@@ -180,7 +181,7 @@ test.for([BLUE, RED])('offered chunks are never taken from another private image
   const offer = await forgeOffer(host, image, await writePack(host, RED, chunks, { hasData: false }));
   const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [offer] });
   expect(seeder.traffic.wants.map((want) => countChunks(want.chunks))).toEqual([chunks.length]);
-  expect(signed).toMatchObject({ way: 'cut', newBytes: chunks.length * CHUNK_BYTES });
+  expect(signed).toMatchObject({ method: 'chunked', newBytes: chunks.length * CHUNK_BYTES });
 });
 
 test('a false offer deletes no pack whose record the catalog has lost', async () => {

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { open, readdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { addChunk, createChunkSet, imageRef, publicDomain } from '@quarry/content';
+import { addChunk, createChunkSet, imageRef, publicScope } from '@quarry/content';
 import type { Manifest, PackId, PackCache } from '@quarry/content';
 import { createImageHasher, ingestImage } from '@quarry/image';
 import fc from 'fast-check';
@@ -32,7 +32,7 @@ afterEach(() => seeder.close());
 /** Cuts an image on the seeder and on its host. */
 async function cut(bytes: Uint8Array): Promise<Manifest> {
   images += 1;
-  const source = { ref: imageRef(`image-${images}`), domain: publicDomain };
+  const source = { ref: imageRef(`image-${images}`), dedupScope: publicScope };
   for (const host of seeder.hosts) await ingestImage(host, { ...source, bytes: streamOf(bytes) });
   return (await ingestImage(seeder, { ...source, bytes: streamOf(bytes) })).manifest;
 }
@@ -44,7 +44,7 @@ describe.for([
   async function hash(manifest: Manifest, { onBytes = () => {}, files = seeder.cache.chunkFiles }: Options = {}) {
     const { cache, logger, compute } = seeder;
     const { signal } = new AbortController();
-    const slack = createSlack(publicDomain);
+    const slack = createSlack(publicScope);
     const fetchAbsent = createHostFetch(seeder, { signal, slack, awaitsSource: true, onBytes() {} });
     const sources = { cache, fetchAbsent, readForeign: () => expect.fail('no pack is in the origin') };
     const chunkFiles = isThreaded ? files : undefined;

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createManifestBuilder, domain, fixed64k, imageRef, signImageRecord } from '@quarry/content';
-import type { Domain, ImageKey, OriginImage, PackDescriptor, PackId } from '@quarry/content';
+import { createManifestBuilder, dedupScope, fixed64k, imageRef, signImageRecord } from '@quarry/content';
+import type { DedupScope, ImageKey, OriginImage, PackDescriptor, PackId } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { samplePack } from '../../../content/test/conformance/sample-pack.ts';
 import { diskImage } from '../../../image/test/support/any-image.ts';
@@ -12,20 +12,20 @@ import type { Offer, SignOptions } from '../../src/signing/signing-port.ts';
 import type { DiskSeeder, Host, TestSeeder } from '../test-seeder.ts';
 
 export const CHUNK_BYTES = 65_536;
-export const RED = domain('project:red');
-export const BLUE = domain('project:blue');
+export const RED = dedupScope('project:red');
+export const BLUE = dedupScope('project:blue');
 
 /** The options of a seeder whose cache has no room at all. */
 export const FULL: SignOptions = {
   demand: () => 'awaited',
-  room: {
-    reserve: () => Promise.reject(new SeederError('SEEDER_NO_ROOM', 'the cache is full')),
+  space: {
+    reserve: () => Promise.reject(new SeederError('SEEDER_NO_SPACE', 'the cache is full')),
     shrink() {},
   },
 };
 
 /** An image as Glance describes it. */
-export type HashedImage = OriginImage & ImageKey & { readonly domain: Domain };
+export type HashedImage = OriginImage & ImageKey & { readonly dedupScope: DedupScope };
 /** A chunk of a pack, or a chunk of zeros. */
 export type Place = { readonly pack: PackDescriptor; readonly chunk: number } | 'zeros';
 
@@ -40,10 +40,10 @@ export async function describeFile(
   { origin }: DiskSeeder,
   name: string,
   bytes: Uint8Array,
-  whose: Domain,
+  whose: DedupScope,
 ): Promise<HashedImage> {
   const hash = { algorithm: 'sha256', value: createHash('sha256').update(bytes).digest('hex') } as const;
-  return { ...(await origin.describe(imageRef(name))), hash, domain: whose };
+  return { ...(await origin.describe(imageRef(name))), hash, dedupScope: whose };
 }
 
 export async function putImage(seeder: DiskSeeder, name: string, bytes: Uint8Array, whose = RED): Promise<HashedImage> {
@@ -54,21 +54,21 @@ export async function putImage(seeder: DiskSeeder, name: string, bytes: Uint8Arr
 /** Cuts an image on a host, as its gateway does. */
 export async function trueOffer(
   host: Host,
-  { ref, hash, domain: whose }: Pick<HashedImage, 'ref' | 'hash' | 'domain'>,
+  { ref, hash, dedupScope: whose }: Pick<HashedImage, 'ref' | 'hash' | 'dedupScope'>,
   bytes: Uint8Array,
 ): Promise<Offer> {
-  const source = { ref, domain: whose, hash: hash.algorithm, bytes: streamOf(new Uint8Array(bytes)) };
+  const source = { ref, dedupScope: whose, hash: hash.algorithm, bytes: streamOf(new Uint8Array(bytes)) };
   return { peer: host.peer, record: (await ingestImage(host, source)).record };
 }
 
 /** Writes a pack of these chunks into the cache of a host. Returns their places. */
 export async function writePack(
   { cache }: Host,
-  whose: Domain,
+  whose: DedupScope,
   chunks: readonly Uint8Array[],
   { hasData = true } = {},
 ): Promise<Place[]> {
-  const pack = samplePack({ seed: 0, chunkCount: 0, shared: chunks, domain: whose });
+  const pack = samplePack({ seed: 0, chunkCount: 0, shared: chunks, dedupScope: whose });
   await cache.addPack(pack.descriptor);
   for (const piece of hasData ? pack.pieces() : []) await cache.writePiece(piece);
   return chunks.map((_, chunk) => ({ pack: pack.descriptor, chunk }));
@@ -77,10 +77,10 @@ export async function writePack(
 /** An offer which states that the image consists of these chunks. */
 export async function forgeOffer(
   host: Host,
-  { ref, imageBytes, hash, domain: whose }: HashedImage,
+  { ref, imageBytes, hash, dedupScope: whose }: HashedImage,
   places: readonly Place[],
 ): Promise<Offer> {
-  const builder = createManifestBuilder({ domain: whose, cutter: fixed64k, hash });
+  const builder = createManifestBuilder({ dedupScope: whose, chunker: fixed64k, hash });
   for (const place of places) {
     if (place === 'zeros') {
       builder.addZeros(CHUNK_BYTES);
@@ -91,7 +91,7 @@ export async function forgeOffer(
   }
   const manifest = builder.build();
   await host.catalog.putManifest(manifest);
-  const fields = { ref, imageBytes, hash, domain: whose, manifest: manifest.id, publishedAtMs: 0 };
+  const fields = { ref, imageBytes, hash, dedupScope: whose, manifest: manifest.id, publishedAtMs: 0 };
   return { peer: host.peer, record: await signImageRecord(fields, host.signer) };
 }
 

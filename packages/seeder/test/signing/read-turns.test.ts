@@ -14,17 +14,17 @@ test('one read without a download runs at a time, and no download waits for it',
       const now = (): number => clock.now() - startMs;
       const turns = createReadTurns(clock);
       const { signal } = new AbortController();
-      let unasked = 0;
-      let mostUnasked = 0;
+      let background = 0;
+      let mostBackgroundReads = 0;
       const delays = reads.map(async ({ askedAtMs, lastsMs, downloadAtMs }) => {
         const hasDownload = (): boolean => now() >= downloadAtMs;
         const run = async (): Promise<number> => {
           const delayMs = now() - Math.max(askedAtMs, downloadAtMs);
           const count = hasDownload() ? 0 : 1;
-          unasked += count;
-          mostUnasked = Math.max(mostUnasked, unasked);
+          background += count;
+          mostBackgroundReads = Math.max(mostBackgroundReads, background);
           await clock.sleep(lastsMs);
-          unasked -= count;
+          background -= count;
           return delayMs;
         };
         await clock.sleep(askedAtMs);
@@ -32,7 +32,7 @@ test('one read without a download runs at a time, and no download waits for it',
       });
       await clock.advance(200_000);
       for (const delayMs of await Promise.all(delays)) expect(delayMs).toBeLessThanOrEqual(200);
-      expect(mostUnasked).toBeLessThanOrEqual(1);
+      expect(mostBackgroundReads).toBeLessThanOrEqual(1);
     }),
     { numRuns: 30 },
   );

@@ -1,5 +1,5 @@
 // A host reads a signed manifest that has lost its seeder. This seeder has the image under another manifest.
-import { imageRef, type Domain, type ImageRecord } from '@quarry/content';
+import { imageRef, type DedupScope, type ImageRecord } from '@quarry/content';
 import { ingestImage, removeImage, removeUnnamedPacks, type IngestDeps } from '@quarry/image';
 import { createLifecycle } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
@@ -15,8 +15,8 @@ const ref = imageRef('snapshot');
 const chunks = diskChunks(5, 1);
 const bytes = Buffer.concat(chunks);
 
-const cut = (node: IngestDeps, content: Uint8Array, domain: Domain, name = ref) =>
-  ingestImage(node, { ref: name, domain, hash: 'sha256', bytes: streamOf(new Uint8Array(content)) });
+const cut = (node: IngestDeps, content: Uint8Array, dedupScope: DedupScope, name = ref) =>
+  ingestImage(node, { ref: name, dedupScope, hash: 'sha256', bytes: streamOf(new Uint8Array(content)) });
 
 async function start() {
   const seeder = createTestSeeder();
@@ -80,9 +80,9 @@ test.for([
   ['of another project', bytes, BLUE, ref],
   ['with another hash', Buffer.concat(chunks.slice(0, 4)), RED, ref],
   ['with another name', bytes, RED, imageRef('other')],
-] as const)('no private chunk is copied for an image %s', async ([, content, domain, name]) => {
+] as const)('no private chunk is copied for an image %s', async ([, content, dedupScope, name]) => {
   const { seeder, host, report, requests } = await start();
-  report((await cut(host, content, domain, name)).record);
+  report((await cut(host, content, dedupScope, name)).record);
   // The seeder takes the next report of this host only after it has finished the first one.
   const same = await cut(seeder.addHost(), bytes, RED);
   report(same.record);

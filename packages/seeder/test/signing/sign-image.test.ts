@@ -1,7 +1,7 @@
 // A manifest that exists is signed as it is: the true offer of a host, or what another seeder has signed.
 import { open, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
-import { publicDomain, signImageRecord } from '@quarry/content';
+import { publicScope, signImageRecord } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -16,8 +16,8 @@ const MIB = 2 ** 20;
 const disk = Buffer.concat(diskChunks(6, 1));
 
 /** Signs `bytes` on a host under the hash of `image`, without comparing the two. */
-async function signOn(host: Host, { ref, hash, domain }: HashedImage, bytes: Uint8Array) {
-  const { record, manifest } = await ingestImage(host, { ref, domain, bytes: streamOf(new Uint8Array(bytes)) });
+async function signOn(host: Host, { ref, hash, dedupScope }: HashedImage, bytes: Uint8Array) {
+  const { record, manifest } = await ingestImage(host, { ref, dedupScope, bytes: streamOf(new Uint8Array(bytes)) });
   await host.catalog.putRecord(await signImageRecord({ ...record, hash, publishedAtMs: 2 ** 42 }, host.signer));
   return manifest;
 }
@@ -37,12 +37,12 @@ describe('a seeder', () => {
 
   test('signs a true offer unchanged, without a read of the origin', async () => {
     const images = anyImage.filter(({ length }) => length > 0);
-    const property = fc.asyncProperty(images, fc.constantFrom(RED, publicDomain), async (bytes, whose) => {
+    const property = fc.asyncProperty(images, fc.constantFrom(RED, publicScope), async (bytes, whose) => {
       const seeder = await start();
       const image = await putImage(seeder, 'snapshot', bytes, whose);
       const offer = await trueOffer(seeder.addHost(), image, bytes);
       const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [offer] });
-      expect(signed).toMatchObject({ way: 'offered', manifest: { id: offer.record.manifest } });
+      expect(signed).toMatchObject({ method: 'offered', manifest: { id: offer.record.manifest } });
       expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
       expect(seeder.originUse.readBytes).toBe(0);
       expect(seeder.traffic.receivedBytes).toBe(signed.newBytes);
@@ -51,13 +51,13 @@ describe('a seeder', () => {
   });
 
   test.for([
-    { hasRoom: true, isBaseOnHost: true },
-    { hasRoom: true, isBaseOnHost: false },
-    { hasRoom: false, isBaseOnHost: true },
-  ])('signs snapshots without another read of their base image: %o', async ({ hasRoom, isBaseOnHost }) => {
+    { hasSpace: true, isBaseOnHost: true },
+    { hasSpace: true, isBaseOnHost: false },
+    { hasSpace: false, isBaseOnHost: true },
+  ])('signs snapshots without another read of their base image: %o', async ({ hasSpace, isBaseOnHost }) => {
     const seeder = await start();
     const host = seeder.addHost();
-    const base = await putImage(seeder, 'base', disk, publicDomain);
+    const base = await putImage(seeder, 'base', disk, publicScope);
     const { packs } = (await seeder.signing.signImage(seeder.origin, base, {})).manifest;
     for (const seed of [2, 3]) {
       await trueOffer(host, base, disk);
@@ -65,9 +65,9 @@ describe('a seeder', () => {
       const image = await putImage(seeder, `snapshot-${seed}`, bytes);
       const offers = [await trueOffer(host, image, bytes)];
       if (!isBaseOnHost) await host.cache.discard(packs);
-      const signed = await seeder.signing.signImage(seeder.origin, image, { offers, ...(!hasRoom && FULL) });
-      expect(signed).toMatchObject({ way: 'offered', newBytes: 2 * CHUNK_BYTES });
-      if (hasRoom) expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+      const signed = await seeder.signing.signImage(seeder.origin, image, { offers, ...(!hasSpace && FULL) });
+      expect(signed).toMatchObject({ method: 'offered', newBytes: 2 * CHUNK_BYTES });
+      if (hasSpace) expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
     }
     expect(seeder.originUse.readBytes).toBe(disk.length);
     expect(seeder.traffic.receivedBytes).toBe(4 * CHUNK_BYTES);
@@ -103,7 +103,7 @@ describe('a seeder', () => {
     const image = await putImage(seeder, 'image', disk);
     await signOn(addSeeder(seeder), image, disk);
     const signed = await seeder.signing.signImage(seeder.origin, image, { demand: () => 'awaited' });
-    expect(signed.way).toBe('adopted');
+    expect(signed.method).toBe('adopted');
     expect(seeder.cache.usage()).toMatchObject({ presentBytes: 0, packs: 1 });
     expect(seeder.traffic.receivedBytes + seeder.originUse.readBytes).toBe(0);
   });
@@ -120,7 +120,7 @@ describe('a seeder', () => {
     }
     const image = await describeFile(seeder, 'sparse', bytes, RED);
     const offers = [await trueOffer(seeder.addHost(), image, bytes)];
-    expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ way: 'offered' });
+    expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ method: 'offered' });
     expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
     expect(seeder.originUse.readBytes).toBeLessThan(bytes.length / 2);
   });
@@ -137,7 +137,7 @@ describe('a seeder', () => {
     } as const;
     const manifest = await signOn(Object.assign(addSeeder(seeder), traits), image, disk);
     const signed = await seeder.signing.signImage(seeder.origin, image, {});
-    expect(signed).toMatchObject({ way: 'adopted', manifest: { id: manifest.id } });
+    expect(signed).toMatchObject({ method: 'adopted', manifest: { id: manifest.id } });
     expect(await seeder.catalog.findRecords(image.ref)).toMatchObject([{ publisher: seeder.signer.publicKey }]);
     expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
     expect(seeder.logged('image ingested')).toEqual([]);
@@ -149,7 +149,7 @@ describe('a seeder', () => {
     const seeder = await start();
     const image = await putImage(seeder, 'image', disk);
     await signOn(seeder.addHost(), image, Buffer.concat(diskChunks(6, 2)));
-    expect(await seeder.signing.signImage(seeder.origin, image, {})).toMatchObject({ way: 'cut' });
+    expect(await seeder.signing.signImage(seeder.origin, image, {})).toMatchObject({ method: 'chunked' });
     expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
   });
 
@@ -157,8 +157,8 @@ describe('a seeder', () => {
     const seeder = await start();
     const image = { ...(await putImage(seeder, 'image', disk)), hash: undefined };
     const bytes = streamOf(new Uint8Array(Buffer.concat(diskChunks(6, 2))));
-    await ingestImage(addSeeder(seeder), { ref: image.ref, domain: image.domain, bytes });
-    expect(await seeder.signing.signImage(seeder.origin, image, {})).toMatchObject({ way: 'cut' });
+    await ingestImage(addSeeder(seeder), { ref: image.ref, dedupScope: image.dedupScope, bytes });
+    expect(await seeder.signing.signImage(seeder.origin, image, {})).toMatchObject({ method: 'chunked' });
     expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
   });
 

@@ -1,4 +1,4 @@
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import { createVirtualClock, errorCode } from '@quarry/runtime';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
@@ -10,7 +10,7 @@ const SECOND_MS = 1000;
 /** Each host sends these bytes, second by second. `queued`: the transfer waits behind others of the seeder. */
 async function receive(hosts: readonly (readonly (number | 'queued')[])[], isAwaited: boolean) {
   const clock = createVirtualClock();
-  const slack = createSlack(publicDomain, () => isAwaited);
+  const slack = createSlack(publicScope, () => isAwaited);
   let receivedBytes = 0;
   const options = { signal: new AbortController().signal, onBytes: (bytes: number) => void (receivedBytes += bytes) };
   const codes: (string | undefined)[] = [];
@@ -40,7 +40,7 @@ test('a fast start buys no longer silence', async () => {
   const seconds = [1000 * MIB, ...Array.from({ length: 60 }, () => 0)];
   expect(await receive([seconds], false)).toMatchObject({
     tookMs: SECOND_MS + MAX_SLACK_MS,
-    codes: ['SEEDER_LATE_OFFER'],
+    codes: ['SEEDER_OFFER_TIMEOUT'],
   });
 });
 

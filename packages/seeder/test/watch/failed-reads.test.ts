@@ -1,5 +1,5 @@
 // What waiting hosts and their offers experience when a read of the seeder fails, or its cache is full.
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { CHUNK_BYTES, diskChunks, RED, trueOffer } from '../signing/offering.ts';
@@ -85,7 +85,7 @@ test('an offer is still used after other images have made room for it', async ()
   await ask({ kind: 'await', key: ofUser });
   await idle(watcher);
   const key = glance.add(bytesOf(2), PUBLIC);
-  const { peer, record } = await trueOffer(addHost(), { ...key, domain: publicDomain }, bytesOf(2));
+  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: publicScope }, bytesOf(2));
   await ask({ kind: 'offer', key, offer: record }, peer);
   await idle(watcher);
   expect(watcher.summary({ stage: 'seeded', limit: 9 }).images).toMatchObject([{ ref: ofUser.ref }, { ref: key.ref }]);
@@ -96,7 +96,7 @@ test('a host that repeats its offer does not shorten the pause after a failure',
   const { glance, watcher, ask, addHost } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   glance.faults.read = UNAVAILABLE;
-  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(2));
+  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
   for (let i = 0; i < 5; i += 1) {
     await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer);
     await idle(watcher);
@@ -122,12 +122,12 @@ test('an offer needs room only for its new chunks', async () => {
   const host = addHost();
   const disk = Buffer.concat(diskChunks(6, 1));
   const baseImage = glance.add(disk, PUBLIC);
-  await trueOffer(host, { ...baseImage, domain: publicDomain }, disk);
+  await trueOffer(host, { ...baseImage, dedupScope: publicScope }, disk);
   await ask({ kind: 'await', key: baseImage });
   await idle(watcher);
   const changed = Buffer.concat([disk, ...diskChunks(1, 2)]);
   const key = glance.add(changed);
-  const { peer, record } = await trueOffer(host, { ...key, domain: RED }, changed);
+  const { peer, record } = await trueOffer(host, { ...key, dedupScope: RED }, changed);
   await ask({ kind: 'offer', key, offer: record }, peer);
   await idle(watcher);
   expect(await ask({ kind: 'offer', key, offer: record }, peer)).toMatchObject({ state: 'signed' });

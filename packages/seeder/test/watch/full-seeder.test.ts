@@ -47,7 +47,7 @@ test.for([0, 0.5, 1, 2.5])('with room for %d snapshots, each offer is signed and
   const keys = [];
   for (const seed of [1, 2, 3, 4, 5]) {
     const key = glance.add(diskOf(seed), shelved());
-    const { record } = await trueOffer(host, { ...key, domain: RED }, diskOf(seed));
+    const { record } = await trueOffer(host, { ...key, dedupScope: RED }, diskOf(seed));
     await ask({ kind: 'offer', key, offer: record }, host.peer);
     await idle(watcher);
     keys.push(key);
@@ -62,7 +62,7 @@ test('a host that is silent for minutes after its offer causes no read of the st
   const { glance, watcher, ask, addHost, clock, shelved } = await start(Infinity);
   const host = addHost({ stallsAt: 'chunks' });
   const key = glance.add(diskOf(1), shelved());
-  const { record } = await trueOffer(host, { ...key, domain: RED }, diskOf(1));
+  const { record } = await trueOffer(host, { ...key, dedupScope: RED }, diskOf(1));
   await ask({ kind: 'offer', key, offer: record }, host.peer);
   for (await idle(watcher); watcher.summary().counts.queued > 0; await idle(watcher)) {
     if (clock.now() > 300_000) delete host.stallsAt;
@@ -74,7 +74,7 @@ test('a host that is silent for minutes after its offer causes no read of the st
 test('a full seeder checks a false offer once, however often its host repeats it', async () => {
   const { glance, watcher, ask, addHost, clock, logged, shelved } = await start(0);
   const key = glance.add(diskOf(1), shelved());
-  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, diskOf(2));
+  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, diskOf(2));
   for (const state of ['working', 'refused', 'refused']) {
     expect(await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer)).toMatchObject({ state });
     await idle(watcher);
@@ -101,7 +101,7 @@ test('an image that was read for a host stays until a host has it, and the next 
   const first = glance.add(diskOf(1), shelved(180));
   const second = glance.add(diskOf(2), shelved(180));
   expect([await wait(first), await wait(second)]).toEqual(['signed', 'refused']);
-  expect(watcher.table.find(second.ref)?.problem).toBe('no-room');
+  expect(watcher.table.find(second.ref)?.problem).toBe('no-capacity');
   expect((await read(first.ref)).equals(diskOf(1))).toBe(true);
   delivered.add(first.ref);
   await clock.advance(10_000);

@@ -68,7 +68,7 @@ test('outside of watch.hours, offers are signed, and only an awaited image is re
   const offered = glance.add(bytesOf(2));
   const awaited = glance.add(bytesOf(3), PUBLIC);
   await watcher.passNow();
-  const { peer, record } = await trueOffer(addHost(), { ...offered, domain: RED }, bytesOf(2));
+  const { peer, record } = await trueOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(2));
   await ask({ kind: 'offer', key: offered, offer: record }, peer);
   await ask(awaiting(awaited));
   await idle(watcher);
@@ -86,7 +86,7 @@ test('a snapshot waits for its offer while a host reports its upload, and is rea
     await clock.advance(5000);
     await idle(watcher);
   }
-  const { peer, record } = await trueOffer(addHost(), { ...offered, domain: RED }, bytesOf(1));
+  const { peer, record } = await trueOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(1));
   await ask({ kind: 'offer', key: offered, offer: record }, peer);
   await idle(watcher);
   expect((await manifestOf(offered.ref)).id).toBe(record.manifest);
@@ -109,7 +109,7 @@ test('after a restart, hosts get time to repeat their offers. Public and awaited
   await watcher.passNow();
   await clock.advance(10_000);
   await idle(watcher);
-  const { peer, record } = await trueOffer(addHost(), { ...offered, domain: RED }, bytesOf(3));
+  const { peer, record } = await trueOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(3));
   await ask({ kind: 'offer', key: offered, offer: record }, peer);
   await ask(awaiting(awaited));
   await idle(watcher);
@@ -149,7 +149,7 @@ test('of many false offers for an image, three are tried', async () => {
   await ask(awaiting(glance.add(bytesOf(1)))); // this read has the only place
   const key = glance.add(bytesOf(2));
   for (let i = 0; i < 10; i += 1) {
-    const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(3));
+    const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(3));
     for (const _ of [1, 2]) await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer);
   }
   gate.resolve();
@@ -300,7 +300,7 @@ test('a list with an older record of a snapshot does not undo its offer', async 
   glance.faults.readWaitsFor = gate.promise;
   await ask(awaiting(glance.add(bytesOf(1)))); // this read has the only place
   const key = glance.add(bytesOf(2), SNAPSHOT);
-  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(2));
+  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
   const offer = () => ask({ kind: 'offer', key, offer: record }, peer);
   glance.change(key.ref, { status: 'saving', size: null });
   glance.faults.duringList = () => {
@@ -339,7 +339,7 @@ test.for(LAGGING)('a queued offer is signed without the store if a later list sh
   const other = glance.add(bytesOf(1));
   await ask(awaiting(other)); // this read has the only place
   const key = glance.add(bytesOf(2), SNAPSHOT);
-  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(2));
+  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
   await ask({ kind: 'offer', key, offer: record }, peer);
   glance.change(key.ref, older);
   await watcher.passNow();
@@ -352,8 +352,8 @@ test.for(LAGGING)('a queued offer is signed without the store if a later list sh
 test('an answer for which Glance needs a minute reaches the next call of the host', async () => {
   const { glance, ask, clock } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
-  const { showRecord } = glance.api;
-  glance.api.showRecord = (ref) => clock.sleep(60_000).then(() => showRecord(ref));
+  const { showMetadata } = glance.api;
+  glance.api.showMetadata = (ref) => clock.sleep(60_000).then(() => showMetadata(ref));
   const first = ask({ kind: 'follow', key });
   await clock.advance(1);
   await clock.advance(60_000);
@@ -367,9 +367,9 @@ test('a report of a deletion deletes nothing if the image comes back after a 404
   const key = glance.add(bytesOf(1));
   await ask(awaiting(key));
   await idle(watcher);
-  const { showRecord } = glance.api;
-  glance.api.showRecord = () => {
-    glance.api.showRecord = showRecord;
+  const { showMetadata } = glance.api;
+  glance.api.showMetadata = () => {
+    glance.api.showMetadata = showMetadata;
     return Promise.reject(new CodedError('ORIGIN_NOT_FOUND', 'HTTP 404'));
   };
   const answer = ask({ kind: 'deleted', key });

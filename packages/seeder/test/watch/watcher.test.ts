@@ -1,5 +1,5 @@
 // How a watching seeder updates its cache when the list or the policy changes. Runs in memory with a virtual clock.
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -13,15 +13,15 @@ const IMAGE_BYTES = 256 * 1024;
 const DAY_MS = 86_400_000;
 const MONTH = parsePolicy({ rule: [{ name: 'young', maxAge: '30d' }] }, 'policy.toml');
 
-/** A store with images of several days, and a seeder that watches it and has room for `roomForImages`. */
-function seeder(roomForImages: number, hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => []) {
+/** A store with images of several days, and a seeder that watches it and has room for `spaceForImages`. */
+function seeder(spaceForImages: number, hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => []) {
   const deps = createTestSeeder();
   const { clock, cache } = deps;
   const origin = createMemoryOrigin();
   const bornMs = new Map<string, number>();
   const unlisted = new Set<string>();
   let failure: Error | undefined;
-  const { seedService, tombstoned } = seedServiceOf(deps, origin, roomForImages * IMAGE_BYTES);
+  const { seedService, tombstoned } = seedServiceOf(deps, origin, spaceForImages * IMAGE_BYTES);
   const lister: ImageLister = {
     knowsChanges: false,
     async *list({ signal }) {
@@ -31,7 +31,7 @@ function seeder(roomForImages: number, hoursOf: (minuteOfDay: number) => readonl
         if (unlisted.has(ref)) continue;
         const createdAtMs = bornMs.get(ref);
         const known = { ref, name, imageBytes, hash, content };
-        const facts = { ...known, createdAtMs, status: 'active', domain: publicDomain };
+        const facts = { ...known, createdAtMs, status: 'active', dedupScope: publicScope };
         yield {
           listed: {
             ...facts,
@@ -41,7 +41,7 @@ function seeder(roomForImages: number, hoursOf: (minuteOfDay: number) => readonl
             properties: {},
             updatedAtMs: createdAtMs,
           },
-          image: { ...image, domain: publicDomain },
+          image: { ...image, dedupScope: publicScope },
         };
       }
     },

@@ -6,7 +6,7 @@ import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
 import { CodedError, createRateLimit, type Clock } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
 import { recordOf } from '../../../origin/src/glance-image.ts';
-import { glanceId, glanceRecord } from '../../../origin/test/support/glance-like.ts';
+import { glanceId, glanceMetadata } from '../../../origin/test/support/glance-like.ts';
 import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
 import type { WatchState } from '../../src/index.ts';
 import { createSeedService, createWatcher, listGlance } from '../../src/watch/index.ts';
@@ -101,13 +101,13 @@ function createGlance() {
     const record = recordOf(records.get(ref), ref);
     const image = {
       ...(await files.describe(ref)),
-      domain: record.domain,
+      dedupScope: record.dedupScope,
       isOfUser: record.isOfUser,
       format: record.format,
     };
     return { record, image: record.status === 'active' ? image : undefined };
   };
-  const api: Origin & Pick<GlanceOrigin, 'showRecord' | 'presenceOf' | 'listRecords'> = {
+  const api: Origin & Pick<GlanceOrigin, 'showMetadata' | 'presenceOf' | 'listRecords'> = {
     ...files,
     async *open(image, options) {
       use.opened.push(image.ref);
@@ -127,7 +127,7 @@ function createGlance() {
       return image;
     },
     canRange: () => link.hasRanges,
-    async showRecord(ref) {
+    async showMetadata(ref) {
       use.questions += 1;
       if (faults.question) throw faults.question;
       return await listingOf(ref);
@@ -155,7 +155,7 @@ function createGlance() {
     add(bytes: Uint8Array, fields: Record<string, unknown> = {}): ImageKey {
       made += 1;
       const ref = imageRef(glanceId(made));
-      const record = { ...glanceRecord(ref, bytes), name: 'disk', visibility: 'private', owner: 'red', ...fields };
+      const record = { ...glanceMetadata(ref, bytes), name: 'disk', visibility: 'private', owner: 'red', ...fields };
       files.put(ref, bytes);
       records.set(ref, record);
       return { ref, imageBytes: bytes.length, hash: recordOf(record, ref).hash as ImageKey['hash'] };

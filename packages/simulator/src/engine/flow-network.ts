@@ -188,9 +188,9 @@ function shareOnce(open: FlowEntry[], count: number): number {
   let left = 0;
   for (let i = 0; i < count; i += 1) {
     const entry = open[i]!;
-    let hasRoom = entry.wanted > 0;
-    for (const link of entry.links) hasRoom &&= link.freeBytes >= 1;
-    if (hasRoom) open[left++] = entry;
+    let hasSpace = entry.wanted > 0;
+    for (const link of entry.links) hasSpace &&= link.freeBytes >= 1;
+    if (hasSpace) open[left++] = entry;
   }
   return left;
 }

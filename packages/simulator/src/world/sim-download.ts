@@ -41,7 +41,7 @@ export class SimDownload implements Download {
   /** Number of chunks at the start of the image that a direct download has delivered. */
   #position = 0;
   /** Bytes of the fetch that the states know about, and bytes of closed direct reads that they do not know about. */
-  #believesUntilMs: number | undefined;
+  #trustsUntilMs: number | undefined;
   #seenBytes = 0;
   #closedBytes = 0;
   #tickedAtMs = 0;
@@ -133,10 +133,10 @@ export class SimDownload implements Download {
     const source = this.#source();
     const tracker = host.client.session?.tracker.host;
     const isTrusted = tracker === host || tracker?.isSeeder === true;
-    if (hasSpread && !isTrusted) this.#believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS;
-    const isBelieved = hasSpread && (isTrusted || nowMs < (this.#believesUntilMs ?? 0));
+    if (hasSpread && !isTrusted) this.#trustsUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS;
+    const isTrustedHost = hasSpread && (isTrusted || nowMs < (this.#trustsUntilMs ?? 0));
     // Without remaining bytes, the states turn to Glance earlier than in the daemon.
-    const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isBelieved, remainingBytes: 0 };
+    const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isTrustedHost, remainingBytes: 0 };
     const before = this.#state.name;
     const limitBytesPerSecond = limit.bytesPerSecond;
     this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs);

@@ -1,4 +1,4 @@
-// The promises of docs/simulator-and-storm.md for shelved snapshots and for images that no seeder has read.
+// The promises of docs/load-harness.md for shelved snapshots and for images that no seeder has read.
 import { expandScenario, loadScenario } from '@quarry/scenario';
 import type { ExpandOptions, StormFault } from '@quarry/scenario';
 import { describe, expect, test } from 'vitest';

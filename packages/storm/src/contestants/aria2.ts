@@ -1,8 +1,8 @@
 import { writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import type { Attempt, Contestant, Stage, WatchedProcess } from '../contestant.ts';
-import { placeOf } from '../network/storm-network.ts';
-import { StormError } from '../storm-error.ts';
+import { placeOf } from '../network/test-network.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { nodeCommand, startProcess } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
@@ -67,7 +67,8 @@ async function prepare(stage: Stage): Promise<Attempt> {
   return {
     async unshelve({ host, image }, file, abortOptions) {
       const torrent = torrents.get(image);
-      if (!torrent) throw new StormError('STORM_PART_FAILED', `no seed has ${storm.images[image]?.name ?? image} yet`);
+      if (!torrent)
+        throw new LoadTestError('STORM_PART_FAILED', `no seed has ${storm.images[image]?.name ?? image} yet`);
       const leech = async (): Promise<void> => {
         const words = leechWords({
           port: FIRST_LEECH_PORT + watched.length,

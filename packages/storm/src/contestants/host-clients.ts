@@ -5,7 +5,7 @@ import type { Abortable } from '@quarry/runtime';
 import type { StormShelve } from '@quarry/scenario';
 import type { ProcessFault, Stage } from '../contestant.ts';
 import { shelveSnapshot } from '../glance/nova-requests.ts';
-import type { Place } from '../network/storm-network.ts';
+import type { Place } from '../network/test-network.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
 

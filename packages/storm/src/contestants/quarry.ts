@@ -4,7 +4,7 @@ import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, Contestant, ProcessFault, Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, startCurl, unshelveRequests } from '../glance/nova-requests.ts';
 import type { ReadyCurl } from '../glance/nova-requests.ts';
-import { placeOf } from '../network/storm-network.ts';
+import { placeOf } from '../network/test-network.ts';
 import { accountOf, type Via } from '../quarry/account-of.ts';
 import { awaitLogged } from '../quarry/await-logged.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
@@ -14,7 +14,7 @@ import { gatewayUrl, stallSecondsFor } from '../quarry/node-flags.ts';
 import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
-import type { StormCluster } from '../quarry/start-cluster.ts';
+import type { LoadTestCluster } from '../quarry/start-cluster.ts';
 import { uploadWarmUpImages, warmUp } from '../quarry/warm-up.ts';
 import { within } from '../toolkit/timeouts.ts';
 
@@ -79,7 +79,7 @@ function describeSharing(storm: Storm): readonly string[] {
 }
 
 /** Bytes that the seeders did not have to send because they compress. */
-async function savedBytesOf({ seeders }: StormCluster, abortOptions: Abortable): Promise<number> {
+async function savedBytesOf({ seeders }: LoadTestCluster, abortOptions: Abortable): Promise<number> {
   const texts = await Promise.all(seeders.map(({ client }) => client.call(showMetrics, {}, abortOptions)));
   const samples = texts.join('\n').matchAll(/^quarry_sent_(plain_)?bytes_total\S* (\S+)$/gm);
   return samples.reduce((sum, [, isPlain, bytes]) => sum + (isPlain ? 1 : -1) * Number(bytes), 0);
@@ -93,7 +93,7 @@ export async function prepareCluster(
   stage: Stage,
   bundle: string | undefined,
   via: Via,
-): Promise<StormCluster & { readonly sentBeforeBytes: number }> {
+): Promise<LoadTestCluster & { readonly sentBeforeBytes: number }> {
   const { storm, glance, clock, note } = stage;
   const startedMs = clock.now();
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;
@@ -128,7 +128,7 @@ async function deleteImage({ network, glance, signal }: Stage, image: number): P
 }
 
 /** Seeders make the raw images of qcow2 images in the background. In a cloud that is done long before a storm. */
-async function awaitRawImages(stage: Stage, { seeders }: StormCluster): Promise<void> {
+async function awaitRawImages(stage: Stage, { seeders }: LoadTestCluster): Promise<void> {
   const { storm, images, glance } = stage;
   const ids = seededImages(storm).flatMap((image) => (images.files[image]?.md5 ? [glance.requireId(image)] : []));
   for (const seeder of seeders)
@@ -167,7 +167,7 @@ function needsSeeder({ prefetches, shelves, reads }: HoldingsPlan): boolean {
  * measurement. `restart` ignores `tornChunks`, because a kill loses no data that the kernel has.
  */
 async function inflictFault(
-  { stage, cluster }: { readonly stage: Stage; readonly cluster: StormCluster },
+  { stage, cluster }: { readonly stage: Stage; readonly cluster: LoadTestCluster },
   fault: ProcessFault,
   { signal }: Abortable,
 ): Promise<boolean> {

@@ -5,7 +5,7 @@ import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { StormUnshelve } from '@quarry/scenario';
 import type { Attempt, Contestant, Stage, WatchedProcess } from '../contestant.ts';
 import { instanceOf } from '../glance/nova-requests.ts';
-import { placeOf } from '../network/storm-network.ts';
+import { placeOf } from '../network/test-network.ts';
 import { acceptDownload, basePathOf, acquireLock, makeDisk, openLikeNova } from '../nova-compute.ts';
 import { downloadsOf, hasRuns } from '../played-storm.ts';
 import { startProcess } from '../toolkit/processes.ts';

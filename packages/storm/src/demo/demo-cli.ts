@@ -4,7 +4,7 @@ import { createTerminal } from '@quarry/daemon';
 import { parseBytes, parseRate, systemClock } from '@quarry/runtime';
 import { exitCodes, reportError, runProgram } from '@quarry/scenario';
 import { Command } from 'commander';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { createDemoDisplay, demoText } from './demo-report.ts';
 import { runDemo } from './run-demo.ts';
 
@@ -46,7 +46,7 @@ export async function demoCli(words: readonly string[], script: string): Promise
 
 function between(flag: string, text: string, value: number | undefined, least: number, most: number): number {
   if (value !== undefined && value >= least && value <= most) return value;
-  throw new StormError(
+  throw new LoadTestError(
     'STORM_BAD_ARGUMENT',
     `${flag} cannot be ${JSON.stringify(text)}. Run "npm run demo -- --help".`,
   );

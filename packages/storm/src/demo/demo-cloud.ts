@@ -51,7 +51,7 @@ const urlOf = (port: number | undefined): string => `http://127.0.0.1:${port}`;
 
 /**
  * Resolves when each node knows all others. The lifecycle stops all parts.
- * @throws StormError STORM_PART_FAILED
+ * @throws LoadTestError STORM_PART_FAILED
  */
 export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Promise<DemoCloud> {
   const { script, directory, linkBytesPerSecond, signal } = plan;
@@ -82,7 +82,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
     'seed',
     ...glanceSeederWords(urlOf(glancePort), tokenFile),
     // With so few hosts, the second copy would often be on the host that unshelves.
-    '--shelved-copies=1',
+    '--shelved-replicas=1',
     `--link-rate=${linkBytesPerSecond * 8}bit/s`,
     `--listen=${addressOf(controlPort)}`,
     `--announce=${addressOf(linkedControl)}`,

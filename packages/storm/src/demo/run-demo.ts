@@ -3,7 +3,7 @@ import { availableParallelism, freemem, loadavg } from 'node:os';
 import { join } from 'node:path';
 import { listFetches, showStatus } from '@quarry/daemon';
 import { createLifecycle, formatBytes, systemClock as clock } from '@quarry/runtime';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { countWrongBytes, makeImages } from '../toolkit/images.ts';
 import type { MadeImage } from '../toolkit/images.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
@@ -45,7 +45,7 @@ const NOTHING: HostSummary = { disk: 0, peers: 0, store: 0 };
 /**
  * Hosts shelve instances, and other hosts unshelve all of them at once: first from Glance, then through Quarry.
  * Removes all its files.
- * @throws StormError
+ * @throws LoadTestError
  */
 export async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<DemoReport> {
   const { note } = display;
@@ -67,7 +67,7 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
     await Promise.all(stage.hosts.map(({ gateway }) => gateway.download(stage.baseImageId, '/dev/null', { signal })));
     const bytesBefore = stage.storeBytes();
     const snapshots = await shelveAll(stage, disks);
-    const eveningBytes = stage.storeBytes() - bytesBefore;
+    const shelveBytes = stage.storeBytes() - bytesBefore;
     note(`Now all ${count} instances are unshelved, each on another host.`);
     const withoutQuarry = await unshelveAll(stage, snapshots, 'Without Quarry', directDownload(stage));
     const withQuarry = await unshelveAll(stage, snapshots, 'With Quarry', quarryDownload(stage));
@@ -77,7 +77,7 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
       imageBytes: sizeOf(snapshots),
       linkBytesPerSecond,
       withoutQuarry,
-      withQuarry: { ...withQuarry, storeBytes: eveningBytes + withQuarry.storeBytes },
+      withQuarry: { ...withQuarry, storeBytes: shelveBytes + withQuarry.storeBytes },
       wrongBytes: withoutQuarry.wrongBytes + withQuarry.wrongBytes,
     };
   } finally {
@@ -175,7 +175,7 @@ function addSummaries(a: HostSummary, b: HostSummary): HostSummary {
 /**
  * All hosts would share one disk here, and its speed would limit them. So their files are in memory if there is enough
  * of it.
- * @throws StormError STORM_IMPOSSIBLE_HERE
+ * @throws LoadTestError STORM_IMPOSSIBLE_HERE
  */
 async function makeDirectory(neededBytes: number): Promise<string> {
   const { TMPDIR } = process.env;
@@ -185,5 +185,8 @@ async function makeDirectory(neededBytes: number): Promise<string> {
     if (bavail * bsize >= neededBytes) return await mkdtemp(join(candidate, 'quarry-demo-'));
   }
   const space = `${formatBytes(neededBytes)} of free space in ${candidates.at(-1)}`;
-  throw new StormError('STORM_IMPOSSIBLE_HERE', `The demo needs ${space}. Set TMPDIR to a directory on another disk.`);
+  throw new LoadTestError(
+    'STORM_IMPOSSIBLE_HERE',
+    `The demo needs ${space}. Set TMPDIR to a directory on another disk.`,
+  );
 }

@@ -8,7 +8,7 @@ import { pipeline } from 'node:stream/promises';
 import type { Abortable } from '@quarry/runtime';
 import { createImageRequest, deleteRequest, shelveRequests, unshelveRequests } from './nova-requests.ts';
 import type { NovaRequest } from './nova-requests.ts';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import type { MadeImage } from '../toolkit/images.ts';
 
 /** Sends Nova's requests to Glance or a gateway. It needs no curl. Rejects with STORM_PART_FAILED for an HTTP error. */
@@ -60,7 +60,7 @@ export function createImageClient(url: string, token: string): ImageClient {
     };
     const [[response]] = await Promise.all([once(outgoing, 'response') as Promise<[IncomingMessage]>, sendBody()]);
     if (Number(response.statusCode) >= 300)
-      throw new StormError('STORM_PART_FAILED', `${method} ${path}: ${response.statusCode} ${await text(response)}`);
+      throw new LoadTestError('STORM_PART_FAILED', `${method} ${path}: ${response.statusCode} ${await text(response)}`);
     if (request.file !== 'received') return await text(response);
     let receivedBytes = 0;
     response.on('data', (bytes: Buffer) => {

@@ -2,8 +2,8 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import type { Place } from '../network/storm-network.ts';
-import { StormError } from '../storm-error.ts';
+import type { Place } from '../network/test-network.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 
 export interface NovaRequest {
@@ -121,7 +121,7 @@ export function curlArguments(requests: readonly NovaRequest[], options: CurlOpt
 
 /**
  * Uploads a snapshot as Nova does, and returns its id. `curl` runs one on the host and returns its output.
- * @throws StormError STORM_PART_FAILED
+ * @throws LoadTestError STORM_PART_FAILED
  */
 export async function shelveSnapshot(
   curl: (words: readonly string[]) => Promise<string>,
@@ -139,13 +139,14 @@ export async function shelveSnapshot(
   const options = { token, file, printsLast: true };
   const created = await curl(curlArguments([createImageRequest(name, baseId)], { ...options, url: glanceUrl }));
   const { id } = JSON.parse(created) as { readonly id?: unknown };
-  if (typeof id !== 'string') throw new StormError('STORM_PART_FAILED', `Glance did not create an image: ${created}`);
+  if (typeof id !== 'string')
+    throw new LoadTestError('STORM_PART_FAILED', `Glance did not create an image: ${created}`);
   const uploaded = await curl(
     curlArguments(shelveRequests(id, file.endsWith('.qcow2') ? 'qcow2' : 'raw'), { ...options, url: uploadUrl }),
   );
   const { status } = JSON.parse(uploaded) as { readonly status?: unknown };
   if (status !== 'active')
-    throw new StormError('STORM_PART_FAILED', `${name} was uploaded, but its status in Glance is ${String(status)}`);
+    throw new LoadTestError('STORM_PART_FAILED', `${name} was uploaded, but its status in Glance is ${String(status)}`);
   return id;
 }
 
@@ -155,7 +156,7 @@ function get(path: string): NovaRequest {
 
 const QUIET = ['--silent', '--show-error', '--fail-early'];
 
-/** Runs curl on a host and returns its output. @throws StormError STORM_PART_FAILED for every HTTP error */
+/** Runs curl on a host and returns its output. @throws LoadTestError STORM_PART_FAILED for every HTTP error */
 export async function curl(place: Place, words: readonly string[], { signal }: Abortable): Promise<string> {
   return (await runToEnd(['curl', ...QUIET, ...words], { prefix: place.prefix, signal })).stdout;
 }

@@ -3,7 +3,7 @@ import { mkdir, open, rm, truncate, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { limits } from '@quarry/content';
 import { createSeededRandom, type Abortable, type Random } from '@quarry/runtime';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { findCommand, runToEnd } from '../toolkit/processes.ts';
 import { addRepeats, PARTITION_AT, randomData, SECTOR_BYTES, writePartitionTable } from './guest-data.ts';
 
@@ -132,6 +132,6 @@ async function debugfs(path: string, commands: readonly string[], { signal }: Ab
   const command = [findCommand('debugfs') ?? 'debugfs', '-w', '-f', '-', `${path}?offset=${PARTITION_AT}`];
   const { stdout, stderr } = await runToEnd(command, { signal, input: `${commands.join('\n')}\n` });
   const [, problem] = stderr.trim().split('\n');
-  if (problem) throw new StormError('STORM_PART_FAILED', `debugfs could not change ${path}: ${problem}`);
+  if (problem) throw new LoadTestError('STORM_PART_FAILED', `debugfs could not change ${path}: ${problem}`);
   return stdout;
 }

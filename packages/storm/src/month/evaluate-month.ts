@@ -23,7 +23,7 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
   const fresh = unshelves.filter(({ isOfLastNight }) => isOfLastNight);
   const right = unshelves.filter(({ isRight }) => isRight).length;
   const prepared = fresh.filter(({ isPrepared }) => isPrepared).length;
-  const freshBytes = sumOf(fresh, ({ eveningBytes, morningBytes }) => eveningBytes + morningBytes);
+  const freshBytes = sumOf(fresh, ({ shelveBytes, unshelveBytes }) => shelveBytes + unshelveBytes);
   const freshPart = freshBytes / sizeOf(fresh);
   const freshError = forecastErrorOf(fresh);
   const allError = forecastErrorOf(unshelves);
@@ -106,8 +106,8 @@ function judgeCpuTime(days: readonly DayResult[]): Row {
 
 /** Errors in both directions add up. A snapshot without a forecast counts as wrong by its whole size. */
 function forecastErrorOf(unshelves: readonly UnshelveResult[]): number {
-  const errorOf = ({ foretoldBytes, morningBytes, imageBytes }: UnshelveResult): number =>
-    foretoldBytes === undefined ? imageBytes : Math.abs(morningBytes - foretoldBytes);
+  const errorOf = ({ foretoldBytes, unshelveBytes, imageBytes }: UnshelveResult): number =>
+    foretoldBytes === undefined ? imageBytes : Math.abs(unshelveBytes - foretoldBytes);
   return sumOf(unshelves, errorOf) / sizeOf(unshelves);
 }
 

@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { exitCodes, reportError, seedNumber, wholeNumber } from '@quarry/scenario';
 import type { CommandContext } from '@quarry/scenario';
 import { Command } from 'commander';
-import { cannotWrite } from '../storm-error.ts';
+import { cannotWrite } from '../load-test-error.ts';
 import { isGoodMonth, evaluateMonth, totalsOf } from './evaluate-month.ts';
 import { monthPage } from './month-page.ts';
 import type { DayResult } from './month-result.ts';
@@ -18,7 +18,7 @@ interface MonthFlags extends MonthOptions {
 }
 
 const text = `
-It ends with exit code 1 if a row of its table is missed. docs/simulator-and-storm.md explains the rows.
+It ends with exit code 1 if a row of its table is missed. docs/load-harness.md explains the rows.
 
 Examples:
   npm run storm -- month

@@ -9,7 +9,7 @@ import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
 import { createImageClient } from '../glance/image-client.ts';
 import { instanceOf } from '../glance/nova-requests.ts';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import { DAY_MS, type Calendar } from './calendar.ts';
 import { baseContent, diskContent, guestWrite } from './guest-disks.ts';
@@ -186,5 +186,5 @@ export class MonthCloud {
 function found<Key, Value>(map: ReadonlyMap<Key, Value>, key: Key): Value {
   const value = map.get(key);
   if (value !== undefined) return value;
-  throw new StormError('STORM_PART_FAILED', `the plan names ${JSON.stringify(key)}, which does not exist now`);
+  throw new LoadTestError('STORM_PART_FAILED', `the plan names ${JSON.stringify(key)}, which does not exist now`);
 }

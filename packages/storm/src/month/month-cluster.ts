@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
 import { runToEnd, startProcess } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
@@ -57,7 +57,7 @@ export class Machine {
 
   get daemon(): RunningDaemon {
     if (this.#daemon) return this.#daemon;
-    throw new StormError('STORM_PART_FAILED', `${this.name} has not started`);
+    throw new LoadTestError('STORM_PART_FAILED', `${this.name} has not started`);
   }
 
   get processes(): readonly RunningProcess[] {

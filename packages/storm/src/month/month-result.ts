@@ -16,9 +16,9 @@ export interface UnshelveResult {
   /** Why the seeder did not call it ready. */
   readonly unready: string | undefined;
   /** Bytes of the snapshot that left the store on this day, before the morning. */
-  readonly eveningBytes: number;
+  readonly shelveBytes: number;
   /** The same in the morning, with its share of the reads of its base image. */
-  readonly morningBytes: number;
+  readonly unshelveBytes: number;
 }
 
 export interface DayResult {
@@ -35,7 +35,7 @@ export interface DayResult {
   /** Before the morning, by machine: the bytes of its chunks as a part of `cache.maxBytes`. */
   readonly cacheParts: Readonly<Record<string, number>>;
   /** Whether the time went on while the daemons were still at work. */
-  readonly isCutShort: boolean;
+  readonly isTruncated: boolean;
   /** Real time. */
   readonly seconds: number;
 }

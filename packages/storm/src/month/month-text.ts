@@ -3,7 +3,7 @@ import { FULL_PART, isGoodMonth, evaluateMonth } from './evaluate-month.ts';
 import { sumOf, type DayResult, type MonthResult } from './month-result.ts';
 
 /** One line for a day that has ended. */
-export function dayText({ day, shelves, unshelves, storeBytes, aloneBytes, events, isCutShort }: DayResult): string {
+export function dayText({ day, shelves, unshelves, storeBytes, aloneBytes, events, isTruncated }: DayResult): string {
   const prepared = unshelves.filter(({ isPrepared }) => isPrepared).length;
   const wrong = unshelves.filter(({ isRight }) => !isRight).length;
   return [
@@ -11,7 +11,7 @@ export function dayText({ day, shelves, unshelves, storeBytes, aloneBytes, event
     `${formatBytes(storeBytes)} from the store (Nova alone: ${formatBytes(aloneBytes)})`,
     ...(wrong > 0 ? [counted(wrong, 'WRONG disk')] : []),
     ...events,
-    ...(isCutShort ? ['the daemons did not come to rest'] : []),
+    ...(isTruncated ? ['the daemons did not come to rest'] : []),
   ].join(', ');
 }
 

@@ -58,7 +58,7 @@ const SEEDERS = 2;
 const PROJECTS = 3;
 const SHELVES_PER_HOST = 11 / 6;
 const COPIES = 2;
-const NIGHTS_OF_ROOM = 3;
+const NIGHTS_OF_CAPACITY = 3;
 /** The part of `cache.maxBytes` that pins may take. */
 const PINNED_PART = 0.8;
 /** What becomes of a shelved instance. The others stay shelved. */
@@ -74,7 +74,7 @@ export function planMonth(options: MonthOptions): MonthPlan {
   const { seed, hosts, days } = options;
   const dice = createDice(createSeededRandom(seed));
   const shelvesPerNight = Math.round(hosts * SHELVES_PER_HOST);
-  const nightsBytes = (NIGHTS_OF_ROOM * shelvesPerNight * COPIES * CHANGED_BYTES) / hosts;
+  const nightsBytes = (NIGHTS_OF_CAPACITY * shelvesPerNight * COPIES * CHANGED_BYTES) / hosts;
   const basesBytes = (FIRST_BASES.length + Math.ceil((days - 1) / REPLACE_EVERY_DAYS)) * BASE_BYTES;
   let instances = 0;
   const place = (instance: Instance): Placement => ({ instance, host: dice.below(hosts) });

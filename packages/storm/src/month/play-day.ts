@@ -49,7 +49,7 @@ export async function playDay(stage: MonthStage, planned: PlannedDay): Promise<D
     aloneBytes: evening.aloneBytes + morning.aloneBytes,
     cpuSeconds,
     cacheParts: Object.fromEntries(statuses.map(({ host, cache }) => [host, cache.presentBytes / cache.maxBytes])),
-    isCutShort: rests.some(({ isReached }) => !isReached),
+    isTruncated: rests.some(({ isReached }) => !isReached),
     seconds: (clock.now() - beganMs) / 1000,
   };
 }
@@ -98,8 +98,8 @@ async function playMorning({ cloud, cluster, signal }: MonthStage, planned: Plan
       imageBytes: snapshot.sizeBytes,
       foretoldBytes: forecast?.storeBytes,
       unready: forecast?.unready?.reason,
-      eveningBytes: evening.storeBytes.get(snapshot.id) ?? 0,
-      morningBytes: (morning.storeBytes.get(snapshot.id) ?? 0) + Math.round(baseBytes / baseUsers),
+      shelveBytes: evening.storeBytes.get(snapshot.id) ?? 0,
+      unshelveBytes: (morning.storeBytes.get(snapshot.id) ?? 0) + Math.round(baseBytes / baseUsers),
     });
   }
   return { unshelves, morning, cpuSeconds };

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { findCommand } from '../toolkit/processes.ts';
 import { makeDaemonBundle } from '../toolkit/start-daemon.ts';
 import { awaitRest } from './await-rest.ts';
@@ -25,11 +25,14 @@ const PROGRAMS = ['qemu-img', 'qemu-io', 'openssl'];
 
 /**
  * Plays the plan with real daemons, and removes all its files.
- * @throws StormError, also if an action of Nova fails
+ * @throws LoadTestError, also if an action of Nova fails
  */
 export async function playMonth(plan: MonthPlan, { logs, onDay, signal }: PlayOptions): Promise<MonthResult> {
   if (process.platform !== 'linux' || PROGRAMS.some((name) => findCommand(name) === undefined))
-    throw new StormError('STORM_IMPOSSIBLE_HERE', `the month needs Linux and these programs: ${PROGRAMS.join(', ')}`);
+    throw new LoadTestError(
+      'STORM_IMPOSSIBLE_HERE',
+      `the month needs Linux and these programs: ${PROGRAMS.join(', ')}`,
+    );
   const directory = await realpath(await mkdtemp(join(tmpdir(), 'quarry-month-')));
   const lifecycle = createLifecycle();
   lifecycle.onClose('the files', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));

@@ -3,7 +3,7 @@ import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { startTicksOf } from '../toolkit/process-usage.ts';
 import { findCommand, runToEnd } from '../toolkit/processes.ts';
 
@@ -55,7 +55,7 @@ export async function removeNetwork(prefix: string, { clock }: { readonly clock:
     const names = await namespacesOf(prefix);
     if (names.length === 0) return;
     if (attempt > REMOVE_TRIES)
-      throw new StormError('STORM_PART_FAILED', `cannot remove the network namespaces ${names.join(', ')}`);
+      throw new LoadTestError('STORM_PART_FAILED', `cannot remove the network namespaces ${names.join(', ')}`);
     await killAllIn(names, clock);
     const input = names.map((name) => `netns delete ${name}\n`).join('');
     await runToEnd(['ip', '-force', '-batch', '-'], { input }).catch(() => {}); // another run may remove them too
@@ -83,7 +83,7 @@ async function killAllIn(names: readonly string[], clock: Clock): Promise<void> 
     }
     await clock.sleep(20);
   }
-  throw new StormError('STORM_PART_FAILED', `processes ${(await processesIn(names)).join(', ')} do not die`);
+  throw new LoadTestError('STORM_PART_FAILED', `processes ${(await processesIn(names)).join(', ')} do not die`);
 }
 
 /** Reads /proc once for all namespaces. `ip netns pids` reads it for each. */
@@ -117,7 +117,7 @@ const TRIAL = [
 ].join(' && ');
 
 /** Why this machine cannot have a storm network, and what to do; undefined if it can. */
-export function whyNoStormNetwork(): string | undefined {
+export function whyNoTestNetwork(): string | undefined {
   if (process.platform !== 'linux') return 'network namespaces need Linux: use a Linux machine or a virtual machine';
   if (process.getuid?.() !== 0) return 'network namespaces need root: run it with sudo';
   const missing = Object.entries(NEEDED).filter(([command]) => findCommand(command) === undefined);

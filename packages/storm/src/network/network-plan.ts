@@ -1,5 +1,5 @@
 import type { Storm } from '@quarry/scenario';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 
 /** The part of a storm that defines its network. */
 export type NetworkNeeds = Pick<Storm, 'hosts' | 'zones' | 'origin'>;
@@ -41,10 +41,10 @@ export const SPINE = 'spine';
 export const SUBNET = '10.88.0.0/16';
 const MAX_HOSTS = 2_000;
 
-/** Chooses names and addresses, the same in each run. @throws StormError STORM_UNSUPPORTED */
+/** Chooses names and addresses, the same in each run. @throws LoadTestError STORM_UNSUPPORTED */
 export function planNetwork({ hosts, zones, origin }: NetworkNeeds, prefix: string): NetworkPlan {
   if (hosts.length > MAX_HOSTS)
-    throw new StormError('STORM_UNSUPPORTED', `${hosts.length} hosts are too many: the maximum is ${MAX_HOSTS}`);
+    throw new LoadTestError('STORM_UNSUPPORTED', `${hosts.length} hosts are too many: the maximum is ${MAX_HOSTS}`);
   const machine = (
     port: string,
     number: number,

@@ -1,7 +1,7 @@
 import { explainFetch, listFetches } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { AttemptAccount, HostSources, Stage } from '../contestant.ts';
-import type { StormCluster } from './start-cluster.ts';
+import type { LoadTestCluster } from './start-cluster.ts';
 
 /** How a host downloads an image: through the gateway as Nova does, or to a file with `quarry fetch`. */
 export type Via = 'gateway' | 'file';
@@ -14,7 +14,7 @@ const EXPLAINED_HOSTS = 3;
  */
 export async function accountOf(
   { storm, network, glance, images }: Pick<Stage, 'storm' | 'network' | 'glance' | 'images'>,
-  { nodes }: Pick<StormCluster, 'nodes'>,
+  { nodes }: Pick<LoadTestCluster, 'nodes'>,
   startMs: number,
   options: Abortable,
   via: Via = 'gateway',

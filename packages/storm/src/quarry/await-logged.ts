@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Stage } from '../contestant.ts';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { ClusterDaemon } from './start-cluster.ts';
 
@@ -10,7 +10,7 @@ const LOGGED_WITHIN_MS = 600_000;
 
 /**
  * Resolves when the daemon has logged the message for each of these image ids.
- * @throws StormError STORM_PART_FAILED after ten minutes, or if the daemon logs `refusal`
+ * @throws LoadTestError STORM_PART_FAILED after ten minutes, or if the daemon logs `refusal`
  */
 export async function awaitLogged(
   stage: Pick<Stage, 'clock' | 'signal'>,
@@ -22,7 +22,7 @@ export async function awaitLogged(
     const log = await readFile(join(directory, 'daemon.log'), { encoding: 'utf8', signal: stage.signal });
     const lines = log.split('\n');
     const refused = refusal !== undefined && lines.find((line) => line.includes(refusal));
-    if (refused) throw new StormError('STORM_PART_FAILED', `${name}: ${refused}`);
+    if (refused) throw new LoadTestError('STORM_PART_FAILED', `${name}: ${refused}`);
     const logged = lines.filter((line) => line.includes(message));
     const missing = ids.find((id) => !logged.some((line) => line.includes(id)));
     return missing && `${name} has not logged "${message}" for image ${missing}; see its daemon.log`;

@@ -4,15 +4,15 @@ import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Stage } from '../contestant.ts';
 import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
 import type { NovaRequest } from '../glance/nova-requests.ts';
-import { placeOf } from '../network/storm-network.ts';
+import { placeOf } from '../network/test-network.ts';
 import { baseOf } from '../source-images.ts';
 import { chunksOf } from '../source-images.ts';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { awaitLogged } from './await-logged.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { HoldingsPlan, PlannedRead } from './plan-holdings.ts';
-import type { StormCluster, ClusterDaemon } from './start-cluster.ts';
+import type { LoadTestCluster, ClusterDaemon } from './start-cluster.ts';
 
 const HOSTS_AT_ONCE = 4;
 /** A prefetch may have at most 64 images. */
@@ -20,14 +20,14 @@ const IMAGES_PER_PREFETCH = 32;
 const POLL_MS = 200;
 const PRESENT_WITHIN_MS = 30_000;
 /** Each poll asks all hosts. */
-const COPIES_POLL_MS = 2000;
-const COPIES_WITHIN_MS = 600_000;
+const REPLICAS_POLL_MS = 2000;
+const REPLICAS_WITHIN_MS = 600_000;
 
 /**
  * Gives hosts the data that they have when the storm begins, over links without limits, and checks the result.
- * @throws StormError STORM_PART_FAILED if a host does not have it
+ * @throws LoadTestError STORM_PART_FAILED if a host does not have it
  */
-export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: HoldingsPlan): Promise<void> {
+export async function bringHoldings(stage: Stage, cluster: LoadTestCluster, plan: HoldingsPlan): Promise<void> {
   const { storm, glance, note, signal } = stage;
   const slots = createSemaphore(HOSTS_AT_ONCE);
   if (plan.prefetches.length > 0) note(`copying ${plan.prefetches.length} images to all hosts`);
@@ -43,7 +43,7 @@ export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: H
   );
   if (shelved.length > 0) note(`the seeders have signed all ${shelved.length} snapshots`);
   const shelvers = new Map(plan.shelves.map(({ host }, index) => [shelved[index] ?? '', nodeOf(cluster, host).nodeId]));
-  const copiedBytes = await awaitCopies(stage, cluster, shelvers);
+  const copiedBytes = await awaitReplicas(stage, cluster, shelvers);
   if (plan.reads.length > 0) note('reading parts of images on hosts');
   const reads = Map.groupBy(plan.reads, ({ host }) => host);
   await Promise.all([...reads.values()].map((ofHost) => slots.run(() => readAll(stage, ofHost), { signal })));
@@ -59,14 +59,14 @@ export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: H
  * Waits until a second host has each shelved snapshot, as it has in a cloud long before the unshelve. `shelvers` has
  * the peer id of the first host for each image id. Resolves to the size of the second copies by peer id.
  */
-async function awaitCopies(
+async function awaitReplicas(
   { storm, clock, signal, note }: Stage,
-  cluster: StormCluster,
+  cluster: LoadTestCluster,
   shelvers: ReadonlyMap<string, string>,
 ): Promise<ReadonlyMap<string, number>> {
   const copiedBytes = new Map<string, number>();
   if (shelvers.size === 0 || storm.hosts.length < 2) return copiedBytes;
-  await pollUntilSolved({ clock, signal }, { everyMs: COPIES_POLL_MS, limitMs: COPIES_WITHIN_MS }, async () => {
+  await pollUntilSolved({ clock, signal }, { everyMs: REPLICAS_POLL_MS, limitMs: REPLICAS_WITHIN_MS }, async () => {
     const { pins } = await seederOf(cluster).client.call(showPins, {}, { signal });
     const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete');
     const copies = complete.filter(({ image, host }) => shelvers.get(image) !== host);
@@ -121,7 +121,7 @@ async function prefetch(at: ClusterDaemon, images: readonly string[], { signal }
   const report = await at.client.call(startPrefetch, { images, nodes: [], zones: [], percent: 100 }, { signal });
   const failed = report.nodes.find(({ state }) => state !== 'complete');
   if (failed)
-    throw new StormError(
+    throw new LoadTestError(
       'STORM_PART_FAILED',
       `image ${failed.image} could not be copied to a node: ${failed.state} ${failed.reason ?? ''}`,
     );
@@ -139,10 +139,10 @@ async function checkCached(
   // The storm counts all tables of a qcow2 file, but a node does not cache those that are empty or equal.
   const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
   // A copy also brings the chunks of its base image, if the host lacks them.
-  const hasCopies = hasShelved || copiedBytes.has(node.nodeId);
+  const hasReplicas = hasShelved || copiedBytes.has(node.nodeId);
   const bases = new Set(storm.images.map((_, image) => baseOf(storm, image)));
   const baseChunks = storm.images.reduce((sum, { runs }, image) => sum + (bases.has(image) ? chunksOf(runs) : 0), 0);
-  const maxBytes = wantedBytes + (hasCopies ? baseChunks * limits.fixedChunkBytes : 0);
+  const maxBytes = wantedBytes + (hasReplicas ? baseChunks * limits.fixedChunkBytes : 0);
   await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
     const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).cache;
     if (presentBytes <= maxBytes && (hasShelved || presentBytes >= wantedBytes)) return undefined;
@@ -150,13 +150,13 @@ async function checkCached(
   });
 }
 
-function nodeOf({ nodes }: StormCluster, host: number): ClusterDaemon {
+function nodeOf({ nodes }: LoadTestCluster, host: number): ClusterDaemon {
   const node = nodes[host];
-  if (!node) throw new StormError('STORM_PART_FAILED', `the node of host ${host} ended before the storm`);
+  if (!node) throw new LoadTestError('STORM_PART_FAILED', `the node of host ${host} ended before the storm`);
   return node;
 }
 
-function seederOf({ seeders: [seeder] }: StormCluster): ClusterDaemon {
-  if (!seeder) throw new StormError('STORM_PART_FAILED', 'there is no seeder to copy images from');
+function seederOf({ seeders: [seeder] }: LoadTestCluster): ClusterDaemon {
+  if (!seeder) throw new LoadTestError('STORM_PART_FAILED', 'there is no seeder to copy images from');
   return seeder;
 }

@@ -1,26 +1,26 @@
 import type { Abortable } from '@quarry/runtime';
 import type { Stage } from '../contestant.ts';
-import { placeOf } from '../network/storm-network.ts';
-import { StormError } from '../storm-error.ts';
+import { placeOf } from '../network/test-network.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { peakRssMiBOf } from '../toolkit/process-usage.ts';
 import { runToEnd } from '../toolkit/processes.ts';
-import type { StormCluster } from './start-cluster.ts';
+import type { LoadTestCluster } from './start-cluster.ts';
 
 const SAMPLE_MS = 100;
 
 /**
  * Runs `quarry fetch` on a host, as an operator does. Resolves to the peak memory of that process in MiB, as far as it
  * was sampled before the process ended.
- * @throws StormError STORM_PART_FAILED
+ * @throws LoadTestError STORM_PART_FAILED
  */
 export async function runFetch(
   { network, clock }: Pick<Stage, 'network' | 'clock'>,
-  { nodes, bundle }: Pick<StormCluster, 'nodes' | 'bundle'>,
+  { nodes, bundle }: Pick<LoadTestCluster, 'nodes' | 'bundle'>,
   { host, id, file }: { readonly host: number; readonly id: string; readonly file: string },
   { signal }: Abortable,
 ): Promise<number> {
   const node = nodes[host];
-  if (!node) throw new StormError('STORM_PART_FAILED', `the node of host ${host} does not run`);
+  if (!node) throw new LoadTestError('STORM_PART_FAILED', `the node of host ${host} does not run`);
   let peakRssMiB = 0;
   let cancel = (): void => {};
   const sample = (pid: number): void => {

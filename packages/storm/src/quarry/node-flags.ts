@@ -1,5 +1,5 @@
 import type { Storm } from '@quarry/scenario';
-import { MAX_PROMPT_HOSTS } from '../network/storm-network.ts';
+import { MAX_PROMPT_HOSTS } from '../network/test-network.ts';
 import { glanceSeederWords } from './glance-seeder.ts';
 
 /** Address of the gateway on each host: Nova's `[glance] endpoint_override`. */

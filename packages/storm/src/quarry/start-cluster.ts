@@ -4,9 +4,9 @@ import { showStatus } from '@quarry/daemon';
 import type { DaemonStatus } from '@quarry/daemon';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Stage, WatchedProcess } from '../contestant.ts';
-import { placeOf } from '../network/storm-network.ts';
-import type { Place } from '../network/storm-network.ts';
-import { StormError } from '../storm-error.ts';
+import { placeOf } from '../network/test-network.ts';
+import type { Place } from '../network/test-network.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
 import { daemonEnvironment, daemonFlags, makeDaemonBundle, startDaemon } from '../toolkit/start-daemon.ts';
@@ -23,7 +23,7 @@ export interface ClusterDaemon extends RunningDaemon {
 }
 
 /** The daemons of a storm. */
-export interface StormCluster {
+export interface LoadTestCluster {
   /** By host; undefined if it was killed. */
   readonly nodes: (ClusterDaemon | undefined)[];
   readonly seeders: ClusterDaemon[];
@@ -52,9 +52,9 @@ const MEETING_POINTS = 2;
 /**
  * Starts seeders and a node on every host. Resolves when they know each other and the seeders have read their images.
  * The lifecycle of the stage stops them.
- * @throws StormError STORM_PART_FAILED
+ * @throws LoadTestError STORM_PART_FAILED
  */
-export async function startCluster(stage: Stage, options: ClusterOptions): Promise<StormCluster> {
+export async function startCluster(stage: Stage, options: ClusterOptions): Promise<LoadTestCluster> {
   const { storm, network, glance, directory, signal, note } = stage;
   const lies = new Map(
     storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [[fault.host, fault.lie] as const] : [])),
@@ -107,7 +107,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     const hosts = isSeederEnough ? [] : nodes.filter((node) => node !== undefined).slice(0, MEETING_POINTS);
     return [...seeders, ...hosts].map(({ address }) => address);
   };
-  const startNode: StormCluster['startNode'] = async (host, abortOptions) => {
+  const startNode: LoadTestCluster['startNode'] = async (host, abortOptions) => {
     const place = placeOf(network, host);
     const known = { bootstrap: bootstrap() };
     const node = await start(
@@ -168,7 +168,7 @@ function withHostName(name: string): readonly string[] {
 async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<void> {
   const { failures } = await seeder.report('images', options);
   if (Array.isArray(failures) && failures.length > 0)
-    throw new StormError('STORM_PART_FAILED', `${seeder.name} could not seed: ${JSON.stringify(failures)}`);
+    throw new LoadTestError('STORM_PART_FAILED', `${seeder.name} could not seed: ${JSON.stringify(failures)}`);
 }
 
 const POLLS_AT_ONCE = 4;
@@ -180,7 +180,7 @@ export function hasJoined({ members, uptimeMs }: Pick<DaemonStatus, 'members' | 
   return members >= daemons && uptimeMs >= SETTLED_AFTER_MS;
 }
 
-/** Resolves when all daemons have joined the cluster. @throws StormError STORM_PART_FAILED */
+/** Resolves when all daemons have joined the cluster. @throws LoadTestError STORM_PART_FAILED */
 async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Promise<void> {
   const { signal, note } = stage;
   const joined = new Set<RunningDaemon>();

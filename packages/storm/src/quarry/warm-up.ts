@@ -4,13 +4,13 @@ import { evictPacks, showStatus } from '@quarry/daemon';
 import type { Storm } from '@quarry/scenario';
 import type { Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, unshelveRequests, type NovaRequest } from '../glance/nova-requests.ts';
-import { MAX_PROMPT_HOSTS, type Place } from '../network/storm-network.ts';
+import { MAX_PROMPT_HOSTS, type Place } from '../network/test-network.ts';
 import { chunksOf, writeRuns } from '../source-images.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { Via } from './account-of.ts';
 import { runFetch } from './fetch-command.ts';
 import { gatewayUrl } from './node-flags.ts';
-import type { StormCluster } from './start-cluster.ts';
+import type { LoadTestCluster } from './start-cluster.ts';
 
 /** With many hosts each image would take ten minutes, and the result depends mostly on this machine anyway. */
 const imagesFor = ({ hosts }: Storm): number => (hosts.length > MAX_PROMPT_HOSTS ? 0 : 2);
@@ -28,14 +28,14 @@ function chunksFor({ images }: Storm): number {
   return Math.min(MAX_CHUNKS, Math.ceil(Math.max(...sizes) / 4));
 }
 
-/** Resolves to the ids of the images for `warmUp`. @throws StormError STORM_PART_FAILED */
+/** Resolves to the ids of the images for `warmUp`. @throws LoadTestError STORM_PART_FAILED */
 export async function uploadWarmUpImages(stage: Stage): Promise<readonly string[]> {
   const ids: string[] = [];
   while (ids.length < imagesFor(stage.storm)) ids.push(await uploadSmallImage(stage, ids.length));
   return ids;
 }
 
-/** Uploads the n-th small public image to Glance, and returns its id. @throws StormError STORM_PART_FAILED */
+/** Uploads the n-th small public image to Glance, and returns its id. @throws LoadTestError STORM_PART_FAILED */
 async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
   const { storm, network, glance, directory, signal } = stage;
   const file = join(directory, `warm-up-${image}.img`);
@@ -56,9 +56,9 @@ async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
  * daemon needs 3 s of CPU time to compile its code; 40 of them on two cores need a minute. The links have their limits
  * meanwhile, because the tracker remembers the speeds that it has measured.
  * Resolves when no host has chunks of these images.
- * @throws StormError STORM_PART_FAILED
+ * @throws LoadTestError STORM_PART_FAILED
  */
-export async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[], via: Via): Promise<void> {
+export async function warmUp(stage: Stage, cluster: LoadTestCluster, ids: readonly string[], via: Via): Promise<void> {
   const { network, glance, clock, signal } = stage;
   const options = { url: gatewayUrl, token: glance.token, file: '/dev/null' };
   await network.shape({ signal });

@@ -2,13 +2,13 @@ import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { Storm, StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, ProcessFault } from '../contestant.ts';
-import type { StormGlance } from '../glance/storm-glance.ts';
-import type { StormNetwork } from '../network/storm-network.ts';
+import type { LoadTestGlance } from '../glance/load-test-glance.ts';
+import type { TestNetwork } from '../network/test-network.ts';
 
 export interface PlayDeps {
   readonly clock: Clock;
-  readonly network: StormNetwork;
-  readonly glance: StormGlance;
+  readonly network: TestNetwork;
+  readonly glance: LoadTestGlance;
   readonly attempt: Attempt;
 }
 
@@ -164,7 +164,8 @@ function eventsOfFault(
   ];
   if (kind === 'slowLink')
     return until(fault.untilMs, (isOn) => network.setLinkFactor(fault.host, isOn ? fault.factor : 1, abortOptions));
-  if (kind === 'partition') return until(fault.untilMs, (isOn) => network.setCutOff(fault.hosts, isOn, abortOptions));
+  if (kind === 'partition')
+    return until(fault.untilMs, (isOn) => network.setPartitioned(fault.hosts, isOn, abortOptions));
   if (kind === 'originFails')
     return until(fault.untilMs, (isOn) => glance.setFailing(isOn ? fault.how : 'works', abortOptions));
   return [{ kind, atMs, run: () => inflict(fault) }];

@@ -1,16 +1,16 @@
 import { formatBytes } from '@quarry/runtime';
 import { describeShelved } from '@quarry/scenario';
-import type { ContestantResult, StormResult } from './storm-result.ts';
+import type { ContestantResult, LoadTestResult } from './load-test-result.ts';
 
 /** If less of the machine is idle, the processors may have been the limit instead of the network. */
 export const IDLE_LIMIT_PERCENT = 15;
 
-export function textReport(result: StormResult): string {
+export function textReport(result: LoadTestResult): string {
   return [...factLines(result), '', table(tableRows(result)), '', ...remarkLines(result)].join('\n').trimEnd();
 }
 
 /** What was played. */
-function factLines(result: StormResult): readonly string[] {
+function factLines(result: LoadTestResult): readonly string[] {
   const { count, smallest, largest } = result.imageBytes;
   const sizes = smallest === largest ? formatBytes(smallest) : `${formatBytes(smallest)} to ${formatBytes(largest)}`;
   return [
@@ -22,13 +22,13 @@ function factLines(result: StormResult): readonly string[] {
 }
 
 /** The headings, the simulator, and each contestant that ran. */
-function tableRows(result: StormResult): readonly (readonly string[])[] {
+function tableRows(result: LoadTestResult): readonly (readonly string[])[] {
   const ran = result.contestants.filter((contestant) => 'finished' in contestant);
   return [headings, simulatedRow(result), ...ran.map(row)];
 }
 
 /** The explanation of the result. Each line begins with the name of a contestant. */
-function remarkLines(result: StormResult): readonly string[] {
+function remarkLines(result: LoadTestResult): readonly string[] {
   const { contestants } = result;
   const ran = contestants.filter((contestant) => 'finished' in contestant);
   const skipped = contestants.filter((contestant) => 'whyNot' in contestant);
@@ -74,7 +74,7 @@ function row(contestant: ContestantResult): string[] {
   ];
 }
 
-function simulatedRow({ simulated, boundSeconds }: StormResult): string[] {
+function simulatedRow({ simulated, boundSeconds }: LoadTestResult): string[] {
   const { makespanSeconds, p50Seconds, p99Seconds, originBytes } = simulated;
   return [
     '(simulated)',
@@ -92,7 +92,7 @@ function ratioText(ratio: number): string {
 }
 
 /** Explains the figures of a contestant in the table. */
-function summary(contestant: ContestantResult, { boundSeconds, shelved }: StormResult): string[] {
+function summary(contestant: ContestantResult, { boundSeconds, shelved }: LoadTestResult): string[] {
   const { right, finished, expectedToFinish, originBytes, originPlainBytes, dayStoreBytes } = contestant;
   const wire = formatBytes(originBytes);
   const plain = formatBytes(originPlainBytes);

@@ -3,7 +3,7 @@ import { accessSync, closeSync, constants, openSync, readFileSync } from 'node:f
 import { delimiter, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { systemClock, unlessAborted, type Abortable } from '@quarry/runtime';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 import { usageOfTree } from './process-usage.ts';
 import type { Usage } from './process-usage.ts';
 import { within } from './timeouts.ts';
@@ -87,11 +87,11 @@ export function startProcess(
     if (signal?.aborted) throw signal.reason;
     const logged = logFile === undefined ? '' : readFileSync(logFile, 'utf8').slice(-LAST_CHARACTERS);
     const lastOutput = `${output}${logged}`.trim() || 'none';
-    throw new StormError('STORM_PART_FAILED', `${name} ${how}. Its last output:\n${lastOutput}`);
+    throw new LoadTestError('STORM_PART_FAILED', `${name} ${how}. Its last output:\n${lastOutput}`);
   });
   ended.catch(() => {}); // for callers that do not wait
   const fails = ended.then(() => {
-    throw new StormError('STORM_PART_FAILED', `${name} has ended`);
+    throw new LoadTestError('STORM_PART_FAILED', `${name} has ended`);
   });
   fails.catch(() => {}); // for callers that do not wait
   const end = async (by: 'SIGTERM' | 'SIGKILL'): Promise<void> => {
@@ -146,7 +146,7 @@ export interface RunProgramOptions {
 
 /**
  * Runs a command until it ends.
- * @throws StormError STORM_PART_FAILED with its output, unless its exit code is in `fine`; the signal's reason
+ * @throws LoadTestError STORM_PART_FAILED with its output, unless its exit code is in `fine`; the signal's reason
  */
 export function runToEnd(
   command: readonly string[],
@@ -169,7 +169,9 @@ export function runToEnd(
       if (code !== null && fine.includes(code)) return resolve({ stdout, stderr });
       const how = failure === undefined ? `ended with ${code ?? killedBy}` : `failed (${failure.message})`;
       const output = stderr.trim() || stdout.trim().slice(-2000) || 'no output';
-      reject(signal?.aborted ? signal.reason : new StormError('STORM_PART_FAILED', `${command[0]} ${how}: ${output}`));
+      reject(
+        signal?.aborted ? signal.reason : new LoadTestError('STORM_PART_FAILED', `${command[0]} ${how}: ${output}`),
+      );
     });
     if (child.pid !== undefined) onStart(child.pid);
   });

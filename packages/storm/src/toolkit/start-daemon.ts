@@ -27,7 +27,7 @@ const READY_WITHIN_MS = 120_000;
 
 /**
  * Runs a daemon, whose command must have `--json`, and resolves when it is ready.
- * @throws StormError STORM_PART_FAILED with its last output
+ * @throws LoadTestError STORM_PART_FAILED with its last output
  */
 export async function startDaemon(
   name: string,
@@ -86,7 +86,7 @@ const lies: readonly string[] = [
 /**
  * Bundles the daemon into `directory`, like `npm run bundle`, and returns the file to run. A liar lies after SIGUSR2;
  * the environment variable QUARRY_LIE says how.
- * @throws StormError STORM_PART_FAILED
+ * @throws LoadTestError STORM_PART_FAILED
  */
 export async function makeDaemonBundle(
   directory: string,

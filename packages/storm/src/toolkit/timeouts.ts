@@ -1,10 +1,10 @@
 import { systemClock } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { StormError } from '../storm-error.ts';
+import { LoadTestError } from '../load-test-error.ts';
 
 /**
  * Runs `work` with a signal that also aborts after `limitMs`.
- * @throws StormError STORM_PART_FAILED with `failure` if the time is over; the signal's reason; errors of `work`
+ * @throws LoadTestError STORM_PART_FAILED with `failure` if the time is over; the signal's reason; errors of `work`
  */
 export async function within<T>(
   limitMs: number,
@@ -14,7 +14,7 @@ export async function within<T>(
 ): Promise<T> {
   const late = new AbortController();
   const cancel = systemClock.after(limitMs, () =>
-    late.abort(new StormError('STORM_PART_FAILED', `${failure} within ${limitMs / 1000} s`)),
+    late.abort(new LoadTestError('STORM_PART_FAILED', `${failure} within ${limitMs / 1000} s`)),
   );
   try {
     return await work({ signal: AbortSignal.any([signal, late.signal]) });
@@ -27,7 +27,7 @@ export async function within<T>(
 
 /**
  * Calls `findProblem` every `everyMs` until it returns undefined.
- * @throws StormError STORM_PART_FAILED with the last problem after `limitMs`; the signal's reason
+ * @throws LoadTestError STORM_PART_FAILED with the last problem after `limitMs`; the signal's reason
  */
 export async function pollUntilSolved(
   { clock, signal }: Abortable & { readonly clock: Clock },
@@ -36,7 +36,7 @@ export async function pollUntilSolved(
 ): Promise<void> {
   const untilMs = clock.now() + limitMs;
   for (let problem = await findProblem(); problem !== undefined; problem = await findProblem()) {
-    if (clock.now() > untilMs) throw new StormError('STORM_PART_FAILED', problem);
+    if (clock.now() > untilMs) throw new LoadTestError('STORM_PART_FAILED', problem);
     await clock.sleep(everyMs, { signal });
   }
 }

@@ -2,11 +2,11 @@ import { readFile } from 'node:fs/promises';
 import { systemClock } from '@quarry/runtime';
 import { exitCodes } from '@quarry/scenario';
 import { expect, test } from 'vitest';
-import { otherContestants, stormCli } from '../../src/main.ts';
+import { otherContestants, loadTestCli } from '../../src/main.ts';
 
 async function storm(...words: string[]): Promise<{ code: number; out: string; err: string }> {
   let [out, err] = ['', ''];
-  const code = await stormCli(words, {
+  const code = await loadTestCli(words, {
     out: { write: (text) => (out += text) },
     err: { write: (text) => (err += text) },
     clock: systemClock,
@@ -39,8 +39,8 @@ test('--help and --list write to standard output', async () => {
   );
 });
 
-test('docs/simulator-and-storm.md has every contestant', async () => {
-  const page = await readFile(new URL('../../../../docs/simulator-and-storm.md', import.meta.url), 'utf8');
+test('docs/load-harness.md has every contestant', async () => {
+  const page = await readFile(new URL('../../../../docs/load-harness.md', import.meta.url), 'utf8');
   for (const name of ['quarry', ...otherContestants.map((contestant) => contestant.name)]) {
     expect(page).toContain(`\`${name}\``);
   }

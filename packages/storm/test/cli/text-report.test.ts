@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { textReport } from '../../src/run/reports.ts';
-import { isGood } from '../../src/run/storm-result.ts';
+import { isGood } from '../../src/run/load-test-result.ts';
 import { made, resultOf } from '../support/storm-results.ts';
 
 test('the table has the simulator, each contestant that ran, and why others did not run', () => {

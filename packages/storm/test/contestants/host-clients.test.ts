@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { createHostClients } from '../../src/contestants/host-clients.ts';
-import type { Place } from '../../src/network/storm-network.ts';
+import type { Place } from '../../src/network/test-network.ts';
 import { startProcess } from '../../src/toolkit/processes.ts';
 
 const places: readonly Place[] = ['a', 'b'].map((name) => ({ name, address: '127.0.0.1', prefix: [] }));

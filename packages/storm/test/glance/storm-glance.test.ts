@@ -7,9 +7,9 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { Stage } from '../../src/contestant.ts';
 import { curlArguments, deleteRequest, unshelveRequests } from '../../src/glance/nova-requests.ts';
 import type { NovaRequest } from '../../src/glance/nova-requests.ts';
-import { startStormGlance } from '../../src/glance/storm-glance.ts';
-import type { StormGlance } from '../../src/glance/storm-glance.ts';
-import { createStormNetwork } from '../../src/network/storm-network.ts';
+import { startLoadTestGlance } from '../../src/glance/load-test-glance.ts';
+import type { LoadTestGlance } from '../../src/glance/load-test-glance.ts';
+import { createTestNetwork } from '../../src/network/test-network.ts';
 import { runToEnd } from '../../src/toolkit/processes.ts';
 import { describeWithNetwork } from '../network/describe-with-network.ts';
 import { smallStorm } from '../support/small-storm.ts';
@@ -20,7 +20,7 @@ describeWithNetwork('the Glance of a storm', () => {
   const bytes = [100_000, 200_000].map((size) => Uint8Array.from({ length: size }, (_, i) => (i * size) % 249));
   let directory: string;
   let stage: Omit<Stage, 'glance'>;
-  let glance: StormGlance;
+  let glance: LoadTestGlance;
 
   beforeAll(async () => {
     directory = await mkdtemp(join(tmpdir(), 'quarry-sg-'));
@@ -28,7 +28,7 @@ describeWithNetwork('the Glance of a storm', () => {
     const [image] = small.images;
     if (!image) throw new Error('no image');
     const storm = { ...small, images: [image, { ...image, name: 'late' }], shelves: [{ host: 1, image: 1, atMs: 0 }] };
-    const network = await createStormNetwork({ clock: systemClock, lifecycle }, { storm, signal: options.signal });
+    const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal: options.signal });
     const files = await Promise.all(
       bytes.map(async (data, index) => {
         const path = join(directory, `${index}.img`);
@@ -40,7 +40,7 @@ describeWithNetwork('the Glance of a storm', () => {
     const images = { files, countWrongBytes: async () => 0 };
     const tools = { clock: systemClock, note: () => {}, progress: () => {} };
     stage = { ...tools, ...options, storm, network, images, directory, lifecycle };
-    glance = await startStormGlance(stage);
+    glance = await startLoadTestGlance(stage);
   });
   afterAll(async () => {
     await lifecycle.close();
@@ -85,7 +85,7 @@ describeWithNetwork('the Glance of a storm', () => {
   });
 
   test('reports why Glance does not start', async () => {
-    const other = await startStormGlance({
+    const other = await startLoadTestGlance({
       ...stage,
       network: { ...stage.network, origin: { ...stage.network.origin, address: '10.255.255.254' } },
     }).catch((error: unknown) => error);

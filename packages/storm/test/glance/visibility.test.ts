@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { visibilities } from '../../src/glance/storm-glance.ts';
+import { visibilities } from '../../src/glance/load-test-glance.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
 const image = (...packs: readonly number[]) => ({

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { mkdtemp, open, readFile, rm, stat, truncate } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { chooseCutter, fixed64k } from '@quarry/content';
+import { chooseChunker, fixed64k } from '@quarry/content';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { makeSourceImages } from '../../src/source-images.ts';
@@ -39,7 +39,7 @@ test('have the stated size and hash, and are cut as raw disks', async () => {
     const bytes = await bytesOf(i);
     expect(bytes.length).toBe(sizeBytes);
     expect(createHash('sha512').update(bytes).digest('hex')).toBe(sha512);
-    expect(chooseCutter(bytes, bytes.length)).toEqual(fixed64k);
+    expect(chooseChunker(bytes, bytes.length)).toEqual(fixed64k);
   }
 });
 

@@ -12,8 +12,8 @@ const unshelve: UnshelveResult = {
   imageBytes: 100,
   foretoldBytes: 0,
   unready: undefined,
-  eveningBytes: 0,
-  morningBytes: 0,
+  shelveBytes: 0,
+  unshelveBytes: 0,
 };
 const goodDay = { events: [], shelves: 1, unshelves: [unshelve], storeBytes: 0, aloneBytes: 100, cpuSeconds: 1 };
 const nothing = { leftBytes: 0, files: [], sharedBytes: 0, livingBytes: 1 };
@@ -24,7 +24,7 @@ function monthWith(changedDay: number, change: Partial<DayResult>, atEnd = nothi
     ...goodDay,
     day: index + 1,
     cacheParts: {},
-    isCutShort: false,
+    isTruncated: false,
     seconds: 1,
     ...(index + 1 === changedDay && change),
   }));
@@ -37,9 +37,9 @@ const withUnshelve = (change: Partial<UnshelveResult>) => ({ unshelves: [{ ...un
 test.each([
   ['disks that are right', monthWith(2, withUnshelve({ isRight: false }))],
   ['prepared disk', monthWith(2, withUnshelve({ isPrepared: false }))],
-  ['for them', monthWith(2, withUnshelve({ eveningBytes: 29 }))],
+  ['for them', monthWith(2, withUnshelve({ shelveBytes: 29 }))],
   ['worst day', monthWith(2, { storeBytes: 100 })],
-  ['forecast', monthWith(2, withUnshelve({ isOfLastNight: false, morningBytes: 141 }))],
+  ['forecast', monthWith(2, withUnshelve({ isOfLastNight: false, unshelveBytes: 141 }))],
   ['private bytes', monthWith(2, {}, { ...nothing, leftBytes: 1 })],
   ['private bytes', monthWith(2, {}, { ...nothing, livingBytes: 0 })],
   ['CPU time', monthWith(15, { cpuSeconds: 3.2 })],

@@ -1,8 +1,8 @@
 import { describeIf } from '../../../../test/setup/describe-with.ts';
-import { whyNoStormNetwork } from '../../src/network/namespaces.ts';
+import { whyNoTestNetwork } from '../../src/network/namespaces.ts';
 
 /** A suite that makes network namespaces. */
 export function describeWithNetwork(title: string, suite: () => void): void {
-  const isPossible = whyNoStormNetwork() === undefined;
+  const isPossible = whyNoTestNetwork() === undefined;
   describeIf(isPossible ? [] : ['root and network namespaces'], title, suite);
 }

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expect, it, vi } from 'vitest';
 import { harnessPrefix, removeStaleNetworks, stalePrefixes } from '../../src/network/namespaces.ts';
-import { createStormNetwork } from '../../src/network/storm-network.ts';
+import { createTestNetwork } from '../../src/network/test-network.ts';
 import { onSite } from '../../src/site.ts';
 import { smallStorm } from '../support/small-storm.ts';
 import { describeWithNetwork } from './describe-with-network.ts';
@@ -37,7 +37,7 @@ describeWithNetwork('cleaning up', () => {
     const notes: string[] = [];
     try {
       const deps = { clock: systemClock, lifecycle, note: (line: string) => void notes.push(line) };
-      const network = await createStormNetwork(deps, { storm, signal: lifecycle.signal });
+      const network = await createTestNetwork(deps, { storm, signal: lifecycle.signal });
       expect(network.hosts).toHaveLength(3);
       expect(notes.join()).toContain(`cannot remove the network namespaces ${stuck}`);
     } finally {
@@ -60,7 +60,7 @@ describeWithNetwork('cleaning up', () => {
 
   it('removes everything when it closes', async () => {
     const lifecycle = createLifecycle();
-    const network = await createStormNetwork({ clock: systemClock, lifecycle }, { storm, signal: lifecycle.signal });
+    const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal: lifecycle.signal });
     const [command = '', ...prefix] = network.origin.prefix;
     const forgotten = spawn(command, [...prefix, 'sh', '-c', 'echo here; exec sleep 1000'], { stdio: 'pipe' });
     const ended = once(forgotten, 'close');
@@ -76,7 +76,7 @@ describeWithNetwork('cleaning up', () => {
       const lifecycle = createLifecycle();
       const giveUp = new AbortController();
       const large = stormOf({ zones: [301], mbit: 20, originMbit: 20 });
-      const making = createStormNetwork({ clock: systemClock, lifecycle }, { storm: large, signal: giveUp.signal });
+      const making = createTestNetwork({ clock: systemClock, lifecycle }, { storm: large, signal: giveUp.signal });
       const outcome = making.then(
         () => 'made',
         (error: unknown) => error,

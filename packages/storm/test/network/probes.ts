@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import type { ChildProcessByStdio } from 'node:child_process';
 import { once } from 'node:events';
 import type { Readable } from 'node:stream';
-import type { Place } from '../../src/network/storm-network.ts';
+import type { Place } from '../../src/network/test-network.ts';
 
 /** Runs a line of JavaScript in a place. Its arguments start at `process.argv[1]`. */
 export function startScript(

@@ -1,12 +1,12 @@
 /** A harness that a test kills: creates a network, starts processes in it, prints their ids, and waits. */
 import { spawn } from 'node:child_process';
 import { createLifecycle, systemClock } from '@quarry/runtime';
-import { createStormNetwork } from '../../src/network/storm-network.ts';
+import { createTestNetwork } from '../../src/network/test-network.ts';
 import { stormOf } from './storm-of.ts';
 
 const lifecycle = createLifecycle();
 const storm = stormOf({ zones: [2], mbit: 20, originMbit: 20 });
-const network = await createStormNetwork({ clock: systemClock, lifecycle }, { storm, signal: lifecycle.signal });
+const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal: lifecycle.signal });
 const [command = '', ...prefix] = network.hosts[0]?.prefix ?? [];
 const own = spawn(command, [...prefix, 'sleep', '1000'], { stdio: 'ignore' });
 // The grandchild does not get a signal when the harness dies.

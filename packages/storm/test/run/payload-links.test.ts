@@ -1,6 +1,6 @@
 import { boundOf } from '@quarry/scenario';
 import { expect, test } from 'vitest';
-import { onPayloadLinks } from '../../src/run/run-storm.ts';
+import { onPayloadLinks } from '../../src/run/run-load-test.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
 test('links that carry only payload are slower by the share of headers in a frame', () => {

@@ -47,7 +47,8 @@ async function play(
   };
   const network = {
     setLinkFactor: async (host: number, factor: number) => notify(`link ${host} x ${factor}`),
-    setCutOff: async (hosts: readonly number[], isCutOff: boolean) => notify(`cut ${hosts.length} ${isCutOff}`),
+    setPartitioned: async (hosts: readonly number[], isPartitioned: boolean) =>
+      notify(`cut ${hosts.length} ${isPartitioned}`),
   };
   const glance = {
     id: (image: number) => (known ? 'id' : ids.get(image)),

@@ -1,4 +1,4 @@
-import type { UnshelveResult } from '../../src/run/storm-result.ts';
+import type { UnshelveResult } from '../../src/run/load-test-result.ts';
 import type { Recording } from '../../src/watch/watch-storm.ts';
 
 /** One unshelve on each of the hosts `h0`, `h1`, … with these durations. */

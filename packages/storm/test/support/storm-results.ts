@@ -1,4 +1,4 @@
-import type { ContestantResult, StormResult } from '../../src/run/storm-result.ts';
+import type { ContestantResult, LoadTestResult } from '../../src/run/load-test-result.ts';
 
 export function made(more: Partial<ContestantResult> = {}): ContestantResult {
   return {
@@ -28,7 +28,7 @@ export function made(more: Partial<ContestantResult> = {}): ContestantResult {
   };
 }
 
-export function resultOf(...contestants: StormResult['contestants']): StormResult {
+export function resultOf(...contestants: LoadTestResult['contestants']): LoadTestResult {
   return {
     scenario: 'same-image',
     about: 'Every host unshelves the same image at once.',

@@ -18,8 +18,8 @@ export type DataProblem = (typeof dataProblems)[number];
  * Why a running node only passes Nova's requests on to Glance: its gateway does not serve Nova, or its cache disk fails.
  * The order is part of the protocol.
  */
-const passingReasons = ['gateway', 'cache'] as const;
-export type PassingReason = (typeof passingReasons)[number];
+const passthroughReasons = ['gateway', 'cache'] as const;
+export type PassthroughReason = (typeof passthroughReasons)[number];
 
 /** A host, as it describes itself. The tracker takes `peer`, `role`, `host` and `zone` from its certificate. */
 export interface Member {
@@ -39,7 +39,7 @@ export interface Member {
   /** The result of the host's last probes, for operators. */
   readonly dataProblem?: DataProblem | undefined;
   /** For operators. An older host does not send it, and drops it as the tracker. */
-  readonly passingReason?: PassingReason | undefined;
+  readonly passthroughReason?: PassthroughReason | undefined;
 }
 
 /** A certificate in the list of hosts. */
@@ -88,5 +88,5 @@ export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   dataAddresses: [7, pb.repeated(pb.text(255), 4)],
   clockAheadMs: [9, { ...signed, proto: 'sint64' }],
   dataProblem: [12, noneOrOneOf(dataProblems)],
-  passingReason: [13, noneOrOneOf(passingReasons)],
+  passthroughReason: [13, noneOrOneOf(passthroughReasons)],
 });

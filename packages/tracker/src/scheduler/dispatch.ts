@@ -20,18 +20,18 @@ function countUrgentStreams({ receiving, urgentNeeds }: Host): number {
 
 /** Gives a source to the urgent needs of a host that have none. Returns false if one of them found no source. */
 export function dispatchUrgent(table: StreamTable, host: Host, isSettling: boolean, nowMs: number): boolean {
-  let room = Math.min(URGENT_STREAMS - countUrgentStreams(host), STREAMS + URGENT_STREAMS - host.receiving.size);
+  let space = Math.min(URGENT_STREAMS - countUrgentStreams(host), STREAMS + URGENT_STREAMS - host.receiving.size);
   let searches = MAX_URGENT_SEARCHES;
   let isServed = true;
   for (const need of host.urgentNeeds) {
     const isNew = need.stream === undefined;
-    if (searches === 0 || (isNew ? room <= 0 : !need.stream?.isBroken)) continue;
+    if (searches === 0 || (isNew ? space <= 0 : !need.stream?.isBroken)) continue;
     const source = urgentSource(need, isSettling ? undefined : table.origin);
     searches -= 1;
     isServed &&= source !== undefined;
     if (source === undefined) continue;
     start(table, { need, source }, nowMs);
-    if (isNew) room -= 1;
+    if (isNew) space -= 1;
   }
   return isServed;
 }
@@ -63,9 +63,9 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
     // A host that passes little on takes less, so that the links of the others are enough for them.
     const maxStreams = host.isSetAside ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
     const streams = host.receiving.size - Math.min(URGENT_STREAMS, countUrgentStreams(host));
-    const hasRoom = host.queue.length > 0 && streams < maxStreams;
-    const choice = hasRoom ? choose(host, origin) : undefined;
-    setMembership(blocked, host, lacksUrgentSource || (hasRoom && choice === undefined));
+    const hasSpace = host.queue.length > 0 && streams < maxStreams;
+    const choice = hasSpace ? choose(host, origin) : undefined;
+    setMembership(blocked, host, lacksUrgentSource || (hasSpace && choice === undefined));
     if (choice === undefined) return;
     start(table, choice, nowMs);
     changed.add(host);

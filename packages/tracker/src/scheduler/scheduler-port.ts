@@ -36,10 +36,10 @@ export interface Scheduler {
    * nodes count whose streams this tracker has seen to end well, and that it has not set aside.
    */
   atRisk(seeder: PeerId, minHolders: number): { readonly segments: number; readonly needers: readonly PeerId[] };
-  figures(): SchedulerFigures;
+  stats(): SchedulerStats;
 }
 
-export interface SchedulerFigures {
+export interface SchedulerStats {
   readonly streams: number;
   /** Needs that have no stream. */
   readonly waitingSegments: number;

@@ -111,7 +111,7 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
       }
     },
     atRisk: (seeder, minHolders) => atRisk([...hosts.values()], hosts.get(seeder), minHolders),
-    figures() {
+    stats() {
       let streams = 0;
       let waitingSegments = 0;
       for (const { receiving, queue, backlog } of hosts.values()) {

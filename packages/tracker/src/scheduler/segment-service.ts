@@ -12,7 +12,7 @@ import {
   holdingsAnswer,
   holdingsQuery,
 } from '../segments/query-messages.ts';
-import type { SchedulerFigures } from './scheduler-port.ts';
+import type { SchedulerStats } from './scheduler-port.ts';
 import { segmentChannel } from '../segments/segment-messages.ts';
 import type { PackHolding, SegmentNotice, SegmentUpdate } from '../segments/segment-messages.ts';
 
@@ -22,7 +22,7 @@ type Answerer = (request: { readonly peer: PeerId; readonly bytes: Uint8Array })
 
 export interface SegmentService {
   /** All zero unless hosts use the tracker of this host. */
-  figures(): SchedulerFigures;
+  stats(): SchedulerStats;
 }
 
 /** The tracker's half of the segment service: it connects the scheduler to the sessions. */
@@ -66,7 +66,7 @@ export function serveSegments(
       },
       leave: ({ peer }: Session) => scheduler.leave(peer, clock.now()),
       tick: (nowMs: number) => send(scheduler.decide(nowMs, { isSettling: context.isSettling() })),
-      figures: () => scheduler.figures(),
+      stats: () => scheduler.stats(),
     };
   });
 }

@@ -14,7 +14,7 @@ export function fromSoleHolder(host: Host): Choice | undefined {
   const work = new Map<Host, { readonly need: Need; readonly source: Host; bytes: number }>();
   for (const need of host.queue) {
     const source = soleHolderOf(need);
-    if (source === undefined || !hasRoom(source)) continue;
+    if (source === undefined || !hasSpace(source)) continue;
     const entry = work.get(source) ?? { need, source, bytes: 0 };
     entry.bytes += need.bytes * need.share;
     work.set(source, entry);
@@ -23,7 +23,7 @@ export function fromSoleHolder(host: Host): Choice | undefined {
 }
 
 /** Relays take each slot as soon as it is free. So a node sends one such segment also above its slots. */
-function hasRoom(source: Host): boolean {
+function hasSpace(source: Host): boolean {
   return isFree(source) || (source.usedSlots === source.slots && countSole(source.sending) === 0);
 }
 

@@ -94,9 +94,9 @@ export class StreamTable {
     const { pack, segments } = wanted;
     const before = [...(this.packs.get(pack)?.segments.values() ?? [])].flatMap((each) => host.needs.get(each) ?? []);
     const isActive = before.length > 0;
-    const hasRoom = host.needs.size < MAX_ACTIVE_NEEDS + MAX_SEGMENTS_PER_PACK;
+    const hasSpace = host.needs.size < MAX_ACTIVE_NEEDS + MAX_SEGMENTS_PER_PACK;
     const isUrgent = wanted.urgent.length > 0 && host.needs.size < MAX_NEEDS_WITH_URGENT;
-    if ((isActive && hasRoom) || isUrgent) this.#activate(host, wanted);
+    if ((isActive && hasSpace) || isUrgent) this.#activate(host, wanted);
     else if (segments.length === 0) host.backlog.delete(pack);
     else if (host.isRoot || host.backlog.size < NODE_PACKS.needed || host.backlog.has(pack))
       host.backlog.set(pack, wanted);

@@ -21,7 +21,7 @@ export interface FetcherDeps {
 export interface Fetcher extends Pick<Swarm, 'fetch'> {
   /** The running streams, as if they were aborted now. */
   runningStreams(): readonly StreamEvent[];
-  figures(): FetcherFigures;
+  stats(): FetcherStats;
   /**
    * Asks the tracker which segments of these packs each host has. The sets contain the chunks of whole segments.
    * `partial` lists the packs of which the host has further chunks. Rejects like `Network.call`.
@@ -41,7 +41,7 @@ export interface Fetcher extends Pick<Swarm, 'fetch'> {
   close(): Promise<void>;
 }
 
-export interface FetcherFigures {
+export interface FetcherStats {
   readonly fetches: number;
   readonly streams: number;
   /** Needed segments that have no stream, and those of them that no host has. */

@@ -2,7 +2,7 @@
 import type { FetchReport, PackId, PackWant } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { FetchTable } from './fetch-table.ts';
-import type { Fetcher, FetcherDeps, FetcherFigures, StreamEvent } from './fetcher-port.ts';
+import type { Fetcher, FetcherDeps, FetcherStats, StreamEvent } from './fetcher-port.ts';
 import { Receiving } from './receiving.ts';
 import { createReporter } from './reporter.ts';
 import type { Reporter } from './reporter.ts';
@@ -19,7 +19,7 @@ export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: n
     ...createSegmentQueries(deps),
     fetch: (wants, fetchOptions = {}) => fetcher.fetch(wants, fetchOptions),
     runningStreams: () => fetcher.runningStreams(),
-    figures: () => fetcher.figures(),
+    stats: () => fetcher.stats(),
     close: () => fetcher.close(),
   };
 }
@@ -96,7 +96,7 @@ class SegmentFetcher {
     });
   }
 
-  figures(): FetcherFigures {
+  stats(): FetcherStats {
     const { planner, streams, bytesBySource, corruptStreams } = this.#receiving;
     const packs = new Set([...this.#fetches.all].flatMap((fetch) => [...fetch.packs.keys()]));
     const waiting = [...packs].flatMap((pack) =>
@@ -172,8 +172,8 @@ class SegmentFetcher {
     const nowMs = this.#deps.clock.now();
     for (const fetch of this.#fetches.all) {
       fetch.movedAtMs = nowMs;
-      if (!isTrusted) fetch.believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS;
-      if (isTrusted || nowMs < (fetch.believesUntilMs ?? 0)) fetch.options.onSpread?.();
+      if (!isTrusted) fetch.trustsUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS;
+      if (isTrusted || nowMs < (fetch.trustsUntilMs ?? 0)) fetch.options.onSpread?.();
     }
   }
 

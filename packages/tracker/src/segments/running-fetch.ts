@@ -39,7 +39,7 @@ export class RunningFetch {
   /** The last error of the origin, and when the origin may be used again. */
   originFailure: { readonly error: unknown; readonly untilMs: number } | undefined;
   /** See `UNTRUSTED_SPREAD_MS`. */
-  believesUntilMs: number | undefined;
+  trustsUntilMs: number | undefined;
   /** The missing chunks arrive in memory, and go to `onUncached`. */
   readonly isUncached: boolean;
   hasFailed = false;

@@ -1,6 +1,6 @@
 // Real trackers, schedulers and fetchers on a virtual clock. Links have speeds and no priorities. Chunks have no bytes.
 import { addChunk, addRun, chunksOf, copyChunkSet, createChunkSet, createPackDescriptor } from '@quarry/content';
-import { fullChunkSet, hasChunk, publicDomain } from '@quarry/content';
+import { fullChunkSet, hasChunk, publicScope } from '@quarry/content';
 import type { PackDescriptor, PackCache, PackWant, PeerId, SegmentRequest, SegmentResult } from '@quarry/content';
 import type { SegmentStream, Swarm } from '@quarry/content';
 import { createRateLimit, createSeededRandom, silentLogger } from '@quarry/runtime';
@@ -21,7 +21,7 @@ const REQUEST_MS = 1;
 const SLOW_SLICE_BYTES = 16_384;
 
 export const descriptor: PackDescriptor = createPackDescriptor({
-  domain: publicDomain,
+  dedupScope: publicScope,
   digests: createSeededRandom(1).bytes(32 * CHUNKS),
   lengths: Array.from({ length: CHUNKS }, () => CHUNK_BYTES),
 });
@@ -237,7 +237,7 @@ export async function startLinkCluster(
     await work;
     return endedAtMs - beganAtMs;
   };
-  const setAside = () => seeder.service.figures().setAside;
+  const setAside = () => seeder.service.stats().setAside;
   return { clock, seeder: seeder.host, nodes, host: nodes[0] as LinkHost, setAside, time };
 }
 

@@ -325,7 +325,7 @@ test('any fetches of any hosts end, whichever of them are aborted, and nothing s
       });
       expect(await time(Promise.all(fetches))).toBeLessThan(8000);
       await clock.advance(3000);
-      for (const { fetcher, arriving } of nodes) expect([fetcher.figures().streams, arriving.size]).toEqual([0, 0]);
+      for (const { fetcher, arriving } of nodes) expect([fetcher.stats().streams, arriving.size]).toEqual([0, 0]);
       expect(setAside()).toEqual([]);
     }),
     { numRuns: 12, endOnFailure: true },

@@ -125,7 +125,7 @@ export class ModelCluster {
     for (const [peer, notice] of this.scheduler.decide(this.nowMs, { isSettling: false }))
       this.hosts.get(peer)?.inbox.push(notice);
     if (this.nowMs % REPORT_MS === 0)
-      for (const { peer } of this.scheduler.figures().setAside) this.everSetAside.add(peer);
+      for (const { peer } of this.scheduler.stats().setAside) this.everSetAside.add(peer);
     this.nowMs += STEP_MS;
     const running = [...this.hosts.values()].filter((host) => host.isFrozen?.(this.nowMs) !== true);
     for (const host of running) for (const notice of host.inbox.splice(0)) this.#handle(host, notice);

@@ -155,7 +155,7 @@ describe('an honest cluster', () => {
     const before = hosts.map(({ streams }) => [...streams.values()]);
     cluster.replaceTracker();
     for (const host of [...cluster.hosts.values()].reverse()) cluster.connect(host);
-    expect(cluster.scheduler.figures().streams).toBe(before.flat().length);
+    expect(cluster.scheduler.stats().streams).toBe(before.flat().length);
     cluster.run(hosts);
     expect(cluster.assignments).toBe(12 * image.length);
     expect(copies()).toBeCloseTo(1);
@@ -327,7 +327,7 @@ describe('a liar', () => {
 
   it('stays set aside when it connects again, but not for ever', () => {
     const { cluster, hosts, others } = storm(6, [{ has: image, up: 0 }]);
-    const setAside = () => cluster.scheduler.figures().setAside.map(({ peer }) => peer);
+    const setAside = () => cluster.scheduler.stats().setAside.map(({ peer }) => peer);
     cluster.run(hosts);
     for (const liar of others) cluster.connect(liar);
     expect(setAside()).toEqual(others.map(({ peer }) => peer));

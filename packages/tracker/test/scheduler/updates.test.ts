@@ -155,7 +155,7 @@ describe('reports that cross a notice', () => {
     send('a', { progress: [{ ...from('b'), isWhole: true, permille: 10 }] });
     end('a', 'b', 'failed');
     expect(decide()).toEqual([]);
-    expect(scheduler.figures()).toMatchObject({ streams: 1, waitingSegments: 0 });
+    expect(scheduler.stats()).toMatchObject({ streams: 1, waitingSegments: 0 });
   });
 
   it('do not revive a cancelled stream', () => {
@@ -166,7 +166,7 @@ describe('reports that cross a notice', () => {
     hold('b', []);
     expect(decide()).toContain('a stops 0');
     send('a', { progress: [{ ...from('b'), isWhole: true, permille: 10 }] });
-    expect(scheduler.figures()).toMatchObject({ streams: 0, waitingSegments: 1 });
+    expect(scheduler.stats()).toMatchObject({ streams: 0, waitingSegments: 1 });
   });
 
   it('cannot leave a host waiting for a stream that it does not run', () => {
@@ -204,7 +204,7 @@ it('sets a source aside when two hosts have received wrong bytes, but never a se
       decide();
       end(name, source, 'corrupt');
       send(name, { needs: [needOf([])] });
-      return scheduler.figures().setAside.length;
+      return scheduler.stats().setAside.length;
     });
     expect(counts).toEqual([0, source === 'liar' ? 1 : 0]);
   }
@@ -333,7 +333,7 @@ describe('any sequence of updates', () => {
       decide();
       for (const name of names) send(name, { ended: running(name).map((each) => ({ ...each, outcome: 'whole' })) });
     }
-    expect(scheduler.figures()).toMatchObject({ streams: 0, waitingSegments: 0 });
+    expect(scheduler.stats()).toMatchObject({ streams: 0, waitingSegments: 0 });
 
     send('a', { needs: [needOf(range(8, 10), { pack: pick(packs) })] });
     decide();

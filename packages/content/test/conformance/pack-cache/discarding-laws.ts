@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { countChunks } from '../../../src/chunk-set.ts';
-import { publicDomain } from '../../../src/ids.ts';
+import { publicScope } from '../../../src/ids.ts';
 import type { PackId } from '../../../src/ids.ts';
 import type { PackCache } from '../../../src/ports/pack-cache.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
@@ -8,7 +8,7 @@ import type { SamplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode, knownIds } from './subject.ts';
 import type { Laws, PackCacheHarness } from './subject.ts';
 
-const domains = [publicDomain];
+const scopes = [publicScope];
 
 export function discardingLaws({ open }: Laws): void {
   test('a discarded pack is forgotten with its bytes, others are not, and listeners hear of it once', async () => {
@@ -99,7 +99,7 @@ export function discardingLaws({ open }: Laws): void {
     expect(knownIds(cache)).toEqual([id]);
     await cache.writePiece(pack.piece(1));
     expectBytes(await cache.readChunks(id, 0, 8), pack.run(0, 8));
-    expect(await cache.findChunks(digestsOf(pack, [2]), { domains })).toEqual([{ pack: id, chunk: 2 }]);
+    expect(await cache.findChunks(digestsOf(pack, [2]), { scopes })).toEqual([{ pack: id, chunk: 2 }]);
     expect(await cache.evict(0)).toMatchObject({ evictedPacks: 1 });
   });
 }
@@ -120,7 +120,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCach
       await expectCode(cache.readChunks(id, 0, 1), 'CACHE_CHUNK_ABSENT');
       await cache.writePiece(pack.piece(1));
       expectBytes(await cache.readChunks(id, 4, 4), pack.run(4, 4));
-      expect(await cache.findChunks(digestsOf(pack, [0, 5]), { domains })).toEqual([undefined, { pack: id, chunk: 5 }]);
+      expect(await cache.findChunks(digestsOf(pack, [0, 5]), { scopes })).toEqual([undefined, { pack: id, chunk: 5 }]);
     }
   });
 
@@ -182,7 +182,7 @@ async function expectForgotten(cache: PackCache, pack: SamplePack): Promise<void
   const { id } = pack.descriptor;
   expect(knownIds(cache)).not.toContain(id);
   expect(cache.present(id)).toBeUndefined();
-  expect(await cache.findChunks(digestsOf(pack, [0]), { domains, allowAbsent: true })).toEqual([undefined]);
+  expect(await cache.findChunks(digestsOf(pack, [0]), { scopes, allowAbsent: true })).toEqual([undefined]);
   await expectCode(cache.writePiece(pack.piece(0)), 'CACHE_PACK_UNKNOWN');
 }
 

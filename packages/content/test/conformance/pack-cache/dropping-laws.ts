@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { addChunk, chunksOf, createChunkSet, fullChunkSet } from '../../../src/chunk-set.ts';
 import type { ChunkSet } from '../../../src/chunk-set.ts';
-import { publicDomain } from '../../../src/ids.ts';
+import { publicScope } from '../../../src/ids.ts';
 import type { VerifyProgress } from '../../../src/ports/pack-cache.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode } from './subject.ts';
@@ -17,7 +17,7 @@ export function droppingLaws({ open, subject }: Laws, { capabilities }: PackCach
     expect(cache.usage().presentBytes).toBe(pack.bytes.length - pack.chunk(1).length - pack.chunk(4).length);
     await expectCode(cache.readChunks(id, 0, 2), 'CACHE_CHUNK_ABSENT');
     expectBytes(await cache.readChunks(id, 5, 6), pack.run(5, 6));
-    expect(await cache.findChunks(digestsOf(pack, [1]), { domains: [publicDomain] })).toEqual([undefined]);
+    expect(await cache.findChunks(digestsOf(pack, [1]), { scopes: [publicScope] })).toEqual([undefined]);
     await cache.writePiece(pack.piece(0));
     await cache.writePiece(pack.piece(1, 0b0001));
     expectBytes(await cache.readChunks(id, 0, 11), pack.bytes);

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
-import { domain, publicDomain } from '../../../src/ids.ts';
+import { dedupScope, publicScope } from '../../../src/ids.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
 import { addWhole } from './subject.ts';
 import type { Laws } from './subject.ts';
 
-const red = domain('project:red');
-const blue = domain('project:blue');
+const red = dedupScope('project:red');
+const blue = dedupScope('project:blue');
 
 export function findingLaws({ open }: Laws): void {
   test('each digest is answered in its place, unknown ones with undefined', async () => {
@@ -13,7 +13,7 @@ export function findingLaws({ open }: Laws): void {
     const pack = await addWhole(cache, { seed: 1 });
     const stranger = samplePack({ seed: 2 });
     const requested = Buffer.concat([digestsOf(pack, [7]), digestsOf(stranger, [0]), digestsOf(pack, [0, 7])]);
-    expect(await cache.findChunks(requested, { domains: [publicDomain] })).toEqual([
+    expect(await cache.findChunks(requested, { scopes: [publicScope] })).toEqual([
       { pack: pack.descriptor.id, chunk: 7 },
       undefined,
       { pack: pack.descriptor.id, chunk: 0 },
@@ -24,14 +24,14 @@ export function findingLaws({ open }: Laws): void {
   test('thousands of digests are answered in one call', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1, chunkCount: 3000, chunkBytes: (chunk) => 20 + (chunk % 3) });
-    const found = await cache.findChunks(pack.descriptor.digests, { domains: [publicDomain] });
+    const found = await cache.findChunks(pack.descriptor.digests, { scopes: [publicScope] });
     expect(found).toEqual(Array.from({ length: 3000 }, (_, chunk) => ({ pack: pack.descriptor.id, chunk })));
   });
 
   test('no digest at all finds nothing, half a digest is a mistake of the caller', async () => {
     const cache = await open();
-    expect(await cache.findChunks(new Uint8Array(0), { domains: [publicDomain] })).toEqual([]);
-    await expect(cache.findChunks(new Uint8Array(33), { domains: [publicDomain] })).rejects.toThrow(TypeError);
+    expect(await cache.findChunks(new Uint8Array(0), { scopes: [publicScope] })).toEqual([]);
+    await expect(cache.findChunks(new Uint8Array(33), { scopes: [publicScope] })).rejects.toThrow(TypeError);
   });
 
   test('a known but absent chunk is found only with allowAbsent', async () => {
@@ -39,25 +39,23 @@ export function findingLaws({ open }: Laws): void {
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
     const requested = digestsOf(pack, [2]);
-    expect(await cache.findChunks(requested, { domains: [publicDomain] })).toEqual([undefined]);
-    expect(await cache.findChunks(requested, { domains: [publicDomain], allowAbsent: true })).toEqual([
+    expect(await cache.findChunks(requested, { scopes: [publicScope] })).toEqual([undefined]);
+    expect(await cache.findChunks(requested, { scopes: [publicScope], allowAbsent: true })).toEqual([
       { pack: pack.descriptor.id, chunk: 2 },
     ]);
     await cache.writePiece(pack.piece(0, 0b0100));
-    expect(await cache.findChunks(requested, { domains: [publicDomain] })).toEqual([
+    expect(await cache.findChunks(requested, { scopes: [publicScope] })).toEqual([
       { pack: pack.descriptor.id, chunk: 2 },
     ]);
   });
 
   test('chunks are found in the domains asked for and in no other', async () => {
     const cache = await open();
-    const ours = await addWhole(cache, { seed: 1, domain: red });
+    const ours = await addWhole(cache, { seed: 1, dedupScope: red });
     const requested = digestsOf(ours, [0]);
-    expect(await cache.findChunks(requested, { domains: [blue, publicDomain], allowAbsent: true })).toEqual([
-      undefined,
-    ]);
-    expect(await cache.findChunks(requested, { domains: [], allowAbsent: true })).toEqual([undefined]);
-    expect(await cache.findChunks(requested, { domains: [publicDomain, red] })).toEqual([
+    expect(await cache.findChunks(requested, { scopes: [blue, publicScope], allowAbsent: true })).toEqual([undefined]);
+    expect(await cache.findChunks(requested, { scopes: [], allowAbsent: true })).toEqual([undefined]);
+    expect(await cache.findChunks(requested, { scopes: [publicScope, red] })).toEqual([
       { pack: ours.descriptor.id, chunk: 0 },
     ]);
   });
@@ -65,11 +63,11 @@ export function findingLaws({ open }: Laws): void {
   test('a pack is open, or needs its secret', async () => {
     const cache = await open();
     const everybodys = samplePack({ seed: 1 }).descriptor;
-    const secret = samplePack({ seed: 1, domain: red }).descriptor;
+    const secret = samplePack({ seed: 1, dedupScope: red }).descriptor;
     for (const descriptor of [everybodys, secret]) await cache.addPack(descriptor);
     expect(cache.access(everybodys.id)).toEqual({ kind: 'open' });
     expect(cache.access(secret.id)).toEqual({ kind: 'secret', secret: secret.secret });
-    expect(cache.access(samplePack({ seed: 2, domain: red }).descriptor.id)).toBeUndefined();
+    expect(cache.access(samplePack({ seed: 2, dedupScope: red }).descriptor.id)).toBeUndefined();
   });
 
   test('of a chunk that two packs hold, the present one is found, whichever was added first', async () => {
@@ -80,17 +78,17 @@ export function findingLaws({ open }: Laws): void {
     const third = samplePack({ seed: 3, shared: [common] });
     for (const { descriptor } of [first, second, third]) await cache.addPack(descriptor);
     await cache.writePiece(second.piece(0));
-    const found = await cache.findChunks(digestsOf(first, [0]), { domains: [publicDomain], allowAbsent: true });
+    const found = await cache.findChunks(digestsOf(first, [0]), { scopes: [publicScope], allowAbsent: true });
     expect(found).toEqual([{ pack: second.descriptor.id, chunk: 0 }]);
   });
 
   test('a present chunk in the last domain goes before an absent one in the first', async () => {
     const cache = await open();
     const common = samplePack({ seed: 9 }).chunk(0);
-    const absent = samplePack({ seed: 1, domain: red, shared: [common] });
+    const absent = samplePack({ seed: 1, dedupScope: red, shared: [common] });
     await cache.addPack(absent.descriptor);
     const present = await addWhole(cache, { seed: 2, shared: [common] });
-    const found = await cache.findChunks(digestsOf(absent, [0]), { domains: [red, publicDomain], allowAbsent: true });
+    const found = await cache.findChunks(digestsOf(absent, [0]), { scopes: [red, publicScope], allowAbsent: true });
     expect(found).toEqual([{ pack: present.descriptor.id, chunk: 0 }]);
   });
 
@@ -101,7 +99,7 @@ export function findingLaws({ open }: Laws): void {
     const kept = await addWhole(cache, { seed: 2, shared: [common] });
     await cache.evict(kept.bytes.length);
     const requested = digestsOf(evicted, [0, 1]);
-    expect(await cache.findChunks(requested, { domains: [publicDomain], allowAbsent: true })).toEqual([
+    expect(await cache.findChunks(requested, { scopes: [publicScope], allowAbsent: true })).toEqual([
       { pack: kept.descriptor.id, chunk: 0 },
       undefined,
     ]);

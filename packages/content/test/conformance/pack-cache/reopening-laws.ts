@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { chunksOf, createChunkSet, fullChunkSet } from '../../../src/chunk-set.ts';
-import { domain, publicDomain } from '../../../src/ids.ts';
+import { dedupScope, publicScope } from '../../../src/ids.ts';
 import type { PackCache } from '../../../src/ports/pack-cache.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, knownIds } from './subject.ts';
@@ -25,7 +25,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expect([...chunksOf(cache.present(partial.descriptor.id) ?? createChunkSet(1))]).toEqual([5, 6]);
     expectBytes(await cache.readChunks(partial.descriptor.id, 5, 2), partial.run(5, 2));
     expect((await cache.findPack(partial.descriptor.id))?.offsets).toEqual(partial.descriptor.offsets);
-    expect(await cache.findChunks(digestsOf(whole, [3]), { domains: [publicDomain] })).toEqual([
+    expect(await cache.findChunks(digestsOf(whole, [3]), { scopes: [publicScope] })).toEqual([
       { pack: whole.descriptor.id, chunk: 3 },
     ]);
     await cache.writePiece(partial.piece(1));
@@ -34,7 +34,7 @@ export function reopeningLaws({ subject }: Laws): void {
 
   test('reopening keeps the access rule of a pack', async () => {
     const subjectCache = await subject();
-    const ours = await addWhole(subjectCache.cache, { seed: 1, domain: domain('project:red') });
+    const ours = await addWhole(subjectCache.cache, { seed: 1, dedupScope: dedupScope('project:red') });
     const { secret } = ours.descriptor;
     const cache = await reopened(subjectCache);
     expect(cache.access(ours.descriptor.id)).toEqual({ kind: 'secret', secret });
@@ -95,7 +95,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expect(knownIds(cache)).toEqual([dropped.descriptor.id]);
     expect(cache.usage().presentBytes).toBe(0);
     const requested = Buffer.concat([digestsOf(evicted, [0]), digestsOf(dropped, [0])]);
-    expect(await cache.findChunks(requested, { domains: [publicDomain], allowAbsent: true })).toEqual([
+    expect(await cache.findChunks(requested, { scopes: [publicScope], allowAbsent: true })).toEqual([
       undefined,
       { pack: dropped.descriptor.id, chunk: 0 },
     ]);

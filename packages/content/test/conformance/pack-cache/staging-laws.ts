@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { countChunks, isEmpty } from '../../../src/chunk-set.ts';
-import { publicDomain } from '../../../src/ids.ts';
+import { publicScope } from '../../../src/ids.ts';
 import type { PackCache } from '../../../src/ports/pack-cache.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
 import type { SamplePack } from '../sample-pack.ts';
@@ -17,7 +17,7 @@ export function stagingLaws({ open }: Laws): void {
     await stage.finish(pack.descriptor);
     await expectWhole(cache, pack);
     expect(cache.usage()).toMatchObject({ packs: 1, presentBytes: pack.bytes.length, pinnedPacks: 0 });
-    expect(await cache.findChunks(digestsOf(pack, [10]), { domains: [publicDomain] })).toEqual([
+    expect(await cache.findChunks(digestsOf(pack, [10]), { scopes: [publicScope] })).toEqual([
       { pack: pack.descriptor.id, chunk: 10 },
     ]);
   });

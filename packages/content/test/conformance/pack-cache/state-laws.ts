@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { AbortOptions } from '@quarry/runtime';
 import { createChunkSet } from '../../../src/chunk-set.ts';
-import { publicDomain } from '../../../src/ids.ts';
+import { publicScope } from '../../../src/ids.ts';
 import type { PackCache } from '../../../src/ports/pack-cache.ts';
 import { samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode } from './subject.ts';
@@ -15,7 +15,7 @@ const calls: Readonly<Record<string, (cache: PackCache, options: AbortOptions) =
   addPack: (cache, options) => cache.addPack(pack.descriptor, options),
   findPack: (cache, options) => cache.findPack(id, options),
   findChunks: (cache, options) =>
-    cache.findChunks(pack.descriptor.digests, { domains: [publicDomain], signal: options.signal }),
+    cache.findChunks(pack.descriptor.digests, { scopes: [publicScope], signal: options.signal }),
   writePiece: (cache, options) => cache.writePiece(pack.piece(0), options),
   stagePack: (cache, options) => cache.stagePack(options),
   readChunks: (cache, options) => cache.readChunks(id, 0, 1, options),

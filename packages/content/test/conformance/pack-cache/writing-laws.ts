@@ -19,7 +19,7 @@ export function writingLaws({ open }: Laws): void {
     await cache.addPack(descriptor);
     const known = await cache.findPack(descriptor.id);
     expect(known?.id).toBe(descriptor.id);
-    expect(known?.domain).toBe(descriptor.domain);
+    expect(known?.dedupScope).toBe(descriptor.dedupScope);
     expect(known?.offsets).toEqual(descriptor.offsets);
     expectBytes(known?.digests ?? new Uint8Array(), descriptor.digests);
     expect([...chunksOf(cache.present(descriptor.id) ?? descriptorless())]).toEqual([]);

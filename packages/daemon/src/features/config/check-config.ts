@@ -4,7 +4,7 @@ import type { Config } from '../../config/config.ts';
 import { readWatchRules } from '../../config/watch-rules.ts';
 import { listenAddress } from '../../control/sockets.ts';
 import { probeGlance } from '../../gateway/probe-glance.ts';
-import { withAuthorities } from '../../node/image-sources.ts';
+import { withCaCertificates } from '../../node/image-sources.ts';
 
 /**
  * Checks the values that a daemon parses only when it starts. Resolves to warnings: a Glance that does not answer may
@@ -20,7 +20,7 @@ export async function checkConfig(
   if (config.control.metricsListen !== '') listenAddress(config.control.metricsListen, 'control.metricsListen');
   readWatchRules(config.watch);
   const { glance } = config.gateway;
-  const { caFile } = withAuthorities(config).origin;
+  const { caFile } = withCaCertificates(config).origin;
   const problem = glance === '' ? undefined : await probeGlance(clock, { glance, caFile }, { signal });
   return problem === undefined ? [] : [`${problem}. Check this address, and origin.caFile`];
 }

@@ -1,7 +1,7 @@
-import type { SettingCatalogue } from '../../config/config.ts';
+import type { SettingCatalog } from '../../config/config.ts';
 
 /** The text of docs/reference/settings.md. `quarry config docs` prints it. */
-export function configDocs(catalogue: SettingCatalogue): string {
+export function configDocs(catalogue: SettingCatalog): string {
   const sections = new Map<string, string[]>();
   for (const [key, setting] of catalogue) {
     const [section = '', name = ''] = key.split('.');
@@ -18,7 +18,7 @@ export function configDocs(catalogue: SettingCatalogue): string {
 A node reads \`/etc/quarry/quarry.toml\`, a seeder \`/etc/quarry/seeder.toml\`. Files in \`quarry.d/*.toml\` and
 \`seeder.d/*.toml\` beside them win, in the order of their names. Flags win over all files. An unknown setting is an error.
 
-\`systemctl reload quarry-node\` applies changes of \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedCopies\` and the rates and
+\`systemctl reload quarry-node\` applies changes of \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedReplicas\` and the rates and
 reads in \`[limits]\`. On a seeder, reload \`quarry-seeder\`. Other changes need a restart.
 
 ${tables.join('\n')}`;

@@ -2,7 +2,7 @@
 import { resolve } from 'node:path';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
-import type { Config, SettingCatalogue } from '../../config/config.ts';
+import type { Config, SettingCatalog } from '../../config/config.ts';
 import type { Feature } from '../../node/node.ts';
 import { configDocs } from './config-docs.ts';
 
@@ -60,7 +60,7 @@ function addConfig(cli: Cli): void {
   cli.run(docs, (session) => printDocs(session, cli.catalogue), { hasNoDaemon: true });
 }
 
-async function printValues(session: Session, catalogue: SettingCatalogue): Promise<void> {
+async function printValues(session: Session, catalogue: SettingCatalog): Promise<void> {
   const values = session.config();
   const lines = [...catalogue].map(([key, { kind }]) => {
     const [section = '', name = ''] = key.split('.');
@@ -77,7 +77,7 @@ async function printVerdict(session: Session): Promise<void> {
   session.terminal.result({ warnings }, () => lines.join('\n'));
 }
 
-async function printDocs({ terminal }: Session, catalogue: SettingCatalogue): Promise<void> {
+async function printDocs({ terminal }: Session, catalogue: SettingCatalog): Promise<void> {
   const markdown = configDocs(catalogue);
   terminal.result({ markdown }, () => markdown.trimEnd());
 }

@@ -70,12 +70,12 @@ export function createClusterSummaries(
     hosts() {
       const now = facts();
       const versions = new Map(swarm.members().map(({ peer, version }) => [peer as string, version]));
-      const figures = now.hosts.flatMap(({ peer, report }) =>
-        report ? [[peer, { ...report.figures, version: versions.get(peer) ?? '', atMs: now.wallMs }] as const] : [],
+      const stats = now.hosts.flatMap(({ peer, report }) =>
+        report ? [[peer, { ...report.stats, version: versions.get(peer) ?? '', atMs: now.wallMs }] as const] : [],
       );
       const absent = self.role === 'seeder' || isTracker() ? swarm.absentMembers() : [];
       const silent = absent.map(({ peer, host, zone, role }) => ({ peer, host, zone, role }));
-      return { figures: { ...Object.fromEntries(figures), [self.peer]: cluster.ownFigures() }, silent };
+      return { stats: { ...Object.fromEntries(stats), [self.peer]: cluster.ownStats() }, silent };
     },
     transfers() {
       const others = ofOthers(({ report }) => report?.transfers).map((one) => ({

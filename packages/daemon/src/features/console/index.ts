@@ -36,7 +36,7 @@ async function open(node: Node): Promise<void> {
     clock,
     self,
     addresses: () => cluster.network.addresses(),
-    selfFigures: cluster.ownFigures,
+    selfStats: cluster.ownStats,
     members: () => swarm.members(),
     tracker: () => cluster.trackerSummary()?.peer ?? null,
     banned: () => operator.banned.all,

@@ -93,7 +93,7 @@ function findProblems(facts: OverviewFacts): Finding[] {
   add('failed-downloads', failing, `${failed} failed today`, 'The page Downloads shows why.');
   // The health checks cover this host.
   const others = hosts.filter(({ peer }) => peer !== self && members.has(peer));
-  const inState = (state: string): KnownHost[] => others.filter(({ report }) => report?.figures.state === state);
+  const inState = (state: string): KnownHost[] => others.filter(({ report }) => report?.stats.state === state);
   add('paused-hosts', inState('paused'), 'reads from Glance are paused', 'To continue, run "quarry resume" there.');
   add('draining-hosts', inState('draining'), 'being drained', 'To end that, run "quarry undrain" there.');
   const warnings = others.flatMap((host) => (host.report?.warnings ?? []).map((warning) => ({ host, ...warning })));

@@ -66,9 +66,9 @@ export async function openReports(
       save();
     },
     state() {
-      const { version: _, atMs: __, ...figures } = cluster.ownFigures();
+      const { version: _, atMs: __, ...stats } = cluster.ownStats();
       const linkBytesPerSecond = cluster.linkBytesPerSecond ?? 0;
-      return { figures, linkBytesPerSecond, warnings: base.warnings.all, transfers: cluster.downloads.running() };
+      return { stats, linkBytesPerSecond, warnings: base.warnings.all, transfers: cluster.downloads.running() };
     },
     ended: () => notableDownloads(downloads.recent(), MAX_ENDED),
     onReport(report) {

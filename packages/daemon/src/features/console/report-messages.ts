@@ -1,5 +1,5 @@
 /** What a host tells the tracker about itself, for the console. Nothing else depends on it. */
-import type { BytesBySource, DownloadSummary, HostProgress, MemberFigures, RunningSummary } from '@quarry/summaries';
+import type { BytesBySource, DownloadSummary, HostProgress, MemberStats, RunningSummary } from '@quarry/summaries';
 import { WEEK_DAYS } from '@quarry/download/records';
 import type { DayTotals } from '@quarry/download/records';
 import { pb } from '@quarry/network/messages';
@@ -30,12 +30,12 @@ export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'download
 }
 type Downloads = HostProgress['downloads'];
 
-type Figures = Omit<MemberFigures, 'version' | 'atMs'>;
+type Stats = Omit<MemberStats, 'version' | 'atMs'>;
 type Transfer = Omit<RunningSummary, 'node' | 'zone'>;
 type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'changes' | 'slowUnshelve' | 'bottleneck'>;
 
 export interface HostReport {
-  readonly figures: Figures;
+  readonly stats: Stats;
   /** 0: unknown. */
   readonly linkBytesPerSecond: number;
   /** Since the last report. */
@@ -79,7 +79,7 @@ const sources = pb.message<BytesBySource>('BytesBySource', {
   origin: [4, amount],
 });
 
-const figures = pb.message<Figures>('HostFigures', {
+const stats = pb.message<Stats>('HostFigures', {
   state: [1, pb.oneOf(['ok', 'paused', 'draining'])],
   presentBytes: [2, amount],
   maxBytes: [3, amount],
@@ -151,7 +151,7 @@ const ended = pb.message<Ended>('EndedDownload', {
 export const reportChannel: Channel<HostReport, Pick<HostReport, 'days'>> = {
   number: channelNumbers.reports,
   update: pb.message<HostReport>('HostReport', {
-    figures: [1, figures],
+    stats: [1, stats],
     linkBytesPerSecond: [2, amount],
     traffic: [3, pb.repeated(traffic, 2)],
     days: [4, pb.repeated(day, WEEK_DAYS)],

@@ -78,8 +78,8 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
       const spentUntilMs = Math.max(known?.spentUntilMs ?? -Infinity, nowMs - BURST_MS);
       const costMs =
         report.traffic.reduce((sum, one) => sum + one.sentBytes + one.deliveredBytes, 0) / MAX_BYTES_PER_MS;
-      const isBelieved = costMs <= nowMs - spentUntilMs;
-      if (isBelieved) report.traffic.forEach(addTraffic);
+      const isTrustedHost = costMs <= nowMs - spentUntilMs;
+      if (isTrustedHost) report.traffic.forEach(addTraffic);
       const today = dayOf(seenAtMs);
       const days = new Map([...(known?.days ?? []), ...report.days.filter(isPossible)].map((one) => [one.day, one]));
       hosts.set(peer, {
@@ -89,7 +89,7 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
         role,
         seenAtMs,
         report,
-        spentUntilMs: spentUntilMs + (isBelieved ? costMs : 0),
+        spentUntilMs: spentUntilMs + (isTrustedHost ? costMs : 0),
         // A host in another time zone may be a day ahead.
         days: [...days.values()].filter(({ day }) => day > today - WEEK_DAYS && day <= today + 1),
         ended: report.ended.length > 0 ? report.ended : known?.ended,

@@ -11,7 +11,7 @@ export interface ReporterDeps {
   readonly client: TrackerClient;
   readonly meter: DownloadMeter;
   readonly days: () => readonly DayTotals[];
-  readonly state: () => Pick<HostReport, 'figures' | 'linkBytesPerSecond' | 'warnings' | 'transfers'>;
+  readonly state: () => Pick<HostReport, 'stats' | 'linkBytesPerSecond' | 'warnings' | 'transfers'>;
   readonly ended: () => HostReport['ended'];
   /** Grows when `ended` changes. */
   readonly endedCount: () => number;
@@ -65,9 +65,9 @@ export function startReporter(deps: ReporterDeps): () => void {
     const isBusy = traffic.length > 0 || hasNewTotals || hasRecentDownload;
     idleSeconds = isBusy ? 0 : idleSeconds + 1;
     if (idleSeconds > IDLE_SECONDS && idleSeconds % IDLE_SECONDS !== 0) return;
-    const { warnings, transfers, ...figures } = deps.state();
+    const { warnings, transfers, ...stats } = deps.state();
     const state = {
-      ...figures,
+      ...stats,
       warnings: warnings.slice(0, MAX_WARNINGS),
       transfers: transfers.slice(0, MAX_TRANSFERS),
     };

@@ -1,6 +1,6 @@
 /** The files of the page, the rights of its user, and the list of hosts that it shows. */
 import { readdir, readFile } from 'node:fs/promises';
-import type { Caller, ClusterSummary, MemberFigures, MemberSummary, SessionSummary } from '@quarry/summaries';
+import type { Caller, ClusterSummary, MemberStats, MemberSummary, SessionSummary } from '@quarry/summaries';
 import { messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
@@ -88,9 +88,9 @@ interface ClusterSummaryDeps {
   readonly self: Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
   /** Of this daemon. */
   readonly addresses: () => readonly string[];
-  readonly selfFigures: () => MemberFigures;
+  readonly selfStats: () => MemberStats;
   /** All other members. */
-  readonly members: () => readonly (PlacedMember & Pick<Member, 'passingReason'>)[];
+  readonly members: () => readonly (PlacedMember & Pick<Member, 'passthroughReason'>)[];
   /** Peer id of the host that is the tracker. */
   readonly tracker: () => string | null;
   readonly banned: () => readonly BannedPeer[];
@@ -101,7 +101,7 @@ interface ClusterSummaryDeps {
 /** What the tracker knows of the hosts. */
 export interface ReportedHosts {
   /** By peer id. */
-  readonly figures: Readonly<Record<string, MemberFigures>>;
+  readonly stats: Readonly<Record<string, MemberStats>>;
   /** Hosts that have left. */
   readonly silent: readonly Omit<PlacedMember, 'addresses'>[];
 }
@@ -119,25 +119,25 @@ export function createClusterSummary(deps: ClusterSummaryDeps): (reported: Repor
       seen.set(member.peer, { member: seen.get(member.peer)?.member ?? member, atMs: nowMs - 1 });
     const banned = new Map(deps.banned().map(({ peer, reason }) => [peer, reason]));
     const present = deps.members();
-    const passing = new Set(present.filter(({ passingReason }) => passingReason).map(({ peer }) => peer));
+    const passthrough = new Set(present.filter(({ passthroughReason }) => passthroughReason).map(({ peer }) => peer));
     const hosts = hostNames([{ ...self, addresses: deps.addresses() }, ...present]);
     for (const { peer, zone, role } of present)
       seen.set(peer, { member: { peer, host: hosts.get(peer) ?? '', zone, role }, atMs: nowMs });
-    const figures = deps.selfFigures();
-    const members: MemberSummary[] = [{ ...self, host: hosts.get(self.peer) ?? '', state: figures.state, figures }];
+    const stats = deps.selfStats();
+    const members: MemberSummary[] = [{ ...self, host: hosts.get(self.peer) ?? '', state: stats.state, stats }];
     for (const [peer, { member, atMs }] of seen) {
       if (banned.has(peer)) continue;
       if (nowMs - atMs > SHOW_SILENT_MS || deps.removed.has(peer)) {
         seen.delete(peer);
         continue;
       }
-      const figures = atMs === nowMs ? (reported.figures[peer] ?? null) : null;
-      const state = passing.has(peer) ? 'passing' : (figures?.state ?? 'ok');
-      members.push({ ...member, state: atMs === nowMs ? state : 'silent', figures });
+      const stats = atMs === nowMs ? (reported.stats[peer] ?? null) : null;
+      const state = passthrough.has(peer) ? 'passthrough' : (stats?.state ?? 'ok');
+      members.push({ ...member, state: atMs === nowMs ? state : 'silent', stats });
     }
     for (const [peer, reason] of banned) {
       const member = seen.get(peer)?.member ?? { peer, host: '', zone: '', role: 'node' };
-      members.push({ ...member, state: 'banned', reason, figures: null });
+      members.push({ ...member, state: 'banned', reason, stats: null });
     }
     return { self: self.peer, tracker: deps.tracker(), members };
   };

@@ -55,7 +55,7 @@ async function findSigned(deps: OffersDeps, ref: ImageRef, { signal }: Abortable
   const key = record && imageKeyOf(asImage(record));
   if (!key) throw new Error('its image is deleted, or not signed, or private and no longer in the cache of this host');
   const rawImage = await findSignedRawImage(deps, record, { signal });
-  if (rawImage || (await findManifest(deps, { ...key, domain: undefined }, { searchMs: 0, signal })))
+  if (rawImage || (await findManifest(deps, { ...key, dedupScope: undefined }, { searchMs: 0, signal })))
     return { key, rawImage };
   throw new Error('its image is private, and the copy in the cache of this host is false or incomplete');
 }

@@ -4,11 +4,11 @@ import type { Finding, HealthSummary } from '@quarry/summaries';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
-import { findPassing } from '../../cli/find-passing.ts';
+import { findPassthrough } from '../../cli/find-passthrough.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { showHealth, verifyCache } from '../../control/control-api.ts';
 import { lazyFindings } from '../../common/lazy-findings.ts';
-import { passingReasonOf } from '../../common/warnings.ts';
+import { passthroughReasonOf } from '../../common/warnings.ts';
 import { work } from '../../control/control-call.ts';
 import type { Core, Feature } from '../../node/node.ts';
 import { version } from '../../version.ts';
@@ -65,7 +65,7 @@ export const doctor: Feature = {
         cluster.trackerSummary()?.peer,
         cluster.network.unreachable().size,
         operator.banned.all.length,
-        self.role === 'seeder' ? cluster.outages() : passingReasonOf(base.warnings),
+        self.role === 'seeder' ? cluster.outages() : passthroughReasonOf(base.warnings),
       ]);
       if (last?.state !== state || clock.now() - last.atMs > MAX_AGE_MS)
         last = { atMs: clock.now(), state, health: examine(false) };
@@ -76,7 +76,7 @@ export const doctor: Feature = {
 
 function factsOf({ base, disk, operator, cluster, images }: Core) {
   const { swarm, network, trackerSummary, hostNames, outages } = cluster;
-  const { scheduler, quota } = swarm.figures();
+  const { scheduler, quota } = swarm.stats();
   const { cachedBytes, pinnedPacks } = disk.cache.usage();
   const ownAheadMs = swarm.clockAheadMs();
   const names = hostNames();
@@ -129,9 +129,9 @@ function addCommands(cli: Cli): void {
     async (session, { quick, verify, verbose }: DoctorFlags) => {
       const { terminal } = session;
       const isThorough = quick !== true;
-      const passing = await findPassing(session);
-      const findings = passing ? [passing.finding] : [];
-      if (!passing || passing.mayAskNode) {
+      const passthrough = await findPassthrough(session);
+      const findings = passthrough ? [passthrough.finding] : [];
+      if (!passthrough || passthrough.mayAskNode) {
         findings.push(...(await runChecks(session, isThorough)).findings, ...(await examineNova(session)));
         if (verify) findings.push(await examineChunks(session), ...(await examineBaseFiles(session)));
       }

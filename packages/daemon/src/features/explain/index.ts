@@ -137,9 +137,7 @@ function explanationText(download: DownloadExplanation): string {
 
 function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
   if (downloads.length === 0) return 'No downloads yet.';
-  const remedies = downloads.flatMap(({ slowUnshelve: slow }) =>
-    slow ? `Remedy (${slow.cause}): ${slow.remedy}` : [],
-  );
+  const remedies = downloads.flatMap(({ slowUnshelve: slow }) => (slow ? `Remedy (${slow.cause}): ${slow.fix}` : []));
   const table = textTable(
     ['download', 'image', 'purpose', 'took', 'size', 'from the store', 'main reason for the time'],
     downloads.map(({ fetch, image, durationMs, isOk, imageBytes, bytesBySource, cause, ...purpose }) => [

@@ -27,7 +27,7 @@ const summary = v.looseObject({
   isOk: v.boolean(),
   error: textOrNull,
   bytesBySource: sourcesSchema,
-  slowUnshelve: v.optional(v.object(v.entriesFromList(['cause', 'reason', 'remedy'], v.string()))),
+  slowUnshelve: v.optional(v.object(v.entriesFromList(['cause', 'reason', 'fix'], v.string()))),
 });
 const explanation = v.looseObject({
   ...summary.entries,

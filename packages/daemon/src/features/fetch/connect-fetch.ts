@@ -21,7 +21,7 @@ export function connectFetch(node: Node): void {
       origin: images.origin,
       peers: images.peers,
       expectsPeers: images.expectsPeers,
-      whyAlone: images.whyAlone,
+      isolationReason: images.isolationReason,
       isRefused: images.isRefused,
       findImage,
       nameOf,

@@ -16,7 +16,7 @@ export interface OpenFetchDeps extends DownloadDeps {
   /** Whether a bootstrap address is configured. */
   readonly expectsPeers: boolean;
   /** Why this host cannot connect to others, and what to do. Undefined if no connection has failed. */
-  readonly whyAlone: () => string | undefined;
+  readonly isolationReason: () => string | undefined;
   /** Whether a seeder closes all connections of this host, for example because the host is banned. */
   readonly isRefused: () => boolean;
 }
@@ -46,16 +46,16 @@ const SEARCH_MS = 5_000;
 /** Without an origin there is nothing else to try. The swarm ends such a download, after `limits.giveUpMs`. */
 const NO_STALL_MS = 24 * 3_600_000;
 /** Errors of a download for which other hosts are missing. */
-const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHUNKS_ABSENT']);
+const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
  * Resolves when the first bytes are ready. If no seeder has signed the image, it asks one to, and else reads the origin.
- * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_PARTS; those of `Download.open`
+ * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_LAYOUT; those of `Download.open`
  */
 export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: OpenFetchOptions): Promise<OpenedFetch> {
   const isAlone = deps.peers() === 0;
-  const isCutOff = isAlone && deps.origin === undefined && deps.isRefused();
-  const swarm = isCutOff ? withoutPeers(deps.swarm) : deps.swarm;
+  const isPartitioned = isAlone && deps.origin === undefined && deps.isRefused();
+  const swarm = isPartitioned ? withoutPeers(deps.swarm) : deps.swarm;
   const usable = { ...deps, swarm, origin: isRawImage(ref) ? undefined : deps.origin };
   const search = { signal: options.signal, searchMs: isAlone ? 0 : SEARCH_MS };
   const { found, described, reason, rivals } = await findImage(usable, ref, search);
@@ -83,11 +83,11 @@ async function openVersion(
   { signal, searchMs, follow, onCounts, onFound }: OpenFetchOptions & { readonly searchMs: number },
 ): Promise<Omit<OpenedFetch, 'image' | 'rivals'>> {
   const { origin, cacheLoss } = deps;
-  const { imageBytes, domain } = image;
+  const { imageBytes, dedupScope } = image;
   const key = imageKeyOf(image);
   let found = known;
   const find: OpenOptions['find'] = async (abortOptions) => {
-    found ??= key && (await findManifest(deps, { ...key, domain }, { ...abortOptions, searchMs: 0 }));
+    found ??= key && (await findManifest(deps, { ...key, dedupScope }, { ...abortOptions, searchMs: 0 }));
     return found;
   };
   const patience = origin ? {} : { stallMs: NO_STALL_MS, spreadMs: NO_STALL_MS };
@@ -128,7 +128,7 @@ export async function meetPeer(deps: OpenFetchDeps, { signal }: Abortable): Prom
 /** Returns DAEMON_NO_PEERS if a download has failed because this host is alone, and else the same error. */
 export function withMissingPeers(deps: OpenFetchDeps, image: string, cause: unknown): unknown {
   if (deps.peers() > 0 || !deps.expectsPeers || deps.origin || !NEEDS_PEERS.has(errorCode(cause))) return cause;
-  const why = deps.whyAlone() ?? '"quarry doctor" finds the reason';
+  const why = deps.isolationReason() ?? '"quarry doctor" finds the reason';
   const message = `this host does not have the whole image ${image}, and no other host is connected: ${why}`;
   return new DaemonError('DAEMON_NO_PEERS', message, { cause, details: { image }, canRetry: true });
 }

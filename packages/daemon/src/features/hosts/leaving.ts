@@ -1,6 +1,6 @@
 /** The side of the host that `quarry hosts remove` retires. It takes no new images, and deletes the private ones. */
 import type { Finding } from '@quarry/summaries';
-import { asImage, countChunks, limits, publicDomain } from '@quarry/content';
+import { asImage, countChunks, limits, publicScope } from '@quarry/content';
 import type { ImageCatalog, PackCache } from '@quarry/content';
 import type { LazyFiles } from '@quarry/files';
 import type { PinService } from '@quarry/pins';
@@ -84,7 +84,7 @@ async function deletePrivateImages({ cache, catalog, pins, images }: LeavingDeps
   await pins.endRequested('an operator removes this host');
   const packs = [...cache.inventory()].flatMap(({ pack }) => (cache.access(pack)?.kind === 'secret' ? pack : []));
   const records = await Array.fromAsync(catalog.listRecords(), asImage);
-  const refs = new Set(records.flatMap(({ ref, domain }) => (domain === publicDomain ? [] : ref)));
+  const refs = new Set(records.flatMap(({ ref, dedupScope }) => (dedupScope === publicScope ? [] : ref)));
   let bytes = 0;
   for (const ref of refs) bytes += (await images.forget(ref, 'purged')).bytes;
   // The chunks of a failed upload or download belong to no image.

@@ -75,7 +75,7 @@ function serveCache(node: Node): void {
   );
   node.serve(api.evictPacks, async ({ args, signal }) => {
     const maxBytes = maxBytesOf(args);
-    if (cache.usage().cachedBytes > maxBytes) await images.pins.makeRoom(maxBytes);
+    if (cache.usage().cachedBytes > maxBytes) await images.pins.makeSpace(maxBytes);
     const report = await cache.evict(maxBytes, { signal });
     metrics.count('quarry_cache_evicted_bytes_total', report.evictedBytes);
     return report;

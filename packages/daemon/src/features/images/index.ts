@@ -40,14 +40,14 @@ function addImages(cli: Cli): void {
 function imagesText(images: readonly ImageListing[]): string {
   if (images.length === 0) return 'This host has no images, and knows none that it could download.';
   return textTable(
-    ['name', 'id', 'size', 'here', 'per day', 'domain', ''],
-    images.map(({ image, name, imageBytes, localBytes, rawImageBytes, perDay, domain, isPinned, isTrusted }) => [
+    ['name', 'id', 'size', 'here', 'per day', 'scope', ''],
+    images.map(({ image, name, imageBytes, localBytes, rawImageBytes, perDay, dedupScope, isPinned, isTrusted }) => [
       name,
       shortId({ image, name }),
       formatBytes(imageBytes),
       localBytes === undefined ? '-' : formatBytes(localBytes),
       perDay.toFixed(1),
-      domain,
+      dedupScope,
       [
         ...(rawImageBytes ? [`raw image ${formatBytes(rawImageBytes)}`] : []),
         ...(isPinned ? ['pinned'] : []),

@@ -9,11 +9,11 @@ import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPrepa
 import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { checkLastingCauses, createUnshelveNotes, findLastingCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
-import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
+import { unlessPartitioned } from '../../cluster/unless-partitioned.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
 import type { Node } from '../../node/node.ts';
-import { createPreparerRoom } from './preparer-room.ts';
+import { createPreparerSpace } from './preparer-space.ts';
 import { reportSlowUnshelves } from './report-slow-unshelves.ts';
 import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts';
 import { warnOfLastingCauses } from './warn-of-lasting-causes.ts';
@@ -81,7 +81,7 @@ async function openPreparer(
   }
   const deps = {
     ...cluster.fileDeps,
-    ...unlessCutOff(cluster.swarm),
+    ...unlessPartitioned(cluster.swarm),
     writer,
     fileNames: disk.fileNames,
     baseDigests: disk.baseDigests,
@@ -89,7 +89,7 @@ async function openPreparer(
     lazyFiles,
     nova,
     hasSeeder: (image: ImageRef) => cluster.swarm.seedersFor(image).length > 0,
-    room: createPreparerRoom(
+    space: createPreparerSpace(
       { cache: disk.cache, cacheBudget: images.cacheBudget, stayWithinBudget: images.stayWithinBudget },
       { instancesPath, dataDirectory: base.config.node.dataDirectory, maxBytes: base.config.cache.maxBytes },
     ),

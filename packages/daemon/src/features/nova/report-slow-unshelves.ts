@@ -1,7 +1,7 @@
 /** Puts the causes of slow unshelves into the records of downloads, a metric and the log. */
 import type { DownloadTable, SlowUnshelve } from '@quarry/download/records';
 import type { PreparedDisks } from '@quarry/gateway';
-import { hasShelvedName, REMEDIES, slowBecause, type UnshelveNotes } from '@quarry/nova';
+import { hasShelvedName, FIXES, slowBecause, type UnshelveNotes } from '@quarry/nova';
 import type { Logger } from '@quarry/runtime';
 import { UNSIGNED_TOPIC, type Warnings } from '../../common/warnings.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
@@ -18,7 +18,7 @@ type NoteSnapshot = NonNullable<PreparedDisks['noteNoHash']>;
 /** Returns the functions for snapshots that get no plan. Nova is not asked about these, so their name decides. */
 export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: ReportDeps, notes: UnshelveNotes) {
   // Prometheus misses the first increase of a counter that has not begun at 0.
-  const counts = new Map(Object.keys(REMEDIES).map((cause) => [cause, 0]));
+  const counts = new Map(Object.keys(FIXES).map((cause) => [cause, 0]));
   metrics.onScrape(() => {
     for (const [cause, count] of counts) metrics.set('quarry_slow_unshelves_total', count, { cause });
   });
@@ -41,7 +41,7 @@ export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: Re
     noteTurnedOff: noting(slowBecause('turned-off', 'fast unshelves are off, because nova.url is not set')),
     noteNoHash: noting({
       ...slowBecause('snapshot', 'Glance has no hash of the snapshot that Quarry can check'),
-      remedy: 'If new snapshots have none either, set hashing_algorithm = sha512 in glance-api.conf.',
+      fix: 'If new snapshots have none either, set hashing_algorithm = sha512 in glance-api.conf.',
     }),
   };
 }

@@ -1,9 +1,9 @@
 /** Reports the progress of a drain. This host copies nothing: the seeder that decides moves the copies of snapshots. */
-import { asImage, imageKeyOf, isRawImage, isOwnRecord, publicDomain } from '@quarry/content';
+import { asImage, imageKeyOf, isRawImage, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
 import type { LazyFiles } from '@quarry/files';
-import { findUncopied, type HostStates, type Moves, type PinService } from '@quarry/pins';
+import { findUnreplicated, type HostStates, type Moves, type PinService } from '@quarry/pins';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -26,7 +26,7 @@ export interface DrainDeps {
   readonly logger: Logger;
 }
 
-type CopyProgress = Pick<DrainSummary, 'movingCopies' | 'stayingCopies' | 'isSeederMissing'> & HostStates;
+type CopyProgress = Pick<DrainSummary, 'movingReplicas' | 'stayingReplicas' | 'isSeederMissing'> & HostStates;
 
 const images = v.array(textAs<ImageRef>());
 const movesSchema = v.object({
@@ -40,13 +40,13 @@ const UNKNOWN_HOSTS: HostStates = { drainedHosts: [], isAwaitingHosts: false };
 export async function readDrainProgress(deps: DrainDeps, options: Abortable): Promise<DrainSummary> {
   const isSeeder = deps.self.role === 'seeder';
   const { drainedHosts, ...copies } = isSeeder
-    ? { movingCopies: [], stayingCopies: [], isSeederMissing: false, ...UNKNOWN_HOSTS }
+    ? { movingReplicas: [], stayingReplicas: [], isSeederMissing: false, ...UNKNOWN_HOSTS }
     : await readCopyProgress(deps, options);
   const lazyFiles = await deps.lazyFiles.list(options);
   const requesters = deps.pins.list().flatMap(({ owner, requester }) => (owner === 'lazy' ? requester : []));
-  const isWaiting = copies.movingCopies.length > 0 || lazyFiles.length > 0;
+  const isWaiting = copies.movingReplicas.length > 0 || lazyFiles.length > 0;
   const sole = isWaiting ? [] : (await findSoleImages(deps, { ...options, drainedHosts })).images;
-  const onlyInGlance = isWaiting ? [] : [...new Set([...copies.stayingCopies, ...sole.map(({ image }) => image)])];
+  const onlyInGlance = isWaiting ? [] : [...new Set([...copies.stayingReplicas, ...sole.map(({ image }) => image)])];
   return {
     isWaiting,
     ...copies,
@@ -72,7 +72,7 @@ export async function findSoleImages(
   // A tracker that is no seeder could invent what other hosts have.
   const members = swarm.tracker()?.isTrusted ? swarm.members() : [];
   const hosts = members.map(({ peer }) => peer).filter((peer) => !drainedHosts.includes(peer));
-  const sole = await findUncopied(swarm.holdings, { chunks, hosts }, { signal }).catch((error: unknown) => {
+  const sole = await findUnreplicated(swarm.holdings, { chunks, hosts }, { signal }).catch((error: unknown) => {
     signal.throwIfAborted();
     logger.info('the tracker did not list the chunks of other hosts', { error });
     return chunks;
@@ -87,11 +87,16 @@ async function readCopyProgress(deps: DrainDeps, options: Abortable): Promise<Co
   const moves = await requestMoves(deps, options);
   const pinned = deps.pins.imagesOf('shelve');
   if (!moves)
-    return { movingCopies: uploads, stayingCopies: [...pinned], isSeederMissing: pinned.size > 0, ...UNKNOWN_HOSTS };
+    return {
+      movingReplicas: uploads,
+      stayingReplicas: [...pinned],
+      isSeederMissing: pinned.size > 0,
+      ...UNKNOWN_HOSTS,
+    };
   const { moving, unplaced, ...hostStates } = moves;
   const leaving = pinned.difference(new Set(unplaced));
-  const movingCopies = [...new Set([...uploads, ...leaving, ...moving])];
-  return { movingCopies, stayingCopies: unplaced, isSeederMissing: false, ...hostStates };
+  const movingReplicas = [...new Set([...uploads, ...leaving, ...moving])];
+  return { movingReplicas, stayingReplicas: unplaced, isSeederMissing: false, ...hostStates };
 }
 
 /** Undefined if no seeder decides on the copies now, or if it does not answer. */
@@ -115,7 +120,7 @@ async function findUploadsInWork(deps: DrainDeps, options: Abortable): Promise<I
   const { catalog, signer, trust } = deps;
   const refs: ImageRef[] = [];
   for (const record of await Array.fromAsync(catalog.listRecords(options))) {
-    const isUpload = record.domain !== publicDomain && isOwnRecord(signer, record) && !isTrusted(trust, record);
+    const isUpload = record.dedupScope !== publicScope && isOwnRecord(signer, record) && !isTrusted(trust, record);
     if (isUpload && (await isOfferTaken(deps, record, options))) refs.push(asImage(record).ref);
   }
   return refs;

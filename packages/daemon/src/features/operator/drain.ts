@@ -49,9 +49,9 @@ export function addDrain(cli: Cli): void {
   );
 }
 
-function waitingLine({ lazyFiles, movingCopies, isAwaitingHosts }: DrainSummary): string {
+function waitingLine({ lazyFiles, movingReplicas, isAwaitingHosts }: DrainSummary): string {
   if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(lazyFiles).join('; ')}`;
-  const line = `Waiting for ${counted(movingCopies.length, 'snapshot')} to move to other hosts.`;
+  const line = `Waiting for ${counted(movingReplicas.length, 'snapshot')} to move to other hosts.`;
   if (!isAwaitingHosts) return line;
   return `${line} The seeder has just started, and waits up to 10 minutes for absent hosts.`;
 }
@@ -77,11 +77,11 @@ function endLines(summary: DrainSummary): string[] {
 }
 
 /** Why the host is still of use to the cluster. Undefined: it may leave. */
-function problemOf({ lazyHosts, stayingCopies, isSeederMissing }: DrainSummary): string | undefined {
-  const snapshots = counted(stayingCopies.length, 'shelved snapshot');
+function problemOf({ lazyHosts, stayingReplicas, isSeederMissing }: DrainSummary): string | undefined {
+  const snapshots = counted(stayingReplicas.length, 'shelved snapshot');
   if (lazyHosts.length > 0)
     return `lazy files on ${lazyHosts.join(', ')} still need this seeder. Keep it running until they are complete`;
   if (isSeederMissing) return `no seeder answers, so ${snapshots} cannot move. Start a seeder, and repeat the command`;
-  if (stayingCopies.length === 0) return undefined;
+  if (stayingReplicas.length === 0) return undefined;
   return `no other host can take ${snapshots}. Each needs an approved host of its group that is selected for it, has room and is not drained. Repeat the command a minute after such a change, or go on without these copies`;
 }

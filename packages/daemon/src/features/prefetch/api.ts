@@ -15,7 +15,7 @@ export const removePrefetch = work<{ readonly unconfirmed: readonly string[] }, 
 /** Only on a seeder: the `count` images that the whole cluster has requested most. It changes nothing. */
 export const listPopular = work<PopularReport, { count: number }>('/v1/prefetch/popular', { isRecorded: false });
 /** `rest` is the id of an image. The result is that of `Coverage.copies`. */
-export const showCopies = query<number | null, { rest: string }>(`${summaryPaths.copies}/*`);
+export const showReplicas = query<number | null, { rest: string }>(`${summaryPaths.copies}/*`);
 
 /** The images, and the nodes that should keep them. */
 export interface PrefetchRequest extends PrefetchTargets {

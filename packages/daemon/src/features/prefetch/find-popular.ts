@@ -1,4 +1,4 @@
-import { publicDomain } from '@quarry/content';
+import { publicScope } from '@quarry/content';
 import type { ImageCatalog, Origin } from '@quarry/content';
 import { usableRecords } from '@quarry/download';
 import type { Trust } from '@quarry/download';
@@ -42,7 +42,7 @@ export async function findPopular(
     const perDay = demand.perDay(image.ref);
     if (perDay === 0) continue;
     const [latest] = usableRecords(records.get(image.ref) ?? [], trust, image);
-    requested.push({ ...image, perDay, isSignedAsPublic: latest?.domain === publicDomain });
+    requested.push({ ...image, perDay, isSignedAsPublic: latest?.dedupScope === publicScope });
   }
   return { ...rankPopular(requested, count), unreachable };
 }

@@ -14,7 +14,7 @@ import { limitOf, percentOf, textOf, textsOf } from '../../control/control-call.
 import type { CallRequest } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
-import { listPopular, metrics, removePrefetch, showCopies, startPrefetch } from './api.ts';
+import { listPopular, metrics, removePrefetch, showReplicas, startPrefetch } from './api.ts';
 import type { Coverage, PrefetchReport, PrefetchRequest } from './api.ts';
 import { popularText } from './popular-text.ts';
 
@@ -63,7 +63,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const popularDeps = { ...cluster.fileDeps, self: disk.self, origin: images.origin, demand: images.demand };
     node.serve(listPopular, ({ args, signal }) => findPopular(popularDeps, countOf(args), { signal }));
     node.serve(removePrefetch, ({ args, signal }) => prefetching.remove(requestOf(args), { signal }));
-    node.serve(showCopies, ({ args, signal }) => prefetching.copiesOf(textOf(args, 'rest'), { signal }));
+    node.serve(showReplicas, ({ args, signal }) => prefetching.copiesOf(textOf(args, 'rest'), { signal }));
   },
 };
 

@@ -1,8 +1,8 @@
 /** A prefetch is a pin of each image on each chosen host. This daemon saves nothing: the hosts have the pins. */
-import { chunkNeeds, isGlanceId, publicDomain } from '@quarry/content';
+import { chunkNeeds, isGlanceId, publicScope } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackCache } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
-import { chooseHosts, countCopies, createTask, followPins, isOpenTask, nameOfPin, removePins } from '@quarry/pins';
+import { chooseHosts, countReplicas, createTask, followPins, isOpenTask, nameOfPin, removePins } from '@quarry/pins';
 import type { PinTask, RequestPins } from '@quarry/pins';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -88,7 +88,7 @@ export function createPrefetch(deps: PrefetchDeps) {
       const withoutGroups = await findTasks({ ...deps, findObstacle: () => undefined }, request, options);
       // The name of a private pin has the id of its manifest, which only the readers of the image may know.
       const mayHavePin = ({ host, pin }: PinTask): boolean =>
-        pin.record.domain === publicDomain || deps.hostList.lastGroupOf(host) !== undefined;
+        pin.record.dedupScope === publicScope || deps.hostList.lastGroupOf(host) !== undefined;
       const byHost = Map.groupBy([...now, ...withoutGroups].filter(mayHavePin), ({ host }) => host);
       const removing = Array.from(byHost, async ([host, tasks]) => {
         const names = tasks.map(({ pin }) => nameOfPin(pin));
@@ -169,7 +169,7 @@ async function countNodesWith(deps: PrefetchDeps, manifest: Manifest, { signal }
   const byId = new Map(descriptors.map((descriptor) => [descriptor.id, descriptor]));
   const chunks = chunkNeeds(manifest, (id) => byId.get(id) as PackDescriptor);
   const hosts = swarm.members().flatMap(({ role, peer }) => (role === 'node' ? peer : []));
-  return await countCopies(swarm.holdings, { chunks, hosts }, { signal });
+  return await countReplicas(swarm.holdings, { chunks, hosts }, { signal });
 }
 
 function stateOf(tasks: readonly PinTask[]): PrefetchReport['state'] {

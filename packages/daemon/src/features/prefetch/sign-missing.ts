@@ -1,4 +1,4 @@
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import type { Origin, Swarm } from '@quarry/content';
 import type { HostGroups } from '@quarry/pins';
 import { counted, errorCode, messageOf, type Abortable } from '@quarry/runtime';
@@ -60,8 +60,8 @@ async function signIfMissing(
     // `error` says more, for example if the text is a name.
     const described = await glance.describe(imageRef(image), { signal }).catch(() => undefined);
     if (!described?.hash) throw error;
-    const { ref, imageBytes, hash, domain } = described;
-    if (domain !== publicDomain && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))
+    const { ref, imageBytes, hash, dedupScope } = described;
+    if (dedupScope !== publicScope && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))
       throw new DaemonError('DAEMON_BAD_REQUEST', `the group of ${ref} is unknown. Name its hosts with --hosts`);
     await swarm.awaitSignature({ ref, imageBytes, hash }, { stallMs, awaitsRawImage: true, isPrefetch: true, signal });
     return true;

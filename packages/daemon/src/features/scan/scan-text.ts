@@ -34,7 +34,7 @@ function readText(
   return lines.join('\n');
 }
 
-function dedupText({ domains, uniqueBytes, readBytes, zeroBytes, ...report }: ScanReport): string {
+function dedupText({ scopes, uniqueBytes, readBytes, zeroBytes, ...report }: ScanReport): string {
   const row = (name: string, images: number, bytes: number, zeros: number, unique: number): string[] => [
     name,
     String(images),
@@ -43,12 +43,20 @@ function dedupText({ domains, uniqueBytes, readBytes, zeroBytes, ...report }: Sc
     formatBytes(unique),
     times(bytes - zeros, unique),
   ];
-  const rows = domains
+  const rows = scopes
     .slice(0, 20)
-    .map((domain) => row(domain.domain, domain.images, domain.imageBytes, domain.zeroBytes, domain.uniqueBytes));
-  if (domains.length > 20) rows.push([`${domains.length - 20} more`, '', '', '', '', '']);
-  if (domains.length > 1) rows.push(row('all', report.images.read, readBytes, zeroBytes, uniqueBytes));
-  const lines = [textTable(['domain', 'images', 'size', 'zeros', 'unique', 'dedup'], rows)];
+    .map((dedupScope) =>
+      row(
+        dedupScope.dedupScope,
+        dedupScope.images,
+        dedupScope.imageBytes,
+        dedupScope.zeroBytes,
+        dedupScope.uniqueBytes,
+      ),
+    );
+  if (scopes.length > 20) rows.push([`${scopes.length - 20} more`, '', '', '', '', '']);
+  if (scopes.length > 1) rows.push(row('all', report.images.read, readBytes, zeroBytes, uniqueBytes));
+  const lines = [textTable(['scope', 'images', 'size', 'zeros', 'unique', 'dedup'], rows)];
   if (report.images.read < report.images.found)
     lines.push(`all ${report.images.found} images: ${between(report.allUniqueBytes)} unique`);
   if (report.behindBordersBytes > 0)

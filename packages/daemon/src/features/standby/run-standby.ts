@@ -4,15 +4,15 @@ import { createLog } from '../../cli/log.ts';
 import { skipOutputCheck } from '../../cli/standard-streams.ts';
 import { HEARTBEAT_MS } from '../../common/standby-protocol.ts';
 import { createServiceManager } from '../../common/systemd.ts';
-import type { SettingCatalogue } from '../../config/config.ts';
+import type { SettingCatalog } from '../../config/config.ts';
 import { novaKeyOf, novaSectionOf } from '../../config/nova-section.ts';
 import { coreSettings } from '../../config/settings.ts';
-import { CRASH_WINDOW_MS } from '../../gateway/decide-passing.ts';
+import { CRASH_WINDOW_MS } from '../../gateway/decide-passthrough.ts';
 import { hideDisks, isBaseHidden } from '../../common/hide-disks.ts';
 
 export async function runStandby(
   session: Session,
-  catalogue: SettingCatalogue,
+  catalogue: SettingCatalog,
   flags: { readonly hideDisks?: true },
 ): Promise<void> {
   const logger = createLog({ level: 'info', format: 'auto' });
@@ -22,7 +22,7 @@ export async function runStandby(
 }
 
 /** All other settings come from the node. This one must not, and the standby must also start with a wrong file. */
-function findInstancesPath(session: Session, catalogue: SettingCatalogue, logger: Logger): string {
+function findInstancesPath(session: Session, catalogue: SettingCatalog, logger: Logger): string {
   try {
     return novaSectionOf(session.config()).instancesPath;
   } catch (error) {

@@ -6,9 +6,9 @@ import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import type { ActivitySummary, DaemonStatus, HostOutage } from '../../common/call-types.ts';
 import { groupByVersion } from '../../common/host-versions.ts';
 import { summarizeReadiness } from '../../common/unready-reasons.ts';
-import { ALONE_TOPIC } from '../../common/warnings.ts';
+import { ISOLATED_TOPIC } from '../../common/warnings.ts';
 import * as api from '../../control/control-api.ts';
-import { setFigures, setOutages } from '../../metrics/open-metrics.ts';
+import { setStats, setOutages } from '../../metrics/open-metrics.ts';
 import type { Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
 
@@ -50,13 +50,13 @@ function setMetrics(node: Node): void {
   for (const problem of dataProblems)
     metrics.set('quarry_data_problem', Number(problem === swarm.dataFinding()?.problem), { problem });
   setOutages(metrics, outagesOf(node));
-  setFigures(metrics, {
+  setStats(metrics, {
     ...self,
     members: [self, ...swarm.members()],
     bannedPeers: operator.banned.all.length,
     usage: cache.usage(),
     cacheMaxBytes: base.config.cache.maxBytes,
-    swarm: swarm.figures(),
+    swarm: swarm.stats(),
     rates: swarm.rates(),
   });
 }
@@ -69,10 +69,10 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
   const lazyReaders = await lazyFiles.findReaders();
   const lazyPins = images.pins.list().filter(({ owner, state }) => owner === 'lazy' && state === 'complete');
   const readiness = await images.shelved.readiness();
-  const figures = swarm.figures();
-  const { transfer } = figures;
+  const stats = swarm.stats();
+  const { transfer } = stats;
   const hosts = swarm.members();
-  const peers = figures.tracker ? hosts : [];
+  const peers = stats.tracker ? hosts : [];
   const names = cluster.hostNames();
   const offender = (peer: string, isBanned: boolean, problem: string): DaemonStatus['offenders'][number] => ({
     peer,
@@ -87,8 +87,8 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     const message = `${name} runs an incompatible version of Quarry: it does not speak ${protocol}. Upgrade the older host`;
     return { topic: 'incompatible', message };
   });
-  const whyAlone = hosts.length === 0 ? images.whyAlone() : undefined;
-  const alone = whyAlone === undefined ? [] : [{ topic: ALONE_TOPIC, message: whyAlone }];
+  const isolationReason = hosts.length === 0 ? images.isolationReason() : undefined;
+  const alone = isolationReason === undefined ? [] : [{ topic: ISOLATED_TOPIC, message: isolationReason }];
   return {
     version,
     versions: groupByVersion([{ host, version }, ...members]),
@@ -119,10 +119,10 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
       banned: operator.banned.all.map(({ peer, reason }) => ({ peer, reason })),
     },
     tracker: cluster.trackerSummary(),
-    originBudget: originBudgetOf(figures.quota),
+    originBudget: originBudgetOf(stats.quota),
     offenders: [
       ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
-      ...figures.scheduler.setAside.map(({ peer, reason }) => offender(peer, false, reason)),
+      ...stats.scheduler.setAside.map(({ peer, reason }) => offender(peer, false, reason)),
     ],
     crossZone: { receivedBytes: transfer.crossZoneReceivedBytes, sentBytes: transfer.crossZoneSentBytes },
     network: {
@@ -135,7 +135,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     },
     limits: limitsOf(swarm.rates()),
     control: operator.summary(),
-    leaving: figures.leaving,
+    leaving: stats.leaving,
   };
 }
 

@@ -1,7 +1,7 @@
 /** `quarry status`: health, current work, savings of today and problems of a daemon. */
 import { errorCode, isTimeout, printableData, within } from '@quarry/runtime';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
-import { findPassing } from '../../cli/find-passing.ts';
+import { findPassthrough } from '../../cli/find-passthrough.ts';
 import { outputFailed } from '../../cli/standard-streams.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import * as api from '../../control/control-api.ts';
@@ -62,11 +62,11 @@ function addCommands(cli: Cli): void {
 
 /** If the node cannot answer, the error also says what becomes of Nova's requests. */
 async function askDaemon(session: Session): Promise<DaemonStatus> {
-  const passing = await findPassing(session);
-  if (!passing) return await session.send(api.showStatus);
-  const { message, advice } = passing.finding;
+  const passthrough = await findPassthrough(session);
+  if (!passthrough) return await session.send(api.showStatus);
+  const { message, advice } = passthrough.finding;
   const explained = new ControlError('CONTROL_NO_DAEMON', message, { details: { lines: [advice] } });
-  if (!passing.mayAskNode) throw explained;
+  if (!passthrough.mayAskNode) throw explained;
   return await session.send(api.showStatus).catch((error: unknown) => {
     throw errorCode(error) === 'CONTROL_NO_DAEMON' ? explained : error;
   });

@@ -86,7 +86,7 @@ function readinessLines({ readiness }: DaemonStatus): string[] {
   if (caveat) lines.push(caveat);
   if (recentSnapshots < snapshots) lines.push(`Recent and ready: ${readyRecentSnapshots} of ${recentSnapshots}`);
   lines.push(...reasonLines(readiness.reasons));
-  const { bytes, bytesPerSecond } = readiness.unaskedReads;
+  const { bytes, bytesPerSecond } = readiness.backgroundReads;
   if (bytes > 0 || bytesPerSecond > 0)
     lines.push(`Read unasked from the store: ${formatBytes(bytes)} since the start, now ${formatRate(bytesPerSecond)}`);
   return lines;

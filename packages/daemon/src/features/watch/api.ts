@@ -9,10 +9,10 @@ export const metrics = {
   quarry_watch_suspended_deletions: gauge(
     'Seeded images that are missing in the list but are kept, because too many disappeared at once (`quarry watch confirm`).',
   ),
-  quarry_watch_passes_total: counter('Lists of the watched store, by result: ok, failed.', 'result'),
+  quarry_watch_polls_total: counter('Lists of the watched store, by result: ok, failed.', 'result'),
   quarry_watch_signed_images_total: counter(
-    'Images that this seeder has signed, by the source of the manifest: offered (a host), adopted (a seeder), cut (here).',
-    'way',
+    'Images that this seeder has signed, by the source of the manifest: offered (a host), adopted (a seeder), chunked (here).',
+    'method',
   ),
   quarry_watch_read_bytes_total: counter('Bytes of images that this seeder read from the watched store.'),
   quarry_watch_dropped_images_total: counter('Images that were deleted because the watched store no longer has them.'),

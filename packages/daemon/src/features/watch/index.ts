@@ -25,7 +25,7 @@ const HIDDEN_WARNING_MS = 3_600_000;
 
 const SKIPS = [
   {
-    problem: 'no-room',
+    problem: 'no-capacity',
     cause: 'the cache of this seeder has no room',
     advice: 'Raise cache.maxBytes, or free disk space. "quarry watch --stage skipped" lists the images.',
   },
@@ -217,7 +217,7 @@ function watchText(summary: WatchSummary): string {
       : [
           '',
           textTable(
-            ['image', 'name', 'size', 'stage', 'why'],
+            ['image', 'name', 'size', 'stage', 'reason'],
             images.map((image) => [image.ref, image.name, formatBytes(image.imageBytes), image.stage, image.reason]),
           ),
         ]),

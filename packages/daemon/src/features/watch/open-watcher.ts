@@ -46,10 +46,10 @@ export async function openWatcher(
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
-  deps.rawImageMaker?.onNoRoom((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
+  deps.rawImageMaker?.onNoSpace((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
   const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
   // Without copies on hosts, the free room of this seeder is the only place for a shelved snapshot.
-  const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedCopies > 1;
+  const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedReplicas > 1;
   const watcher = createWatcher(
     { ...deps, table, file, lister, seedService, needsPlace },
     { store: kind, everyMs: watch.everyMs, maxAtOnce: MAX_AT_ONCE, hours },

@@ -53,7 +53,7 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     state: () => ({
       ...quiet,
       warnings: [{ topic: 'kept', message: `secret is kept on ${name}` }],
-      figures: { ...quiet.figures, rssBytes: clock.now() },
+      stats: { ...quiet.stats, rssBytes: clock.now() },
     }),
     ended: () => downloads.recent().slice(0, 12),
     endedCount: () => downloads.records().length,

@@ -1,4 +1,4 @@
-import type { MemberFigures } from '@quarry/summaries';
+import type { MemberStats } from '@quarry/summaries';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { createClusterSummary, rightsOf } from '../../../src/features/console/summaries.ts';
@@ -6,8 +6,8 @@ import { createClusterSummary, rightsOf } from '../../../src/features/console/su
 const self = { peer: 'me', host: 'storage-1', zone: 'z', role: 'seeder' } as const;
 
 describe('the cluster', () => {
-  const figures = {
-    state: 'ok' as MemberFigures['state'],
+  const stats = {
+    state: 'ok' as MemberStats['state'],
     version: '1',
     atMs: 0,
     presentBytes: 0,
@@ -31,24 +31,24 @@ describe('the cluster', () => {
       },
       { peer: 'b', host: 'compute-2', zone: 'z', role: 'node' as const, addresses: [] },
     ];
-    const said: Record<string, MemberFigures> = {};
+    const said: Record<string, MemberStats> = {};
     let banned: { peer: string; reason: string; sinceMs: number }[] = [];
     const make = createClusterSummary({
       clock,
       self,
       addresses: () => ['/ip4/127.0.0.1/tcp/1'],
-      selfFigures: () => figures,
+      selfStats: () => stats,
       members: () => members,
       tracker: () => 'me',
       banned: () => banned,
       removed: new Set(),
     });
-    const summary = () => make({ figures: said, silent: [] });
+    const summary = () => make({ stats: said, silent: [] });
     const states = (): Record<string, string> =>
       Object.fromEntries(summary().members.map(({ peer, state }) => [peer, state]));
     expect(states()).toEqual({ me: 'ok', a: 'ok', b: 'ok' });
     expect(summary().members.map(({ host }) => host)).toEqual(['storage-1', '10.0.0.7', 'compute-2']);
-    said.a = { ...figures, state: 'draining' };
+    said.a = { ...stats, state: 'draining' };
     expect(states()).toMatchObject({ a: 'draining' });
     members = members.slice(0, 1);
     await clock.advance(5000);

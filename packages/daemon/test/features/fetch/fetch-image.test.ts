@@ -102,7 +102,7 @@ test('the command reports the error of a download that fails after its first byt
   }
   const host = await startHost([], { ...origin, open });
   const error: unknown = await host.fetch().catch((thrown: unknown) => thrown);
-  expect(error).toMatchObject({ details: { codes: ['IMAGE_ORIGIN_DIFFERS'] } });
+  expect(error).toMatchObject({ details: { codes: ['IMAGE_ORIGIN_MISMATCH'] } });
   expect(exitCodeFor(error)).toBe(exitCodes.integrity.code);
   expect(await readdir(host.directory)).toEqual(['socket']);
 });

@@ -1,4 +1,4 @@
-import { imageRef, publicDomain } from '@quarry/content';
+import { imageRef, publicScope } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createDownloadTable } from '@quarry/download/records';
@@ -70,7 +70,7 @@ test('a banned host with a part of the image does not wait for the rest', async 
   const bytes = (async function* all() {
     yield createSeededRandom(2).bytes(100_000);
   })();
-  const image = { ref: imageRef('nothing.img'), domain: publicDomain, bytes };
+  const image = { ref: imageRef('nothing.img'), dedupScope: publicScope, bytes };
   await ingestImage({ cache, catalog, signer, clock: createVirtualClock(), logger: silentLogger }, image);
   const known = {
     catalog,

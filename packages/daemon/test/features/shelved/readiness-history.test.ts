@@ -12,7 +12,7 @@ test('a seeder keeps the samples of one week, also across a restart', async () =
   const directory = await mkdtemp(join(tmpdir(), 'quarry-history-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const clock = createVirtualClock();
-  const readiness = async () => readinessOf([forecastOf(), forecastOf({ reason: 'copying' }, { storeBytes: 7 })]);
+  const readiness = async () => readinessOf([forecastOf(), forecastOf({ reason: 'replicating' }, { storeBytes: 7 })]);
   const deps = { clock, logger: silentLogger, directory, readiness };
   const first = createLifecycle();
   const history = await openReadinessHistory(deps, first);

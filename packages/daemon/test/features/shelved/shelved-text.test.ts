@@ -8,16 +8,16 @@ const ready = forecastOf();
 test('lists the snapshots that are not ready, and then the remedies', () => {
   const snapshots = [
     ready,
-    forecastOf({ reason: 'copy-failed', detail: 'its disk fails' }, { name: 'db-shelved', ageMs: 300_000 }),
+    forecastOf({ reason: 'replication-failed', detail: 'its disk fails' }, { name: 'db-shelved', ageMs: 300_000 }),
     forecastOf({ reason: 'old' }, { name: 'lab-shelved', ageMs: 90 * DAY_MS, isRecent: false }),
   ];
   expect(shelvedText(snapshots, { listsAll: false })).toMatchInlineSnapshot(`
     "name         id                                    age      state        from the store  detail
     lab-shelved  6f1c2a4e-0000-4000-8000-000000000000  90 days  old                20.0 GiB
-    db-shelved   6f1c2a4e-0000-4000-8000-000000000000    5 min  copy-failed        20.0 GiB  its disk fails
+    db-shelved   6f1c2a4e-0000-4000-8000-000000000000    5 min  replication-failed        20.0 GiB  its disk fails
 
     1 of 3 snapshots can be unshelved without the store.
-    1 copy-failed (20.0 GiB): A host cannot complete its copy. Cause: its disk fails.
+    1 replication-failed (20.0 GiB): A host cannot complete its copy. Cause: its disk fails.
       Find the host with "quarry pin", and run "quarry doctor" there.
     1 old (20.0 GiB): A snapshot that is older than pins.recentMs gets no new copy.
       If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST"."

@@ -1,7 +1,7 @@
 import { unreadyReasons } from '@quarry/pins';
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { configKeys } from '../../../src/catalogue.ts';
+import { configKeys } from '../../../src/catalogs.ts';
 import { allCommands, fullName } from '../../../src/cli/command-help.ts';
 import { createProgram } from '../../../src/program/run-cli.ts';
 import { shelvedFindings, summarizeReadiness, summarizeReasons } from '../../../src/common/unready-reasons.ts';
@@ -14,7 +14,12 @@ const oneOfEach = unreadyReasons.map((reason) => forecastOf({ reason }));
 
 test('copies that run, a reboot, and what the operator has chosen are no warning', () => {
   const quiet = oneOfEach.filter((forecast) => shelvedFindings(summarizeReasons([forecast])).length === 0);
-  expect(quiet.map(({ unready }) => unready?.reason)).toEqual(['copying', 'copies-off', 'hosts-away', 'old']);
+  expect(quiet.map(({ unready }) => unready?.reason)).toEqual([
+    'replicating',
+    'replication-off',
+    'hosts-offline',
+    'old',
+  ]);
 });
 
 test.for(unreadyReasons)('a snapshot that has aged out is no warning, and asks for no cache: %s', (reason) => {
@@ -26,7 +31,9 @@ test.for(unreadyReasons)('a snapshot that has aged out is no warning, and asks f
 });
 
 test('a reason names its most frequent detail', () => {
-  const failed = ['no space', 'timeout', 'timeout'].map((detail) => forecastOf({ reason: 'copy-failed', detail }));
+  const failed = ['no space', 'timeout', 'timeout'].map((detail) =>
+    forecastOf({ reason: 'replication-failed', detail }),
+  );
   expect(summarizeReasons(failed)).toMatchObject([{ message: expect.stringContaining('For example: timeout.') }]);
 });
 
@@ -38,7 +45,7 @@ test('each remedy names only commands, options and settings that exist', () => {
     terminal: () => expect.unreachable(),
   });
   const text = summarizeReasons(oneOfEach)
-    .map(({ message, remedy }) => `${message} ${remedy}`)
+    .map(({ message, fix }) => `${message} ${fix}`)
     .join(' ');
   for (const [setting] of text.matchAll(/\b[a-z]+\.[a-z]\w+/g)) expect(configKeys).toContain(setting);
   for (const [, line = ''] of text.matchAll(/"(quarry [^"]+)"/g)) {
@@ -50,10 +57,10 @@ test('each remedy names only commands, options and settings that exist', () => {
 
 test('the metric of a reason returns to 0', async () => {
   const metrics = createMetrics();
-  setReadiness(metrics, readinessOf([forecastOf({ reason: 'no-room', missingCacheBytes: 5 })]));
-  expect(await metrics.text()).toContain('quarry_shelved_unready_snapshots{reason="no-room"} 1\n');
+  setReadiness(metrics, readinessOf([forecastOf({ reason: 'no-capacity', missingCacheBytes: 5 })]));
+  expect(await metrics.text()).toContain('quarry_shelved_unready_snapshots{reason="no-capacity"} 1\n');
   expect(await metrics.text()).toContain('quarry_shelved_missing_cache_bytes 5\n');
   setReadiness(metrics, readinessOf([forecastOf()]));
-  expect(await metrics.text()).toContain('quarry_shelved_unready_snapshots{reason="no-room"} 0\n');
+  expect(await metrics.text()).toContain('quarry_shelved_unready_snapshots{reason="no-capacity"} 0\n');
   expect(await metrics.text()).toContain('quarry_shelved_ready_recent_snapshots 1\n');
 });

@@ -201,7 +201,7 @@ test('a problem that the daemon and the health check report is shown once', () =
   const alone: DaemonStatus = {
     ...newNode,
     warnings: [
-      { topic: 'alone', message: `${message}. ${advice}` },
+      { topic: 'isolated', message: `${message}. ${advice}` },
       { topic: 'index', message: 'the index of the cache was damaged' },
     ],
     offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent wrong data' }],
@@ -209,7 +209,7 @@ test('a problem that the daemon and the health check report is shown once', () =
   const text = textOf(alone, {
     level: 'error',
     findings: [
-      { check: 'connections', level: 'error', message, advice, topic: 'alone' },
+      { check: 'connections', level: 'error', message, advice, topic: 'isolated' },
       {
         check: 'banned',
         level: 'warning',
@@ -248,11 +248,11 @@ test('a seeder with full hosts warns once, and names each reason with its remedy
   const readiness = summarizeReadiness({
     ...readinessOf([
       ...Array.from({ length: 240 }, () => forecastOf()),
-      ...Array.from({ length: 48 }, () => forecastOf({ reason: 'no-room', missingCacheBytes: 25 * GIB })),
-      ...Array.from({ length: 12 }, () => forecastOf({ reason: 'copying' })),
+      ...Array.from({ length: 48 }, () => forecastOf({ reason: 'no-capacity', missingCacheBytes: 25 * GIB })),
+      ...Array.from({ length: 12 }, () => forecastOf({ reason: 'replicating' })),
       ...Array.from({ length: 100 }, () => forecastOf({ reason: 'old' }, { isRecent: false })),
     ]),
-    unaskedReads: { bytes: 310 * GIB, bytesPerSecond: 50 * MIB },
+    backgroundReads: { bytes: 310 * GIB, bytesPerSecond: 50 * MIB },
   });
   const health = { level: 'warning', findings: shelvedFindings(readiness.reasons) } as const;
   expect(textOf({ ...newNode, host: 'storage-2', role: 'seeder', readiness }, health)).toMatchInlineSnapshot(`
@@ -262,18 +262,18 @@ test('a seeder with full hosts warns once, and names each reason with its remedy
     Sent       0 B to other hosts since the start 90.0 s ago
     Shelved    240 of 400 snapshots can be unshelved without the store. The others need 3.13 TiB from it
                Recent and ready: 240 of 300
-               48 no-room (960.0 GiB): No host that may get a copy has room for it.
+               48 no-capacity (960.0 GiB): No host that may get a copy has room for it.
                  Add 1.17 TiB of cache: raise cache.maxBytes on the compute hosts, and check their free
                  disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.
                100 old (1.95 TiB): A snapshot that is older than pins.recentMs gets no new copy.
                  If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".
-               12 copying (240.0 GiB): A copy runs, or waits for its turn.
+               12 replicating (240.0 GiB): A copy runs, or waits for its turn.
                  Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads
                  from the store.
                Read unasked from the store: 310.0 GiB since the start, now 50.0 MiB/s
     Tracker    storage-1
     Versions   0.1.0 on all 2 hosts
-    Problems   warning: 48 recent shelved snapshots cannot become ready: 48 no-room
+    Problems   warning: 48 recent shelved snapshots cannot become ready: 48 no-capacity
                  "quarry shelved" lists the snapshots, and the remedy for each reason.
     Console    run "quarry console" to open it in a browser
 

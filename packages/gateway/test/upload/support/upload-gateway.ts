@@ -27,10 +27,10 @@ export async function startUploadGateway(
   const images = createIngestingImages();
   const ended = Promise.withResolvers<Uploaded>();
   const observer: GatewayObserver = { answered: () => {}, served: () => {}, uploaded: (entry) => ended.resolve(entry) };
-  const { clock = systemClock, ...numbers } = options;
+  const { clock = systemClock, ...tuning } = options;
   const gateway = createGateway(
     { images, observer, clock, logger: silentLogger },
-    { continueMs: 100, ...numbers, glance: { url: glance.url } },
+    { continueMs: 100, ...tuning, glance: { url: glance.url } },
   );
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });
   const url = `http://127.0.0.1:${port}`;

@@ -99,8 +99,8 @@ export async function checkFileSystem({ config, role }: ExaminedHost): Promise<r
         'It is mounted read-only. Check "dmesg" for disk errors. A systemd unit needs the directory in ReadWritePaths= or StateDirectory=.',
       ENOSPC: 'The disk is full. Free some space. If the daemon runs, "quarry gc --max SIZE" can do that.',
     };
-    const remedy = advice[code] ?? 'Set node.dataDirectory to another directory.';
-    findings.push(fault(`cannot write to ${parent}: ${code}`, remedy));
+    const fix = advice[code] ?? 'Set node.dataDirectory to another directory.';
+    findings.push(fault(`cannot write to ${parent}: ${code}`, fix));
   } finally {
     // The file does not exist if the write has failed, which is a finding already.
     await rm(probe).catch(() => {});

@@ -16,7 +16,7 @@ import {
 } from '@quarry/runtime';
 import { ANY_ADDRESS } from '../../../common/nova-endpoint.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
-import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
+import { tokenFrom, withCaCertificates } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import { checkAccount, seesOtherProjects, type RequestGlance } from './signing.ts';
@@ -72,7 +72,7 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
 async function probeGlance(host: ExaminedHost, url: string, { signal }: Abortable): Promise<GlanceProbe> {
   const { config, clock } = host;
   try {
-    const { caFile } = withAuthorities(config).origin;
+    const { caFile } = withCaCertificates(config).origin;
     const tls = url.startsWith('https:') ? { secureContext: secureContextOf({ caFile }) } : undefined;
     const beganMs = clock.now();
     const { status, date, gatewayError } =

@@ -3,7 +3,7 @@ import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
 import { brokenHostLines, explainDataFinding } from '../../../cluster/data-problems.ts';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
-import { ALONE_TOPIC, DATA_TOPIC } from '../../../common/warnings.ts';
+import { ISOLATED_TOPIC, DATA_TOPIC } from '../../../common/warnings.ts';
 import { outageFindings } from '../../../cluster/host-outages.ts';
 import { version as ownVersion } from '../../../version.ts';
 import { findingsOf } from '../host.ts';
@@ -106,7 +106,7 @@ function connectionFindings({ members, unreachable, strangers }: DaemonFacts): r
   const { warning, error } = findingsOf('connections');
   const outgoing = [...unreachable].map(([address, cause]) => {
     const { message, advice } = explainConnection(address, cause);
-    return { ...(members.length === 0 ? error : warning)(message, advice), topic: ALONE_TOPIC };
+    return { ...(members.length === 0 ? error : warning)(message, advice), topic: ISOLATED_TOPIC };
   });
   const incoming = strangers
     .filter(({ agoMs }) => agoMs < RECENT_MS)

@@ -4,7 +4,7 @@ import * as v from 'valibot';
 import {
   CACHE_TOPIC,
   HIDDEN_TOPIC,
-  PASSING_TOPIC,
+  PASSTHROUGH_TOPIC,
   QEMU_IMG_TOPIC,
   UNSIGNED_TOPIC,
   type Warnings,
@@ -36,7 +36,11 @@ const ADVICE = [
       'Hosts share only images that a seeder has signed. Check that a seeder runs, that its origin is Glance, and that "quarry watch --stage skipped" there does not list the image.',
   },
   { topic: HIDDEN_TOPIC, check: 'hidden-images', advice: ROLE_ADVICE },
-  { topic: PASSING_TOPIC, check: 'passing', advice: 'See "When Quarry is down" in docs/reference/openstack.md.' },
+  {
+    topic: PASSTHROUGH_TOPIC,
+    check: 'passthrough',
+    advice: 'See "When Quarry is down" in docs/reference/openstack.md.',
+  },
   {
     topic: CACHE_TOPIC,
     check: 'cache',

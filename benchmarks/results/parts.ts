@@ -1,0 +1,43 @@
+// What `npm run results` measures. Each part is a command that users can run too, and that has the option --json FILE.
+
+export interface Part {
+  /** An npm script. */
+  readonly script: string;
+  readonly args: string;
+}
+
+const storm = (args: string): Part => ({ script: 'storm', args: `--scenario ${args}` });
+const simulation = (args: string): Part => ({ script: 'simulate', args: `--scenario ${args}` });
+
+/** In the order of their runs. */
+export const parts = {
+  mission: { script: 'pictures', args: '' },
+  month: { script: 'storm', args: 'month --seed 3' },
+  unshelve: { script: 'test:cloud', args: '--timings' },
+  clone: { script: 'test:cloud', args: '--replica-timings --volume-timings' },
+  'busy-glance': { script: 'test:cloud', args: 'busy-day' },
+  boot: { script: 'test:cloud', args: '--boot-timings=cold' },
+  'four-hosts': storm('same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2'),
+  'twenty-hosts': storm('same-image --hosts 20 --link 100Mbit/s --scale 1/8 --against aria2'),
+  'slow-links': storm('same-image --hosts 8 --against aria2'),
+  'fast-store': storm('fast-origin --hosts 4 --link 1Gbit/s --scale 1/2 --against direct'),
+  unrelated: storm('unrelated-snapshots --hosts 8 --against direct'),
+  distinct: storm('distinct-snapshots --hosts 4 --link 1Gbit/s --scale 1/2 --until disk --against direct'),
+  'busy-host': storm('one-host --until disk --link 1Gbit/s'),
+  'idle-host': { script: 'bench', args: 'memory' },
+  joins: { script: 'bench', args: 'joins' },
+  tracker: { script: 'bench', args: 'tracker --size 2GiB' },
+  'simulated-image': simulation('same-image --nodes 1000'),
+  'simulated-snapshots': simulation('distinct-snapshots --nodes 300'),
+  'simulated-racks': simulation('rack-aware --nodes 400'),
+  'simulated-liars': simulation('liars --nodes 100'),
+  'simulated-seeder-dies': simulation('seeder-dies --nodes 100'),
+} as const satisfies Readonly<Record<string, Part>>;
+
+export type PartName = keyof typeof parts;
+export const partNames = Object.keys(parts) as readonly PartName[];
+
+export function commandOf(name: PartName): string {
+  const { script, args } = parts[name];
+  return args === '' ? `npm run ${script}` : `npm run ${script} -- ${args}`;
+}

@@ -1,0 +1,219 @@
+import { isZero } from './chunk-bytes.ts';
+import { digestOf } from './digest.ts';
+
+/**
+ * Cuts the stream of one image. The cuts do not depend on how the stream is split into buffers. A chunk within one
+ * buffer is a view of that buffer, so the caller must not overwrite it before it has processed the chunks. A chunk from
+ * several buffers is a copy.
+ */
+export interface Chunker {
+  /** Returns the chunks that `bytes` completes, in order; often none. */
+  push(bytes: Uint8Array): readonly Uint8Array[];
+  /** Returns the last chunk, if bytes are left. No `push` may follow. */
+  end(): readonly Uint8Array[];
+}
+
+/** Finds the end of the current chunk. Keeps its state between calls until it has found the end. */
+interface BoundaryFinder {
+  /**
+   * Continues at `at`. Returns the index in `bytes` after the chunk's last byte, or -1 if the chunk does not end in
+   * `bytes`.
+   */
+  find(bytes: Uint8Array, at: number): number;
+}
+
+export function createChunker(spec: ChunkerSpec): Chunker {
+  const finder = isFixed(spec) ? createFixedFinder(spec.maxBytes) : createContentFinder(spec);
+  let carry = new Uint8Array(0);
+  let carried = 0;
+  let hasEnded = false;
+
+  const complete = (tail: Uint8Array): Uint8Array => {
+    if (carried === 0) return tail;
+    const chunk = new Uint8Array(carried + tail.length);
+    chunk.set(carry.subarray(0, carried));
+    chunk.set(tail, carried);
+    carried = 0;
+    return chunk;
+  };
+  return {
+    push(bytes) {
+      if (hasEnded) throw new TypeError('the chunker has ended: every image needs its own');
+      const chunks: Uint8Array[] = [];
+      let start = 0;
+      while (start < bytes.length) {
+        const end = finder.find(bytes, start);
+        if (end === -1) break;
+        chunks.push(complete(bytes.subarray(start, end)));
+        start = end;
+      }
+      if (start < bytes.length) {
+        if (carry.length === 0) carry = new Uint8Array(spec.maxBytes);
+        carry.set(bytes.subarray(start), carried);
+        carried += bytes.length - start;
+      }
+      return chunks;
+    },
+    end() {
+      hasEnded = true;
+      const chunks = carried > 0 ? [complete(new Uint8Array(0))] : [];
+      carry = new Uint8Array(0);
+      return chunks;
+    },
+  };
+}
+
+function createFixedFinder(chunkBytes: number): BoundaryFinder {
+  let seen = 0;
+  return {
+    find(bytes, at) {
+      const end = at + chunkBytes - seen;
+      if (end > bytes.length) {
+        seen += bytes.length - at;
+        return -1;
+      }
+      seen = 0;
+      return end;
+    },
+  };
+}
+
+function createContentFinder({ minBytes, meanBytes, maxBytes }: ChunkerSpec): BoundaryFinder {
+  let seen = 0;
+  const rolling = new Int32Array(1);
+  const find = (bytes: Uint8Array, at: number): number => {
+    const start = at - seen; // where the chunk begins; negative if it began in an earlier buffer
+    const limit = Math.min(bytes.length, start + maxBytes);
+    // Zeros never cause a cut (a test checks this property of the gear table), so a run of zeros is skipped at memory
+    // speed.
+    if (seen === 0 && limit - at === maxBytes && isZero(bytes.subarray(at, limit))) return limit;
+    // The hash decides at byte number L whether the chunk has L bytes. So hashing begins with the last byte of the
+    // smallest chunk.
+    const first = Math.max(at, start + minBytes - 1);
+    const early = Math.min(limit, start + meanBytes - 1);
+    if (first < early) {
+      const end = scan(bytes, first, early, EARLY_MASK, rolling);
+      if (end !== -1) return end;
+    }
+    const end = scan(bytes, Math.max(first, early), limit, LATE_MASK, rolling);
+    if (end !== -1) return end;
+    return limit === start + maxBytes ? limit : -1;
+  };
+  return {
+    find(bytes, at) {
+      const end = find(bytes, at);
+      seen = end === -1 ? seen + bytes.length - at : 0;
+      if (end !== -1) rolling[0] = 0;
+      return end;
+    },
+  };
+}
+
+/**
+ * Adds bytes to the rolling hash until it is 0 under `mask`. Returns the index after that byte, or -1 at `end`. The
+ * loop is unrolled 16 times on purpose: V8's middle compiler (Maglev) would inline a short loop into its caller. The
+ * loop is then never optimised fully, and runs at 300 MB/s instead of 1,000 to 1,600 MB/s.
+ */
+function scan(bytes: Uint8Array, at: number, end: number, mask: number, rolling: Int32Array): number {
+  const gear = GEAR;
+  let hash = rolling[0] as number;
+  let i = at;
+  const last = end - 16;
+  for (; i <= last; i += 16) {
+    hash = ((hash << 1) + (gear[bytes[i] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 1;
+    hash = ((hash << 1) + (gear[bytes[i + 1] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 2;
+    hash = ((hash << 1) + (gear[bytes[i + 2] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 3;
+    hash = ((hash << 1) + (gear[bytes[i + 3] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 4;
+    hash = ((hash << 1) + (gear[bytes[i + 4] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 5;
+    hash = ((hash << 1) + (gear[bytes[i + 5] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 6;
+    hash = ((hash << 1) + (gear[bytes[i + 6] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 7;
+    hash = ((hash << 1) + (gear[bytes[i + 7] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 8;
+    hash = ((hash << 1) + (gear[bytes[i + 8] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 9;
+    hash = ((hash << 1) + (gear[bytes[i + 9] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 10;
+    hash = ((hash << 1) + (gear[bytes[i + 10] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 11;
+    hash = ((hash << 1) + (gear[bytes[i + 11] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 12;
+    hash = ((hash << 1) + (gear[bytes[i + 12] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 13;
+    hash = ((hash << 1) + (gear[bytes[i + 13] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 14;
+    hash = ((hash << 1) + (gear[bytes[i + 14] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 15;
+    hash = ((hash << 1) + (gear[bytes[i + 15] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 16;
+  }
+  for (; i < end; i += 1) {
+    hash = ((hash << 1) + (gear[bytes[i] as number] as number)) | 0;
+    if ((hash & mask) === 0) return i + 1;
+  }
+  rolling[0] = hash;
+  return -1;
+}
+
+// FastCDC: Xia et al., "FastCDC: a Fast and Efficient Content-Defined Chunking Approach for Data Deduplication", USENIX
+// ATC 2016; "The Design of Fast Content-Defined Chunking for Data Deduplication Based Storage Systems", IEEE TPDS
+// 31(9), 2020. This implementation uses the gear hash, cut-point skipping and normalised chunking level 2. The hash has
+// 32 bits, which JavaScript adds without allocating. The masks test the top bits, because most bytes have affected
+// them. FORMAT.md has the details.
+
+/**
+ * For a mean of 2^16 bytes. Normalised chunking level 2 tests 2 bits more before the mean, and 2 bits fewer after it.
+ */
+export const EARLY_MASK: number = -1 << 14;
+export const LATE_MASK: number = -1 << 18;
+
+/**
+ * 256 pseudo-random words: word `b` is the little-endian word `b % 8` of BLAKE3("quarry cdc-64k gear\0" ‖ byte(b / 8)).
+ */
+export const GEAR: Int32Array = createGear();
+
+function createGear(): Int32Array {
+  const seed = Buffer.from('quarry cdc-64k gear\0\0', 'latin1');
+  const gear = new Int32Array(256);
+  for (let row = 0; row < 32; row += 1) {
+    seed[seed.length - 1] = row;
+    const words = Buffer.from(digestOf(seed));
+    for (let word = 0; word < 8; word += 1) gear[row * 8 + word] = words.readInt32LE(word * 4);
+  }
+  return gear;
+}
+
+/**
+ * How an image is cut into chunks. `fixed-64k`: 64 KiB each, for raw images and uncompressed qcow2, whose clusters are
+ * aligned to 64 KiB. `cdc-64k`: content-defined chunks, for compressed qcow2 and unknown formats. The manifest contains
+ * these parameters too.
+ */
+export interface ChunkerSpec {
+  readonly name: 'fixed-64k' | 'cdc-64k';
+  readonly minBytes: number;
+  readonly meanBytes: number;
+  readonly maxBytes: number;
+}
+
+export function isFixed(chunker: ChunkerSpec): boolean {
+  return chunker.minBytes === chunker.maxBytes;
+}
+
+export const fixed64k: ChunkerSpec = Object.freeze({
+  name: 'fixed-64k',
+  minBytes: 65536,
+  meanBytes: 65536,
+  maxBytes: 65536,
+});
+export const cdc64k: ChunkerSpec = Object.freeze({
+  name: 'cdc-64k',
+  minBytes: 16384,
+  meanBytes: 65536,
+  maxBytes: 262144,
+});

@@ -1,0 +1,41 @@
+/** All settings and metrics: those of the core, and those that each feature declares. */
+import type { ConfigKey, SettingCatalog } from './config/config.ts';
+import { coreSettings } from './config/settings.ts';
+import type { Setting } from './config/value-kind.ts';
+import { features } from './features/index.ts';
+import { coreMetrics } from './metrics/core-metrics.ts';
+import type { MetricTable } from './metrics/core-metrics.ts';
+
+/** Every setting by its key. Validation, `--help` and docs/reference/settings.md are generated from this table. */
+export const settingCatalog = new Map([
+  ...Object.entries<Setting<unknown>>(coreSettings),
+  ...features.flatMap(({ name, settings: own }) =>
+    Object.entries(own ?? {}).map(([key, setting]) => [`${name}.${key}`, setting] as const),
+  ),
+]) as SettingCatalog;
+
+export const configKeys: readonly ConfigKey[] = [...settingCatalog.keys()];
+
+export function settingOf(key: ConfigKey): Setting<unknown> {
+  return settingCatalog.get(key) as Setting<unknown>;
+}
+
+/** Every metric. The registry and docs/reference/metrics.md are generated from this table, so they cannot disagree. */
+export const metricCatalog: MetricTable = Object.assign({}, coreMetrics, ...features.map(({ metrics }) => metrics));
+
+/** The text of docs/reference/metrics.md. */
+export function metricDocs(): string {
+  const rows = Object.entries(metricCatalog).map(
+    ([name, { type, help, labels }]) =>
+      `| \`${name}\` | ${type} | ${labels.map((label) => `\`${label}\``).join(', ')} | ${help} |`,
+  );
+  return `# Metrics
+
+\`quarry status --metrics\` prints them. [Monitoring](../monitoring.md#alerts-and-the-dashboard) explains how Prometheus gets them. Bytes are
+counted before compression, unless the meaning says otherwise.
+
+| metric | type | labels | meaning |
+|---|---|---|---|
+${rows.join('\n')}
+`;
+}

@@ -1,0 +1,47 @@
+/** Explains a host whose node cannot answer a command, with what its standby knows. */
+import { hostname } from 'node:os';
+import { resolve } from 'node:path';
+import { messageOf } from '@quarry/runtime';
+import type { Finding } from '@quarry/summaries';
+import { connectToStandby } from '../common/standby-connection.ts';
+import type { PassthroughReason } from '../common/standby-protocol.ts';
+import type { Session } from './feature-cli.ts';
+
+export interface Passthrough {
+  readonly finding: Finding;
+  /** False if a call to the node would hang, or if the settings do not say where the node is. */
+  readonly mayAskNode: boolean;
+}
+
+const LOG = '"journalctl -u quarry-node -n 20"';
+const TEXTS: Readonly<Record<PassthroughReason, readonly [why: string, advice: string]>> = {
+  absent: ['its node does not run', `Run "systemctl start quarry-node". If that fails, ${LOG} shows why.`],
+  starting: ['its node has not started yet', `If that lasts, ${LOG} shows why.`],
+  stopping: ['its node is stopping', 'The node first completes the transfers that have begun.'],
+  frozen: ['its node does not respond', 'systemd restarts the node within a minute.'],
+  unstable: ['its node has crashed repeatedly', `${LOG} shows why.`],
+};
+
+/** Undefined if no standby passes requests on, or if the command means another daemon of this host. */
+export async function findPassthrough({
+  clock,
+  config,
+}: Pick<Session, 'clock' | 'config'>): Promise<Passthrough | undefined> {
+  using connection = connectToStandby(clock);
+  const { reason, settings, problem } = (await connection.send()) ?? {};
+  if (!reason || !settings) return undefined;
+  const state = problem === undefined ? "only passes Nova's requests on to Glance" : `gets no images (${problem})`;
+  const describe = (why: string, advice: string): Finding => ({
+    check: 'gateway',
+    level: 'error',
+    message: `${hostname()} ${state}, because ${why}`,
+    advice,
+  });
+  try {
+    if (resolve(config().control.socket) !== settings.controlSocket) return undefined;
+  } catch (error) {
+    const advice = 'Correct them, run "quarry config check", and restart quarry-node.';
+    return { finding: describe(`its settings are wrong (${messageOf(error)})`, advice), mayAskNode: false };
+  }
+  return { finding: describe(...TEXTS[reason]), mayAskNode: reason !== 'frozen' };
+}

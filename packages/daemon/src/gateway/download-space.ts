@@ -1,0 +1,121 @@
+/**
+ * Nova writes each download to its disk, and then converts it there. If the cache is on the same disk, it must not take
+ * that room. The chunks of a running download cannot be evicted. So downloads use the cache only while all of them fit.
+ */
+import type { OpenedImage } from '@quarry/content';
+import { CodedError, formatBytes, type Clock } from '@quarry/runtime';
+
+export interface DownloadSpaceDeps {
+  readonly clock: Pick<Clock, 'now'>;
+  /** Whether the cache and Nova's instances are on one file system. */
+  readonly isSharedDisk: () => Promise<boolean>;
+  /** See the cache budget. */
+  readonly reachableBytes: () => Promise<number>;
+  readonly stayWithinBudget: (neededBytes: number) => Promise<void>;
+}
+
+interface WantedDownload {
+  /** The bytes that the client gets. */
+  readonly lengthBytes: number;
+  /** Whether Nova writes a second file of about this size afterwards. */
+  readonly isConverted: boolean;
+}
+
+interface Admission {
+  /** Sets room aside for chunks that the download keeps from eviction. @throws CodedError CACHE_DISK_FULL */
+  readonly admit: (chunkBytes: number) => Promise<void>;
+  /** Aborts with CACHE_DISK_FULL when a later download needs that room. */
+  readonly signal: AbortSignal;
+}
+
+/** `open` calls `admit` before it uses the cache. */
+export type DownloadSpace = (
+  wanted: WantedDownload,
+  open: (admission: Admission) => Promise<OpenedImage>,
+) => Promise<OpenedImage>;
+
+interface Claim extends WantedDownload {
+  /** Bytes that the client has not got yet. */
+  leftBytes: number;
+  /** Room that each of them takes in the cache, 0 to 1. */
+  cachedPart: number;
+  endMs: number;
+  readonly withdrawn: AbortController;
+}
+
+/** Quarry does not see the end of a conversion, so it assumes this low speed. */
+const CONVERTED_BYTES_PER_MS = 50_000;
+
+/** The chunks can be evicted when the conversion begins, so both can have the same room. */
+function bytesOf({ leftBytes, cachedPart, lengthBytes, isConverted }: Claim): number {
+  return leftBytes + (isConverted ? lengthBytes : leftBytes * cachedPart);
+}
+
+export function createDownloadSpace(deps: DownloadSpaceDeps): DownloadSpace {
+  const { clock } = deps;
+  const claims = new Set<Claim>();
+  const prune = (): void => claims.forEach((claim) => claim.endMs <= clock.now() && claims.delete(claim));
+  const findLack = (capacityBytes: number): Error | undefined => {
+    if (claims.values().reduce((sum, claim) => sum + bytesOf(claim), 0) <= capacityBytes) return undefined;
+    const message = `the disk has ${formatBytes(Math.max(0, capacityBytes))} for downloads, and Nova needs them itself`;
+    return new CodedError('CACHE_DISK_FULL', message, { canRetry: true });
+  };
+  const makeSpace = async (): Promise<void> => {
+    const cached = [...claims].filter(({ cachedPart, leftBytes }) => cachedPart * leftBytes > 0);
+    if (cached.length === 0) return;
+    const lack = findLack(await deps.reachableBytes().catch(() => Infinity)); // the cache reports its faults
+    for (const claim of lack ? cached : []) {
+      claim.cachedPart = 0;
+      claim.withdrawn.abort(lack);
+    }
+  };
+
+  return async (wanted, open) => {
+    const { lengthBytes, isConverted } = wanted;
+    const withdrawn = new AbortController();
+    const { signal } = withdrawn;
+    if (!(await deps.isSharedDisk())) return await open({ admit: async () => {}, signal });
+    const claim: Claim = { ...wanted, leftBytes: lengthBytes, cachedPart: 0, endMs: Infinity, withdrawn };
+    const admit: Admission['admit'] = async (chunkBytes) => {
+      if (chunkBytes === 0) return;
+      const capacityBytes = await deps.reachableBytes();
+      claim.cachedPart = Math.min(1, chunkBytes / Math.max(1, lengthBytes));
+      const lack = findLack(capacityBytes);
+      if (!lack) return;
+      claim.cachedPart = 0;
+      throw lack;
+    };
+    const end = (): void => {
+      if (claim.endMs < Infinity) return;
+      const convertedBytes = isConverted && claim.leftBytes === 0 ? lengthBytes : 0;
+      claim.endMs = clock.now() + convertedBytes / CONVERTED_BYTES_PER_MS;
+      if (convertedBytes === 0) claims.delete(claim);
+      void deps.stayWithinBudget(convertedBytes);
+    };
+    prune();
+    claims.add(claim);
+    void makeSpace(); // a cache that hangs must not delay the download
+    const opened = await open({ admit, signal }).catch((error: unknown) => {
+      claims.delete(claim);
+      throw error;
+    });
+    const source = opened.bytes[Symbol.asyncIterator]();
+    const bytes: AsyncIterableIterator<Uint8Array> = {
+      async next() {
+        const result = await source.next().catch((error: unknown) => {
+          end();
+          throw error;
+        });
+        if (result.done) end();
+        else claim.leftBytes -= result.value.length;
+        return result;
+      },
+      async return() {
+        await source.return?.().finally(end);
+        return { done: true, value: undefined };
+      },
+      [Symbol.asyncIterator]: () => bytes,
+    };
+    return { ...opened, bytes };
+  };
+}

@@ -1,0 +1,37 @@
+/** The gateway of the standby. The standby loads this file only when the node is away, to stay small until then. */
+import { createGateway, type Gateway, type GatewayObserver, type ImageService } from '@quarry/gateway';
+import type { Clock, Logger } from '@quarry/runtime';
+import { callLibc } from '@quarry/runtime/linux';
+import type { PassthroughSettings } from '../common/standby-protocol.ts';
+import { createNovaListener, findGatewaySocket } from './nova-listener.ts';
+import { createPassthroughParts } from './passthrough-parts.ts';
+
+export interface PassthroughGateway extends Omit<Gateway, 'listen'> {
+  /** See `createNovaListener`. */
+  readonly listen: () => Promise<void>;
+}
+
+/** From fcntl(2). */
+const F_DUPFD_CLOEXEC = 1030;
+
+/** @throws GatewayError GATEWAY_BAD_ADDRESS if the certificates of Glance cannot be read */
+export function createPassthroughGateway(
+  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
+  settings: PassthroughSettings,
+  limit: ImageService['limit'],
+): PassthroughGateway {
+  const observer: GatewayObserver = {
+    answered() {},
+    served: ({ image, requestId, sentBytes }) => logger.info('passed a download on', { image, requestId, sentBytes }),
+    uploaded: ({ image, status, receivedBytes }) =>
+      logger.info('passed an upload on', { image, status, receivedBytes }),
+  };
+  const gateway = createGateway(
+    { clock, logger, observer, ...createPassthroughParts(clock, settings, limit) },
+    { glance: { url: settings.glance, caFile: settings.caFile || undefined }, minImageBytes: Infinity },
+  );
+  const socket = findGatewaySocket();
+  // The gateway closes its descriptor, and the next one needs the socket again.
+  const fd = socket === undefined ? undefined : callLibc('int fcntl(int, int, int)', socket, F_DUPFD_CLOEXEC, 0);
+  return { ...gateway, listen: createNovaListener(gateway, { listen: settings.listen, fd }, logger) };
+}

@@ -1,0 +1,55 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import {
+  afterDisconnect,
+  afterHeartbeat,
+  decidePassthrough,
+  type NodeHistory,
+} from '../../src/gateway/decide-passthrough.ts';
+
+const MINUTE_MS = 60_000;
+const event = fc.constantFrom('starting', 'ready', 'serving', 'stopping', 'disconnect');
+/** Any history that has ended before the time 0. */
+const anyHistory = fc.array(fc.tuple(event, fc.integer({ min: -20 * MINUTE_MS, max: 0 }))).map((events) => {
+  let history: NodeHistory = {};
+  for (const [what, atMs] of events.toSorted((a, b) => a[1] - b[1]))
+    history = what === 'disconnect' ? afterDisconnect(history, atMs) : afterHeartbeat(history, what, atMs);
+  return history;
+});
+const crashAt = (history: NodeHistory, atMs: number) => afterDisconnect(afterHeartbeat(history, 'ready', atMs), atMs);
+const decideForNewNode = (history: NodeHistory, atMs: number) =>
+  decidePassthrough(afterHeartbeat(history, 'ready', atMs), atMs);
+
+test('after any history, the standby passes within 9 s of silence, and a node that runs serves within a minute', () => {
+  fc.assert(
+    fc.property(anyHistory, (history) => {
+      expect(decidePassthrough(history, 9000)).toBeDefined();
+      expect(decideForNewNode(afterHeartbeat(history, 'ready', 0), MINUTE_MS)).toBeUndefined();
+    }),
+  );
+});
+
+test('after any history, a node that the operator has restarted serves at once', () => {
+  fc.assert(
+    fc.property(anyHistory, (history) => {
+      expect(decideForNewNode(afterDisconnect(afterHeartbeat(history, 'stopping', 0), 0), 1)).toBeUndefined();
+    }),
+  );
+});
+
+test('one crash costs nothing, and a node that goes on crashing never gets a request', () => {
+  fc.assert(
+    fc.property(fc.array(fc.nat(MINUTE_MS - 1)), (uptimesMs) => {
+      let history = crashAt({}, 0);
+      expect(decideForNewNode(history, 0)).toBeUndefined();
+      history = crashAt(history, 0);
+      let nowMs = 0;
+      for (const uptimeMs of uptimesMs) {
+        history = afterHeartbeat(history, 'starting', nowMs);
+        nowMs += uptimeMs;
+        expect(decideForNewNode(history, nowMs)).toBe('unstable');
+        history = crashAt(history, nowMs);
+      }
+    }),
+  );
+});

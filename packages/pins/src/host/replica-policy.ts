@@ -1,0 +1,43 @@
+/** How fast a host fetches the copies of shelved snapshots. No user waits for them. */
+import { createSemaphore, createTokenBucket, type Clock } from '@quarry/runtime';
+import type { Pace } from './fill-base.ts';
+import { sliceRanges, type FillPolicy } from './fill-work.ts';
+
+/** Copies take this part of the link. An unknown or slower one counts as 1 Gbit/s. */
+const LINK_PART = 1 / 8;
+const MIN_BYTES_PER_SECOND = 16 * 2 ** 20;
+/** A copy fetches at least one segment at a time, and on a fast link the bytes of a quarter of a second. */
+const MIN_SLICE_BYTES = 16 * 2 ** 20;
+const SLICE_SECONDS = 0.25;
+/** Most copies end within one turn. A huge one lets the others pass after this time. */
+const TURN_SECONDS = 300;
+
+/** One copy runs at a time. Other transfers that use `pace` share its part of the link. */
+export function createReplicaPolicy(clock: Clock, linkBytesPerSecond = 0): FillPolicy & { readonly pace: Pace } {
+  const bytesPerSecond = Math.max(MIN_BYTES_PER_SECOND, LINK_PART * linkBytesPerSecond);
+  const pace = createPace(clock, bytesPerSecond);
+  const sliceBytes = sliceBytesAt(bytesPerSecond);
+  const turnBytes = sliceBytes * Math.ceil((TURN_SECONDS * bytesPerSecond) / sliceBytes);
+  return {
+    pace,
+    downloading: createSemaphore(1),
+    turnsOf: (file, ranges) =>
+      sliceRanges(ranges, turnBytes).map((ofTurn) => async (options) => {
+        for (const slice of sliceRanges(ofTurn, sliceBytes)) {
+          const { wantedBytes, presentBytes } = await file.fill(slice, { isBackground: true, ...options });
+          await pace(wantedBytes - presentBytes, options);
+        }
+      }),
+  };
+}
+
+export function createPace(clock: Clock, bytesPerSecond: number): Pace {
+  const burst = sliceBytesAt(bytesPerSecond);
+  const bucket = createTokenBucket({ tokensPerSecond: bytesPerSecond, burst, nowMs: clock.now() });
+  return (bytes, options) => clock.sleep(bucket.take(clock.now(), bytes), options);
+}
+
+/** In whole segments, so that no chunk lies in two slices. */
+function sliceBytesAt(bytesPerSecond: number): number {
+  return MIN_SLICE_BYTES * Math.ceil((SLICE_SECONDS * bytesPerSecond) / MIN_SLICE_BYTES);
+}

@@ -1,0 +1,276 @@
+/**
+ * The loop that moves the hosts towards `decideReplicas`. Each seeder pins a shelved snapshot on the host that has
+ * offered it, and one seeder decides all else. The hosts have the pins, so a seeder can take over at any time.
+ */
+import { isOfImage } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, ManifestId, PeerId } from '@quarry/content';
+import { createExpiringMap, createSemaphore } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import type { Holder } from '../groups.ts';
+import type { PinRequest, ShelvedOn } from '../pin.ts';
+import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
+import { decideReplicas } from './decide-replicas.ts';
+import { decisionOf, findMoves, type Decision, type HostStates, type Moves } from './find-moves.ts';
+import type { Unready } from './forecast.ts';
+import { findKnownSnapshots, wantedPinOf, type KnownSnapshotsDeps } from './known-snapshots.ts';
+import { holdersIn, capacityOf, type KnownSnapshot } from './listed-pins.ts';
+import { ABSENCE_MS, createListings } from './listings.ts';
+import type { Listing, Listings, ListingsDeps } from './listings.ts';
+import { requestsFor } from './pin-requests.ts';
+import type { Refusal } from './seeder-reads.ts';
+import { createSnapshotTable, type SnapshotTable } from './snapshot-table.ts';
+import { findSigned, isShelvedName, type SnapshotCache } from './snapshots.ts';
+import { StoreReplication, type ClusterFacts, type StoreReplicationDeps } from './store-replication.ts';
+
+export interface ShelvedReplicasDeps
+  extends Omit<ListingsDeps, 'isKnown'>,
+    SnapshotCache,
+    StoreReplicationDeps,
+    KnownSnapshotsDeps {
+  /** The compute hosts in the list of hosts that may return, connected or not. */
+  readonly listedHosts: () => readonly PeerId[];
+  /** Has this seeder take over the signature of another one. It may have been off when that was made. */
+  readonly adopt: (key: ImageKey) => void;
+  /** Whether this seeder decides. Two at once would evict different copies. */
+  readonly isDeciding: () => boolean;
+  /** Has the seeder that decides call `noteOffer`. */
+  readonly reportOffer: (offer: Offer) => void;
+}
+
+export interface Offer {
+  readonly image: ImageRef;
+  readonly host: PeerId;
+  readonly shelvedOn: ShelvedOn;
+  /** False if the host has refused the pin of its own snapshot. It can still send the snapshot. */
+  readonly isPinned: boolean;
+}
+
+const ROUND_MS = 2000;
+/** After a decision without a change, the next one waits this many times its duration, up to a maximum. */
+const REST = { factor: 100, maxMs: 10_000 };
+/** Time in which running hosts connect to a seeder that has started or taken over, and repeat their offers. */
+const RECONNECT_MS = 15_000;
+/** How long the seeder remembers an offer, and its requests for a snapshot. */
+const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
+/** Maximum time for which the answer to an offer waits until the host has saved its pin. */
+const SAVE_MS = 1000;
+
+export class ShelvedReplicas {
+  readonly #deps: ShelvedReplicasDeps;
+  readonly #listings: Listings;
+  readonly #table: SnapshotTable;
+  readonly #fromStore: StoreReplication;
+  /** By manifest. A host that was asked for a pin, and has none now, is not asked again at once. */
+  readonly #requested;
+  readonly #offers;
+  readonly #adoptions;
+  readonly #rounds = createSemaphore(1);
+  readonly #startedAtMs: number;
+  #restUntilMs = -Infinity;
+  /** The start or the takeover after which all hosts have been seen. */
+  #seenAllSinceMs: number | undefined;
+  #decision: Decision | undefined;
+  /** The last round in which another seeder has decided. An older list may lack the copies that it has made. */
+  #followedAtMs = -Infinity;
+
+  constructor(deps: ShelvedReplicasDeps) {
+    this.#deps = deps;
+    this.#requested = createExpiringMap<ManifestId, Set<string>>(deps.clock, MEMORY);
+    this.#offers = createExpiringMap<ImageRef, Offer & { readonly atMs: number }>(deps.clock, MEMORY);
+    this.#adoptions = createExpiringMap<ImageRef, true>(deps.clock, MEMORY);
+    this.#startedAtMs = deps.clock.now();
+    this.#table = createSnapshotTable(deps);
+    this.#fromStore = new StoreReplication(deps, this.#table, async (delivered, options) => {
+      this.#table.retain((image) => image !== delivered); // its raw image may be new
+      await this.#tryRound({ ...options, isUrgent: true });
+    });
+    const isKnown = (image: ImageRef): boolean => (deps.describe(image) ?? this.#offers.get(image)) !== undefined;
+    this.#listings = createListings({ ...deps, isKnown });
+  }
+
+  /**
+   * Call it before a host learns that its offer is signed: the host then repeats its offer if this seeder dies. The
+   * caller has checked that the host may have the record. A full host takes the pin too, and the next round makes room.
+   */
+  async pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void> {
+    const { describe, wantedReplicas, hosts, hostList, isDeciding, reportOffer } = this.#deps;
+    const image = key.ref;
+    const glance = describe(image);
+    if (!glance || !isShelvedName(glance.name) || wantedReplicas() === 0) return;
+    const record = (await findSigned(this.#deps, image)).find(isOfImage(key));
+    if (!record || this.#requested.get(record.manifest)?.has(host)) return;
+    this.#listings.update(hosts());
+    const listing = this.#listings.findOrAdd(host);
+    const shelvedOn = { host, group: hostList.lastGroupOf(host) ?? '' };
+    await this.#send(listing, { add: [wantedPinOf(record, glance, shelvedOn)], waitMs: SAVE_MS }, options);
+    const offer = { image, host, shelvedOn, isPinned: listing.pins.has(image) };
+    this.#rememberOffer(offer);
+    if (!isDeciding()) reportOffer(offer);
+  }
+
+  /** Takes an offer that another seeder has signed. */
+  noteOffer(offer: Offer): void {
+    this.#rememberOffer(offer);
+    this.#listings.findOrAdd(offer.host).dueAtMs = -Infinity;
+  }
+
+  /** The hosts that have pinned the snapshot. Without any, the host that has shelved it, if that is known. */
+  holdersOf({ ref, manifest }: ImageRecord): readonly Holder[] {
+    const pins = this.#listings.all().flatMap((listing) => {
+      const pin = listing.pins.get(ref);
+      return pin?.manifest === manifest ? { listing, pin } : [];
+    });
+    return holdersIn(pins, this.#deps.describe(ref)?.shelvedOn ?? this.#offers.get(ref)?.shelvedOn);
+  }
+
+  /** Whether a connected host has reported a copy that lacks nothing. */
+  hasWholeCopy(image: ImageRef): boolean {
+    return this.#listings.all().some((listing) => {
+      const pin = listing.pins.get(image);
+      return capacityOf(listing).isAvailable && pin?.state === 'complete' && !pin.isPartial;
+    });
+  }
+
+  /** For a host that is being drained. The next round lists that host, so a drain does not wait for its regular turn. */
+  movesFrom(host: PeerId): Moves {
+    const listing = this.#listings.findOrAdd(host);
+    listing.dueAtMs = -Infinity;
+    listing.isVacating = true; // another drain can end before that round
+    const unpinned = this.#offers.values().filter((offer) => offer.host === host && !offer.isPinned);
+    const offered = unpinned.flatMap(({ image }) => (this.#deps.describe(image) ? image : []));
+    return findMoves(this.#decision, listing, offered);
+  }
+
+  hostStates(): HostStates {
+    const drainedHosts = this.#listings.all().flatMap(({ host, isVacating }) => (isVacating ? host.peer : []));
+    return { drainedHosts, isAwaitingHosts: !this.#hasSeenHosts() };
+  }
+
+  /** Takes a refusal that the seeder that decides has got. */
+  noteRefusal(refusal: Refusal): void {
+    this.#fromStore.reads.noteRefusal(refusal);
+  }
+
+  /** Why hosts lack chunks of a recent snapshot, if they do. The answer can be some seconds old. */
+  explain(image: ImageRef): Unready {
+    return this.#fromStore.explain(image);
+  }
+
+  /** Resolves when the signal aborts. */
+  async run({ signal }: Abortable): Promise<void> {
+    const reading = this.#fromStore.reads.run({ signal });
+    while (await sleepUnlessAborted(this.#deps.clock, ROUND_MS, { signal }))
+      await this.#tryRound({ signal, isUrgent: false });
+    await reading;
+    for (const memory of [this.#requested, this.#offers, this.#adoptions]) memory.clear();
+  }
+
+  #rememberOffer(offer: Offer): void {
+    const { describe, noteShelvedOn, clock } = this.#deps;
+    this.#offers.set(offer.image, { ...offer, atMs: clock.now() });
+    if (!describe(offer.image)?.shelvedOn) noteShelvedOn(offer.image, offer.shelvedOn);
+  }
+
+  /** An urgent round also decides during a rest. Never rejects. */
+  async #tryRound({ isUrgent, signal }: Abortable & { readonly isUrgent: boolean }): Promise<void> {
+    const round = (): Promise<void> => {
+      if (isUrgent) this.#restUntilMs = -Infinity;
+      return this.#round({ signal });
+    };
+    await this.#rounds.run(round).catch((error: unknown) => {
+      if (!signal.aborted) this.#deps.logger.warn('cannot check the copies of shelved snapshots', { error });
+    });
+  }
+
+  async #round(options: Abortable): Promise<void> {
+    const { clock, hosts, isDeciding, wantedReplicas } = this.#deps;
+    const listings = this.#listings.update(hosts());
+    const isFromBeforeTakeover = ({ answeredAtMs }: Listing): boolean =>
+      isDeciding() && answeredAtMs <= this.#followedAtMs && clock.now() - this.#followedAtMs < RECONNECT_MS;
+    const isDue = (listing: Listing): boolean => listing.dueAtMs <= clock.now() || isFromBeforeTakeover(listing);
+    const due = listings.filter((listing) => listing.isConnected && isDue(listing));
+    await Promise.all(due.map((listing) => this.#listings.exchange(listing, {}, options)));
+    const mayDecide = isDeciding();
+    if (!mayDecide) this.#followedAtMs = clock.now();
+    if (clock.now() < this.#restUntilMs || listings.some(isFromBeforeTakeover)) return;
+
+    this.#listings.recognize();
+    const capacities = listings.map(capacityOf);
+    const hasSeenHosts = this.#hasSeenHosts();
+    const wallMs = clock.wallMs();
+    const known = this.#fromStore.withDeliveries(await this.#findSnapshots(listings, { hasSeenHosts, wallMs }));
+    const beganAtMs = clock.now();
+    const changes = mayDecide ? decideReplicas(known, capacities, wantedReplicas()) : [];
+    this.#decision = mayDecide ? decisionOf(known, changes, capacities, hasSeenHosts) : undefined;
+    const findUnable = (manifest: ManifestId): ReadonlySet<string> => this.#requested.get(manifest) ?? new Set();
+    await this.#fromStore.plan({ known, wallMs, hosts: capacities, hasSeenHosts, findUnable }, { mayRead: mayDecide });
+    if (changes.length === 0)
+      this.#restUntilMs = clock.now() + Math.min(REST.maxMs, REST.factor * (clock.now() - beganAtMs));
+    if (!isDeciding()) return;
+
+    const { requests, outdated } = requestsFor(known, changes, clock.now());
+    for (const listing of outdated) listing.dueAtMs = -Infinity;
+    const sending = listings.map(async (listing) => {
+      const request = requests.get(listing.host.peer);
+      if (request && capacityOf(listing).isAvailable) await this.#send(listing, request, options);
+    });
+    await Promise.all(sending);
+  }
+
+  /**
+   * Whether the seeder knows all copies. After a power failure, the hosts come back over minutes. After a takeover,
+   * each host can have copies that the other seeder has begun.
+   */
+  #hasSeenHosts(): boolean {
+    const { listedHosts, isDeciding, clock } = this.#deps;
+    const sinceMs = Math.max(this.#startedAtMs, isDeciding() ? this.#followedAtMs : -Infinity);
+    const ranMs = clock.now() - sinceMs;
+    const hasAnswered = (peer: PeerId): boolean => {
+      const listing = this.#listings.find(peer);
+      return listing !== undefined && listing.answeredAtMs > sinceMs;
+    };
+    const hasWaited = clock.now() - this.#startedAtMs >= RECONNECT_MS;
+    if (ranMs >= ABSENCE_MS || (hasWaited && listedHosts().every(hasAnswered))) this.#seenAllSinceMs = sinceMs;
+    return this.#seenAllSinceMs === sinceMs;
+  }
+
+  #findSnapshots(
+    listings: readonly Listing[],
+    { hasSeenHosts, wallMs }: Pick<ClusterFacts, 'hasSeenHosts' | 'wallMs'>,
+  ): Promise<KnownSnapshot[]> {
+    const all = listings.flatMap((listing) => Array.from(listing.pins.values(), (pin) => ({ listing, pin })));
+    const byImage = Map.groupBy(all, ({ pin }) => pin.image);
+    const unpinned = this.#offers.values().flatMap(({ image, isPinned }) => (isPinned ? [] : image));
+    for (const image of [...unpinned, ...this.#fromStore.reads.delivered.keys()])
+      if (!byImage.has(image)) byImage.set(image, []);
+    this.#table.retain((image) => this.#deps.describe(image) !== undefined);
+    return findKnownSnapshots(this.#deps, byImage, {
+      table: this.#table,
+      wallMs,
+      storeGroup: this.#fromStore.findGroup(),
+      findOffer: (image) => this.#offers.get(image)?.shelvedOn,
+      findRecent: ({ ref: image, manifest }) => {
+        const offer = this.#offers.get(image);
+        const unable = this.#requested.get(manifest) ?? new Set<string>();
+        if (!offer) return { offer: 'none', mayAdd: hasSeenHosts, unable };
+        const canSend = !offer.isPinned && this.#listings.find(offer.host)?.isConnected === true;
+        const mayAdd = hasSeenHosts || offer.atMs > this.#followedAtMs;
+        return { offer: canSend ? 'unpinned' : 'pinned', mayAdd, unable };
+      },
+      onUnsigned: (key) => {
+        if (this.#adoptions.get(key.ref)) return;
+        this.#adoptions.set(key.ref, true);
+        this.#deps.adopt(key);
+      },
+    });
+  }
+
+  async #send(listing: Listing, request: Partial<PinRequest>, options: Abortable): Promise<void> {
+    await this.#listings.exchange(listing, request, options);
+    if (!listing.isAnswering) return;
+    for (const { record } of request.add ?? [])
+      this.#requested.set(record.manifest, new Set(this.#requested.get(record.manifest)).add(listing.host.peer));
+    // A host whose copy this seeder has ended may get it again as soon as it has room.
+    for (const { manifest } of request.remove ?? []) this.#requested.get(manifest)?.delete(listing.host.peer);
+  }
+}

@@ -1,0 +1,289 @@
+// Room goes to the newest snapshots, and is fair between projects.
+import type { PackId, PeerId } from '@quarry/content';
+import * as fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { sumOf } from '../src/host/decide-space.ts';
+import type { Replica, HostCapacity, Snapshot } from '../src/shelved/replica-facts.ts';
+import { decideReplicas } from '../src/shelved/decide-replicas.ts';
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+
+function hostsOf(capacities: readonly number[]): HostCapacity[] {
+  return capacities.map((capacityBytes, n) => ({
+    peer: `h${n}` as PeerId,
+    zone: `z${n % 3}`,
+    group: 'g',
+    capacityBytes,
+    capacityWithBasesBytes: capacityBytes,
+    isAvailable: true,
+  }));
+}
+
+function snapshotOf(secret: string, hosts: readonly number[], facts: Partial<Snapshot> = {}): Snapshot {
+  const copies = hosts.map((n): Replica => ({ host: `h${n}` as PeerId, state: 'complete' }));
+  const usual = { project: 'p', bytes: 1, ageMs: HOUR_MS, group: 'g', mayAdd: true, unable: new Set<string>() };
+  const { ageMs = HOUR_MS, basePacks = new Map<PackId, number>() } = facts;
+  const derived = { isRecent: ageMs <= 30 * DAY_MS, basePacks, baseBytes: sumOf(basePacks.values()) };
+  return { secret, copies, firstHost: copies[0]?.host, offer: 'none', ...usual, ...derived, ...facts };
+}
+
+/** Applies decisions until nothing moves. A new copy is complete after one round. */
+function settle(initial: readonly Snapshot[], hosts: readonly HostCapacity[], wantedReplicas = 2): readonly Snapshot[] {
+  let snapshots = initial;
+  for (let round = 0; round < 30; round += 1) {
+    const changes = new Map(
+      decideReplicas(snapshots, hosts, wantedReplicas).map((change) => [change.snapshot, change]),
+    );
+    const isFilling = snapshots.some(({ copies }) => copies.some(({ state }) => state === 'filling'));
+    if (changes.size === 0 && !isFilling) return snapshots;
+    snapshots = snapshots.map((snapshot) => {
+      const { add = [], remove = [] } = changes.get(snapshot) ?? {};
+      const kept = snapshot.copies.filter(({ host }) => !remove.includes(host));
+      const needsSource = add.length > 0 || kept.length > 0;
+      if (needsSource && !kept.some(({ state }) => state === 'complete')) throw new Error('a copy has lost its source');
+      const added = add.map((host): Replica => ({ host, state: 'filling' }));
+      return { ...snapshot, copies: [...kept.map(({ host }): Replica => ({ host, state: 'complete' })), ...added] };
+    });
+  }
+  throw new Error('the copies do not stop moving');
+}
+
+const countsOf = (snapshots: readonly Snapshot[]): number[] => snapshots.map(({ copies }) => copies.length);
+
+test('from any state, the copies come to rest within the room of each host', () => {
+  const facts = fc.record({
+    project: fc.constantFrom('a', 'b', 'c'),
+    bytes: fc.integer({ min: 0, max: 9 }),
+    ageMs: fc.constantFrom(HOUR_MS, 2 * HOUR_MS, 3 * DAY_MS, 40 * DAY_MS),
+    basePacks: fc.subarray([1, 2, 3, 4]).map((sizes) => new Map(sizes.map((size) => [`${size}` as PackId, size]))),
+  });
+  const drawn = fc.array(fc.tuple(fc.uniqueArray(fc.nat(4), { minLength: 1, maxLength: 3 }), facts), {
+    maxLength: 25,
+    size: 'max',
+  });
+  const capacities = fc.array(fc.integer({ min: 1, max: 30 }), { minLength: 5, maxLength: 5 });
+  fc.assert(
+    fc.property(drawn, capacities, fc.nat(3), (all, sizes, wantedReplicas) => {
+      const hosts = hostsOf(sizes);
+      const settled = settle(
+        all.map(([on, more], n) => snapshotOf(`s${n}`, on, more)),
+        hosts,
+        wantedReplicas,
+      );
+      expect(Math.max(0, ...countsOf(settled))).toBeLessThanOrEqual(wantedReplicas);
+      for (const { peer, capacityBytes } of hosts) {
+        const own = settled.filter(({ copies }) => copies.some(({ host }) => host === peer));
+        const bases = own.flatMap(({ basePacks, baseBytes }) => (2 * baseBytes <= capacityBytes ? [...basePacks] : []));
+        const used = [...own.map(({ bytes }) => bytes), ...new Map(bases).values()];
+        expect(sumOf(used)).toBeLessThanOrEqual(capacityBytes);
+      }
+    }),
+    { numRuns: 300 },
+  );
+});
+
+test.for([
+  { capacity: 4, expected: [2, 2, 2, 2] },
+  { capacity: 3, expected: [2, 2, 2, 0] },
+  { capacity: 2, expected: [2, 1, 1, 0] },
+  { capacity: 1, expected: [2, 0, 0, 0] },
+])('old snapshots go first, then spare copies, and tonight’s last: room for $room', ({ capacity, expected }) => {
+  const snapshots = [HOUR_MS, 2 * DAY_MS, 3 * DAY_MS, 40 * DAY_MS].map((ageMs) =>
+    snapshotOf(`${ageMs}`, [0, 1], { ageMs }),
+  );
+  expect(countsOf(settle(snapshots, hostsOf([capacity, capacity])))).toEqual(expected);
+});
+
+test('however many snapshots one project makes, and whenever, a modest one keeps two copies of tonight’s', () => {
+  const shelves = fc.array(fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 12 })), {
+    minLength: 3,
+    maxLength: 40,
+    size: 'max',
+  });
+  fc.assert(
+    fc.property(shelves, fc.uniqueArray(fc.nat(39), { maxLength: 3 }), (all, modest) => {
+      let snapshots: readonly Snapshot[] = [];
+      for (const [n, [host, bytes]] of all.entries()) {
+        const facts = modest.includes(n) ? { project: 'modest', bytes: 2 } : { bytes };
+        snapshots = settle(
+          [...snapshots, snapshotOf(`s${n}`, [host], { ...facts, ageMs: HOUR_MS - n })],
+          hostsOf([12, 12, 12, 12]),
+        );
+      }
+      expect(countsOf(snapshots.filter(({ project }) => project === 'modest')).filter((count) => count !== 2)).toEqual(
+        [],
+      );
+    }),
+  );
+});
+
+test('the copies on a host pay once for their base image, and pins.maxBytes does not count it', () => {
+  const basePacks = new Map([['debian' as PackId, 5]]);
+  const snapshots = [1, 2, 3, 4, 5, 6].map((n) => snapshotOf(`${n}`, [0], { basePacks, ageMs: n }));
+  const keptWith = (capacityBytes: number, capacityWithBasesBytes: number): number =>
+    sumOf(
+      countsOf(
+        settle(
+          snapshots,
+          hostsOf([capacityBytes]).map((host) => ({ ...host, capacityWithBasesBytes })),
+        ),
+      ),
+    );
+  expect([keptWith(10, 10), keptWith(3, 10), keptWith(4, 4)]).toEqual([5, 3, 4]);
+});
+
+test('a project cannot take the room of others with small snapshots of large base images', () => {
+  const greedy = [1, 2, 3].map((n) => snapshotOf(`${n}`, [0], { basePacks: new Map([[`${n}` as PackId, 9]]) }));
+  const modest = [4, 5].map((n) => snapshotOf(`${n}`, [0], { project: 'modest', bytes: 4 }));
+  expect(countsOf(settle([...greedy, ...modest], hostsOf([20])))).toEqual([1, 0, 0, 1, 1]);
+});
+
+/** Each host is full of copies from last week, in snapshots of size 1. */
+function fillHosts(hosts: readonly HostCapacity[], projectOf: (n: number) => string): Snapshot[] {
+  return hosts.flatMap(({ capacityBytes }, host) =>
+    Array.from({ length: capacityBytes }, (_, n) =>
+      snapshotOf(`old ${host} ${n}`, [host], { project: projectOf(n), ageMs: 3 * DAY_MS + n }),
+    ),
+  );
+}
+
+test('whatever a host claims, it gets a quarter of the keys at most, and in a large group 8 in 100', () => {
+  const clouds = fc.record({
+    hostCount: fc.oneof(fc.constantFrom(11, 100), fc.integer({ min: 9, max: 100 })),
+    honestCapacity: fc.constantFrom(0, 1, 4),
+    claim: fc.constantFrom(5000, 2 ** 50, Infinity),
+    bytes: fc.constantFrom(1, 5),
+    isOwnZone: fc.boolean(),
+    salt: fc.nat(),
+  });
+  const NIGHT = 600;
+  const property = fc.property(clouds, ({ hostCount, honestCapacity, claim, bytes, isOwnZone, salt }) => {
+    const honest = hostsOf(Array(hostCount - 1).fill(honestCapacity));
+    const sizes = { capacityBytes: claim, capacityWithBasesBytes: claim };
+    const liar = { ...(honest[0] as HostCapacity), ...sizes, peer: 'liar' as PeerId, zone: isOwnZone ? 'own' : 'z0' };
+    const night = Array.from({ length: NIGHT }, (_, n) => snapshotOf(`${salt} ${n}`, [n % honest.length], { bytes }));
+    const settled = settle([...night, ...fillHosts(honest, (n) => `p${n}`)], [...honest, liar]).slice(0, NIGHT);
+    const keys = settled.filter(({ copies }) => copies.some(({ host }) => host === 'liar')).length;
+    const expected = NIGHT * Math.min(1 / 4, 8 / honest.length);
+    expect(Math.abs(keys - expected)).toBeLessThan(5 * Math.sqrt(expected));
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
+});
+
+test('whatever its base images, a project takes at most half of the room from the recent snapshots of others', () => {
+  const CAPACITY = 12;
+  const clouds = fc.record({
+    hostCount: fc.integer({ min: 1, max: 100 }),
+    bytes: fc.constantFrom(0.125, 1, 3),
+    bases: fc.integer({ min: 1, max: 30 }),
+    baseBytes: fc.constantFrom(0, 1, 5, 6, 7),
+    ageMs: fc.constantFrom(HOUR_MS, 2 * DAY_MS),
+  });
+  const property = fc.property(clouds, ({ hostCount, bytes, bases, baseBytes, ageMs }) => {
+    const hosts = hostsOf(Array(hostCount).fill(CAPACITY));
+    const others = fillHosts(hosts, (n) => `p${n % 3}`);
+    const flood = Array.from({ length: 6 * hostCount }, (_, n) => {
+      const basePacks = new Map([[`${Math.floor(n / hostCount) % bases}` as PackId, baseBytes]]);
+      return snapshotOf(`${n}`, [n % hostCount], { project: 'greedy', bytes, basePacks, ageMs });
+    });
+    const kept = countsOf(settle([...others, ...flood], hosts).slice(0, others.length)).filter((count) => count > 0);
+    // A host can have a rest of room that is too small for a snapshot, or for which none has drawn that host.
+    expect(kept.length).toBeGreaterThanOrEqual((hostCount * CAPACITY) / 2 - hostCount);
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
+});
+
+test.for([1, 3])('a night that arrives in snapshots of size %i, one by one, stops at half of the room', (bytes) => {
+  const hosts = hostsOf(Array(11).fill(10));
+  let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n}`);
+  for (let n = 0; n < 150; n += 1) {
+    const facts = { project: 'greedy', bytes, ageMs: HOUR_MS - n };
+    snapshots = settle([...snapshots, snapshotOf(`${n}`, [(n * n) % 11], facts)], hosts);
+  }
+  const countKept = (some: readonly Snapshot[]): number => countsOf(some).filter((count) => count > 0).length;
+  expect(countKept(snapshots.slice(0, 110))).toBeGreaterThanOrEqual(55 - bytes);
+  expect(countKept(snapshots.slice(110)) * bytes).toBeGreaterThanOrEqual(50);
+});
+
+test.for([30, 35, 40])('a night of %i snapshots keeps its first copies when other projects shelve later', (count) => {
+  const hosts = hostsOf(Array(11).fill(10));
+  let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n % 3}`);
+  for (let n = 0; n < count + 20; n += 1) {
+    const facts = { project: n < count ? 'early' : `p${n % 3}`, ageMs: HOUR_MS - n };
+    snapshots = settle([...snapshots, snapshotOf(`${n}`, [n % 11], facts)], hosts);
+  }
+  expect(countsOf(snapshots.slice(110))).not.toContain(0);
+});
+
+test('a host that claims endless room does not open the room of the others to one project', () => {
+  const honest = hostsOf(Array(10).fill(20));
+  const liar = {
+    ...(honest[0] as HostCapacity),
+    peer: 'liar' as PeerId,
+    capacityBytes: 2 ** 50,
+    capacityWithBasesBytes: 2 ** 50,
+  };
+  const others = fillHosts(honest, (n) => `p${n % 3}`);
+  const flood = Array.from({ length: 300 }, (_, n) => snapshotOf(`${n}`, [n % 10], { project: 'greedy' }));
+  const kept = settle([...others, ...flood], [...honest, liar]).slice(0, others.length);
+  expect(countsOf(kept).filter((count) => count > 0).length).toBeGreaterThanOrEqual(100);
+});
+
+test('below half of the room, the night of one project comes first', () => {
+  const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), isShelvedEvenly: fc.boolean() });
+  const property = fc.property(clouds, ({ hostCount, isShelvedEvenly }) => {
+    const hosts = hostsOf(Array(hostCount).fill(18));
+    const basePacks = new Map([['debian' as PackId, 2]]);
+    const night = Array.from({ length: 3 * hostCount }, (_, n) =>
+      snapshotOf(`${n}`, [isShelvedEvenly ? n % hostCount : 0], { basePacks }),
+    );
+    const tooLarge = snapshotOf('huge', [0], { bytes: 10_000, ageMs: 1 });
+    const settled = settle([...night, tooLarge, ...fillHosts(hosts, (n) => `p${n % 3}`)], hosts);
+    expect(countsOf(settled.slice(0, night.length))).toEqual(night.map(() => 2));
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
+});
+
+test('a night that fits once, but not twice, has a copy of each snapshot', () => {
+  const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), perHost: fc.integer({ min: 4, max: 7 }) });
+  const property = fc.property(clouds, ({ hostCount, perHost }) => {
+    const night = Array.from({ length: perHost * hostCount }, (_, n) =>
+      snapshotOf(`${n}`, [n % hostCount], { ageMs: HOUR_MS - n }),
+    );
+    const hosts = hostsOf(Array(hostCount).fill(7));
+    const evening = settle(night.slice(0, night.length / 2), hosts);
+    expect(countsOf(settle([...evening, ...night.slice(evening.length)], hosts))).not.toContain(0);
+  });
+  fc.assert(property, { numRuns: propertyRuns(6) });
+});
+
+test('a host that is alone in its zone gets copies of few snapshots', () => {
+  const hosts = hostsOf(Array(201).fill(1000)).map((host, n) => ({ ...host, zone: n === 200 ? 'b' : 'a' }));
+  const snapshots = Array.from({ length: 300 }, (_, n) => snapshotOf(`${n}`, [0]));
+  const chosen = decideReplicas(snapshots, hosts, 2).flatMap(({ add }) => add);
+  expect(chosen.filter((peer) => peer === 'h200').length).toBeLessThan(0.08 * 300);
+  expect(new Set(chosen).size).toBeGreaterThan(120);
+});
+
+test.for([4, 100])('3,000 snapshots on 1,000 hosts with room for %i take less than a CPU second', (capacity) => {
+  const hosts = hostsOf(Array(1000).fill(capacity)).map((host) => ({
+    ...host,
+    capacityWithBasesBytes: capacity + 2.5,
+  }));
+  const bases = Array.from({ length: 20 }, (_, base) => Array.from({ length: 16 }, (_, n) => `${base} ${n}` as PackId));
+  const packsOf = (n: number) => new Map(bases[n % 20]?.map((pack) => [pack, 1 / 16]));
+  const snapshots = Array.from({ length: 3000 }, (_, n) =>
+    snapshotOf(`${n}`, [n % 700], { project: `p${n % 50}`, ageMs: (n * DAY_MS) / 300, basePacks: packsOf(n) }),
+  );
+  // The best of three, because a seeder has long compiled this code, and other tests share the processor's caches.
+  const seconds = [1, 2, 3].map(() => {
+    const before = process.threadCpuUsage();
+    expect(decideReplicas(snapshots, hosts, 2).length).toBeGreaterThan(300);
+    const { user, system } = process.threadCpuUsage(before);
+    return (user + system) / 1e6;
+  });
+  expect(Math.min(...seconds)).toBeLessThan(1);
+  expect(countsOf(settle(snapshots, hosts)).slice(0, 300)).toEqual(Array(300).fill(2));
+});

@@ -1,0 +1,54 @@
+// Copies take an eighth of the link, and a huge one lets the others pass.
+import type { ImageFile } from '@quarry/download';
+import { bytesInRanges } from '@quarry/image';
+import { createSemaphore } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { createReplicaPolicy } from '../src/host/replica-policy.ts';
+import { findNeeds } from '../src/host/describe-pinned.ts';
+import { fetchMissing, sliceRanges, type FillPolicy } from '../src/host/fill-work.ts';
+import { createWorld, imageOf, PACK_BYTES } from './pin-world.ts';
+
+const GBIT = 1e9 / 8;
+const { signal } = new AbortController();
+
+test.for([
+  { link: undefined, bytesPerSecond: 16 * 2 ** 20 },
+  { link: 0.1 * GBIT, bytesPerSecond: 16 * 2 ** 20 },
+  { link: 10 * GBIT, bytesPerSecond: 1.25 * GBIT },
+  { link: 100 * GBIT, bytesPerSecond: 12.5 * GBIT },
+])(
+  'on a link of $link B/s, a copy gets $bytesPerSecond, in turns of five minutes',
+  async ({ link, bytesPerSecond }) => {
+    const { clock, run } = createWorld();
+    const fill: ImageFile['fill'] = async (ranges = []) =>
+      ({ wantedBytes: bytesInRanges(ranges), presentBytes: 0 }) as never;
+    const ranges = [{ from: 0, to: 750 * bytesPerSecond }];
+    const minutes: number[] = [];
+    for (const turn of createReplicaPolicy(clock, link).turnsOf({ fill } as ImageFile, ranges)) {
+      const beganMs = clock.now();
+      await run(turn({ signal }), 1000);
+      minutes.push(Math.round((clock.now() - beganMs) / 6000) / 10);
+    }
+    expect(minutes).toEqual([5, 5, 2.5]);
+  },
+);
+
+test('a small copy ends before a large one that has begun earlier', async () => {
+  const { add, run, clock } = createWorld();
+  const { deps, state, has } = await add('host');
+  state.beforeFetch = () => clock.sleep(1000);
+  const policy: FillPolicy = {
+    downloading: createSemaphore(1),
+    turnsOf: (file, ranges) => sliceRanges(ranges, PACK_BYTES).map((turn) => (options) => file.fill(turn, options)),
+  };
+  const large = await imageOf('large', [4, 5, 6, 7]);
+  const small = await imageOf('small', [8]);
+  const copy = async (found: typeof large): Promise<void> =>
+    fetchMissing(deps, await findNeeds(deps, found, found.manifest.packs, { signal }), policy, { signal });
+  const copyingLarge = copy(large);
+  await clock.advance(500);
+  await run(copy(small));
+  expect([has(small), has(large)]).toEqual([true, false]);
+  await run(copyingLarge);
+  expect(has(large)).toBe(true);
+});

@@ -1,0 +1,269 @@
+// A recent snapshot that no host has gets its copies from the store, if it has a place. Otherwise it has a reason.
+import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
+import type { FoundManifest, SignAnswer, SignRequest } from '@quarry/download';
+import { createLifecycle } from '@quarry/runtime';
+import * as fc from 'fast-check';
+import { expect, onTestFinished, test } from 'vitest';
+import { ShelvedReplicas } from '../src/shelved/shelved-replicas.ts';
+import type { GlanceSnapshot } from '../src/shelved/snapshots.ts';
+import { createWorld, DAY_MS, imageOf, listedOf, PACK_BYTES, trust, wanted, WITHOUT_STORE } from './pin-world.ts';
+
+const MINUTE_MS = 60_000;
+const images = await Promise.all([4, 5, 6, 7, 8, 9].map((pack) => imageOf(`vm${pack}`, [pack])));
+const [web] = images as [FoundManifest];
+
+/** Glance has a snapshot of each age, and no seeder has read it. `rooms` are in packs. */
+async function start(capacities: readonly number[], agesInDays: readonly number[]) {
+  const world = createWorld();
+  const { clock, groups } = world;
+  const seeder = await world.add('seeder');
+  const nodes = await Promise.all(capacities.map((_, n) => world.add(`n${n + 1}`)));
+  for (const [n, node] of nodes.entries()) {
+    node.state.maxPinnedBytes = (capacities[n] ?? 0) * PACK_BYTES;
+    groups.set(node.peer, 'default');
+  }
+  const glance = new Map<ImageRef, GlanceSnapshot>();
+  for (const [n, days] of agesInDays.entries()) {
+    const unread = { stage: 'skipped', seeded: undefined, createdAtMs: clock.wallMs() - days * DAY_MS } as const;
+    const listed = listedOf(images[n] as FoundManifest);
+    glance.set(listed.ref, { ...listed, ...unread });
+  }
+  const settings = { copies: 2, refusal: undefined as Partial<SignAnswer> | undefined };
+  const requests: ImageRef[] = [];
+  const reads: ImageRef[] = [];
+  let ticks = 0;
+  const adoptions: ImageRef[] = [];
+  const askSeeder = async (_: PeerId, { key: { ref } }: SignRequest): Promise<SignAnswer> => {
+    const answer = { reason: '', workedBytes: 0 };
+    const listed = glance.get(ref) as GlanceSnapshot;
+    requests.push(ref);
+    if (settings.refusal) return { ...answer, state: 'refused', ...settings.refusal };
+    if (listed.seeded) return { ...answer, state: 'signed' };
+    reads.push(ref);
+    await seeder.download(images.find(({ record }) => record.ref === ref) as FoundManifest);
+    glance.set(ref, { ...listed, stage: 'seeded', seeded: { atMs: clock.wallMs() } });
+    return { ...answer, state: 'working' };
+  };
+  const swarm = { seedersFor: () => [seeder.peer], askSeeder };
+  const copies = new ShelvedReplicas({
+    ...seeder,
+    ...WITHOUT_STORE,
+    trust,
+    hosts: world.replicaHosts,
+    listedHosts: () => nodes.map(({ peer }) => peer),
+    snapshots: () => [...glance.values()],
+    describe: (image) => glance.get(image),
+    swarm,
+    noteShelvedOn: (ref, shelvedOn) => void glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), shelvedOn }),
+    adopt: ({ ref }) => void adoptions.push(ref),
+    // A real clock goes on during a round.
+    clock: { ...clock, wallMs: () => clock.wallMs() + (ticks += 0.001) },
+    isDeciding: () => true,
+    reportOffer() {},
+    wantedReplicas: () => settings.copies,
+  });
+  const lifecycle = createLifecycle();
+  onTestFinished(() => lifecycle.close());
+  void copies.run(lifecycle);
+  const hostsOf = (ref: ImageRef): string[] =>
+    nodes.flatMap((node) => (world.members.has(node.peer) && node.pins().imagesOf('shelve').has(ref) ? node.peer : []));
+  return {
+    ...world,
+    seeder,
+    swarm,
+    adoptions,
+    nodes,
+    glance,
+    settings,
+    requests,
+    reads,
+    copies,
+    hostsOf,
+    stop: () => lifecycle.close(),
+  };
+}
+
+test('the store sends only the newest snapshots that fit, and more room of the named size brings the others', async () => {
+  // The lottery would leave out a third host.
+  const capacities = fc.array(fc.integer({ min: 1, max: 3 }), { minLength: 1, maxLength: 2 });
+  const ages = fc.uniqueArray(fc.constantFrom(2, 3, 9, 20, 29, 31, 200), { minLength: 1, maxLength: 6 });
+  const property = fc.asyncProperty(capacities, ages, async (sizes, days) => {
+    const { clock, nodes, glance, reads, copies, hostsOf, stop } = await start(sizes, days);
+    const recent = [...glance.values()]
+      .filter((_, n) => (days[n] ?? 0) < 30)
+      .sort((a, b) => (b.createdAtMs ?? 0) - (a.createdAtMs ?? 0))
+      .map(({ ref }) => ref);
+    const capacity = sizes.reduce((sum, size) => sum + size, 0);
+    await clock.advance(3 * MINUTE_MS);
+    expect(reads).toEqual(recent.slice(0, capacity));
+    expect(reads.filter((ref) => hostsOf(ref).length === 0)).toEqual([]);
+
+    const reasons = recent.slice(capacity).map((ref) => copies.explain(ref));
+    expect(reasons.filter(({ reason }) => reason !== 'no-capacity')).toEqual([]);
+    const missingBytes = reasons.reduce((sum, { missingCacheBytes = 0 }) => sum + missingCacheBytes, 0);
+    for (const { state } of nodes.slice(0, 1)) state.maxPinnedBytes += WITHOUT_STORE.pinnedPart * missingBytes;
+    await clock.advance(3 * MINUTE_MS);
+    expect(reads).toEqual(recent);
+    expect(recent.filter((ref) => hostsOf(ref).length === 0)).toEqual([]);
+    await stop();
+  });
+  await fc.assert(property, { numRuns: 15 });
+});
+
+test('snapshots of the same second do not push each other out', async () => {
+  const { clock, glance, requests, hostsOf } = await start([2], [2, 2, 2, 2, 2, 2]);
+  await clock.advance(3 * MINUTE_MS);
+  const [before, asked] = [Array.from(glance.keys(), hostsOf), requests.length];
+  expect(before.flat()).toHaveLength(2);
+  await clock.advance(30 * MINUTE_MS);
+  expect([Array.from(glance.keys(), hostsOf), requests.length]).toEqual([before, asked]);
+  expect(new Set(requests).size).toBe(2);
+});
+
+test('only approved hosts get a copy from the store', async () => {
+  const { clock, groups, hostsOf } = await start([9, 9, 9], [1]);
+  groups.set('n2', undefined);
+  await clock.advance(MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toEqual(['n1', 'n3']);
+});
+
+test('a copy from the store ends when the cluster gets a second group, because its own group is unknown', async () => {
+  const { clock, groups, nodes, copies, hostsOf } = await start([9, 9], [1]);
+  await clock.advance(MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toHaveLength(2);
+  groups.set('n2', 'bank');
+  await clock.advance(2 * MINUTE_MS);
+  expect(nodes.map((node) => node.content())).toEqual([{}, {}]);
+  expect(copies.explain(web.record.ref)).toEqual({ reason: 'no-group' });
+});
+
+test.for([
+  { group: 'bank', hosts: ['n3'] },
+  { group: undefined, hosts: [] },
+])('a snapshot whose host is gone stays in the group of that host: $group', async ({ group, hosts }) => {
+  const { clock, run, groups, seeder, nodes, glance, copies, hostsOf } = await start([9, 9, 9], [1]);
+  const [first] = nodes as [Cloud['nodes'][number]];
+  groups.set('n1', group).set('n3', group);
+  glance.set(web.record.ref, { ...listedOf(web), seeded: { atMs: clock.wallMs() } });
+  await Promise.all([first.download(web), seeder.download(web)]);
+  await run(copies.pinOffered(first.peer, web.record as ImageKey, new AbortController()));
+  await first.stop();
+  await clock.advance(30 * MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toEqual(hosts);
+});
+
+test('the first snapshot that shares nothing with its base image corrects the estimate for the others', async () => {
+  const { clock, seeder, glance, reads } = await start([1.5], [2, 3, 4, 5]);
+  const linux = await imageOf('linux', [0]);
+  await seeder.download(linux);
+  for (const [ref, listed] of glance) glance.set(ref, { ...listed, baseImage: linux.record.ref });
+  await clock.advance(5 * MINUTE_MS);
+  expect(reads).toHaveLength(1);
+});
+
+test.for([
+  ['raw', 1],
+  ['qcow2', 0],
+] as const)('a %s snapshot that looks four times too large is read %i times', async ([format, count]) => {
+  const { clock, seeder, glance, reads } = await start([2], [2]);
+  const linux = await imageOf('linux', [0]);
+  await seeder.download(linux);
+  for (const [ref, listed] of glance)
+    glance.set(ref, { ...listed, format, baseImage: linux.record.ref, imageBytes: 8 * PACK_BYTES });
+  await clock.advance(MINUTE_MS);
+  expect(reads).toHaveLength(count);
+});
+
+test('more room is no remedy for a snapshot that was read before, and has left all caches', async () => {
+  const { clock, seeder, nodes, glance, copies, hostsOf } = await start([1], [2]);
+  const { ref, imageBytes } = web.record;
+  const setCapacity = async (packs: number): Promise<void> => {
+    for (const { state } of nodes) state.maxPinnedBytes = packs * PACK_BYTES;
+    await clock.advance(1.5 * MINUTE_MS);
+  };
+  await setCapacity(1);
+  glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), backgroundBytes: imageBytes });
+  await setCapacity(0.5);
+  expect(copies.explain(ref).reason).toBe('no-capacity');
+  await setCapacity(1);
+  expect(hostsOf(ref)).toEqual(['n1']);
+  await seeder.cache.evict(0);
+  await setCapacity(0.5);
+  expect(copies.explain(ref).reason).toBe('already-read');
+});
+
+test('more room is no remedy for a snapshot that the seeder may not read', async () => {
+  const { clock, glance, copies } = await start([0.5], [2]);
+  const { ref } = web.record;
+  await clock.advance(MINUTE_MS);
+  expect(copies.explain(ref).reason).toBe('no-capacity');
+  const reason = 'it is deactivated in Glance';
+  glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), isTaken: false, reason });
+  await clock.advance(MINUTE_MS);
+  expect(copies.explain(ref)).toEqual({ reason: 'seeder-refused', detail: reason });
+});
+
+test('a seeder adopts the signature of a snapshot that hosts have pinned while it was off', async () => {
+  const { clock, seeder, nodes, settings, adoptions } = await start([9], [1]);
+  settings.copies = 1;
+  await seeder.request(nodes[0] as Cloud['nodes'][number], { add: [wanted('shelve', web, Infinity)] });
+  await clock.advance(5 * MINUTE_MS);
+  expect(adoptions).toEqual([web.record.ref]);
+});
+
+type Cloud = Awaited<ReturnType<typeof start>>;
+
+test.for<[string, (cloud: Cloud) => unknown]>([
+  ['no-group', ({ groups }) => groups.set('n2', 'bank')],
+  ['no-host', ({ groups }) => groups.set('n1', undefined).set('n2', undefined)],
+  ['no-host', ({ groups }) => groups.set('n1', 'bank').set('n2', undefined)],
+  ['replication-off', ({ settings }) => (settings.copies = 1)],
+  ['hosts-offline', ({ nodes }) => nodes[1]?.stop()],
+  ['replicating', ({ glance }) => glance.set(web.record.ref, { ...listedOf(web), stage: 'queued' })],
+])('the store is not read while the reason is %s', async ([reason, cause]) => {
+  const cloud = await start([9, 9], [1]);
+  await cause(cloud);
+  await cloud.clock.advance(9 * MINUTE_MS);
+  expect(cloud.requests).toEqual([]);
+  expect(cloud.copies.explain(web.record.ref)).toEqual({ reason });
+});
+
+test('a refusal of the seeder is the reason until it ends, and is rarely asked for again', async () => {
+  const { clock, settings, requests, copies, hostsOf } = await start([9, 9], [1]);
+  settings.refusal = { reason: 'rule "small" skips it' };
+  await clock.advance(MINUTE_MS);
+  for (let step = 0; step < 300; step += 1) {
+    expect(copies.explain(web.record.ref)).toEqual({ reason: 'seeder-refused', detail: 'rule "small" skips it' });
+    await clock.advance(5000);
+  }
+  expect(requests).toHaveLength(3);
+  settings.refusal = undefined;
+  await clock.advance(11 * MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toHaveLength(2);
+});
+
+test('a snapshot that was read before comes from the seeder that still has it, and that one may not read it', async () => {
+  const { clock, swarm, hostsOf } = await start([9], [1]);
+  const { askSeeder } = swarm;
+  const flags: unknown[] = [];
+  swarm.seedersFor = () => ['restarted', 'seeder'] as PeerId[];
+  swarm.askSeeder = async (peer, request) => {
+    if (peer === 'restarted') return { state: 'refused', reason: '', obstacle: 'already-read', workedBytes: 0 };
+    flags.push(request.wasReadInBackground);
+    return await askSeeder(peer, request);
+  };
+  await clock.advance(MINUTE_MS);
+  expect([hostsOf(web.record.ref), new Set(flags)]).toEqual([['n1'], new Set([true])]);
+});
+
+test('a copy that fails for lack of a sender goes on when the seeder has the snapshot again', async () => {
+  const { clock, nodes, copies } = await start([9], [1]);
+  const [node] = nodes as [Cloud['nodes'][number]];
+  node.state.isSourceLost = true;
+  await clock.advance(MINUTE_MS);
+  expect(copies.explain(web.record.ref)).toMatchObject({ reason: 'replication-failed' });
+  await clock.advance(15 * MINUTE_MS);
+  node.state.isSourceLost = false;
+  await clock.advance(60 * MINUTE_MS);
+  expect(node.has(web)).toBe(true);
+});

@@ -1,0 +1,16 @@
+import { mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { readCaCertificates } from '../src/index.ts';
+
+test('the authorities of a directory are those that OpenSSL finds there', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-authorities-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  for (const name of ['root', 'issuing', 'other']) await writeFile(join(directory, name), name);
+  expect(() => readCaCertificates(directory)).toThrow('openssl rehash');
+  for (const [i, name] of ['root', 'issuing', 'removed'].entries())
+    await symlink(name, join(directory, `0123abcd.${i}`));
+  expect(readCaCertificates(directory)).toBe('root\nissuing');
+  expect(readCaCertificates(join(directory, 'other'))).toBe('other');
+});

@@ -1,0 +1,100 @@
+/**
+ * An offer from before a new cluster key can name public packs that this seeder has not made. It must not take those
+ * over: they could contain guesses about later private images. So it takes only the bytes, and cuts them itself.
+ */
+import { chunkOffset, fullChunkSet, limits, publicScope } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackId, PackCache, ReadChunks } from '@quarry/content';
+import { createDescriptorCache, dataBytesOf, ingestImage, readCachedImage } from '@quarry/image';
+import type { CachedImageDeps } from '@quarry/image';
+import { SeederError } from '../seeder-error.ts';
+import { createHostReader, readThrough } from './host-reads.ts';
+import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
+import { createSlack, withinSlack, type PacedOptions } from './slack.ts';
+
+/** Maximum size of one buffer of zeros. */
+const ZERO_BYTES = 2 ** 20;
+
+/**
+ * Cuts the bytes of an offered manifest, and signs the result if they have the origin's hash. Caches no offered pack.
+ * @throws SeederError SEEDER_OFFER_TIMEOUT, SEEDER_NO_SPACE; as `ingestImage`
+ */
+export async function rechunkOffer(deps: SigningDeps, job: Job, offer: Offer, offered: Manifest): Promise<SignedImage> {
+  const { ref, dedupScope, imageBytes, hash: expectedHash } = job.image;
+  await job.space?.reserve(dataBytesOf(offered), { mayEvict: true });
+  const { manifest, report } = await withinSlack(deps.clock, job.slack, job, (paced) => {
+    const { signal } = paced;
+    const cache = openOfferedPacks(deps, { ...job, signal }, offer, offered);
+    const bytes = readBytes({ cache, logger: deps.logger, compute: deps.compute }, offered, paced);
+    const options = { signal, confirm: job.confirm, discardOnFailure: true };
+    return ingestImage(deps, { ref, dedupScope, imageBytes, expectedHash, bytes }, options);
+  });
+  return { manifest, method: 'offered', newBytes: report.newBytes };
+}
+
+/** Yields the whole image, in buffers that the caller owns. */
+async function* readBytes(deps: CachedImageDeps, manifest: Manifest, { signal, onBytes }: PacedOptions) {
+  for await (const { length, bytes } of readCachedImage(deps, manifest, { signal })) {
+    for (let leftBytes = length; leftBytes > 0; ) {
+      const buffer = bytes ? Buffer.from(bytes) : Buffer.alloc(Math.min(leftBytes, ZERO_BYTES));
+      leftBytes -= buffer.length;
+      onBytes(buffer.length);
+      yield buffer;
+    }
+  }
+}
+
+/** The cache as if it had all offered packs. */
+function openOfferedPacks(deps: SigningDeps, job: Job, { peer }: Offer, offered: Manifest): CachedImageDeps['cache'] {
+  const { cache, swarm, clock } = deps;
+  const { signal } = job;
+  const requestPack = async (pack: PackId): Promise<PackDescriptor> => {
+    const options = { secret: offered.secrets.get(pack), signal };
+    const descriptor = (await cache.findPack(pack, { signal })) ?? (await swarm.requestDescriptor(peer, pack, options));
+    if (descriptor) return descriptor;
+    throw new SeederError('SEEDER_OFFER_TIMEOUT', `the host did not send pack ${pack}`);
+  };
+  const findPack = createDescriptorCache({ cache: { findPack: requestPack } }, offered, { signal });
+  const reading = { signal, slack: createSlack(offered.dedupScope), awaitsSource: true, onBytes() {} };
+  const fromHosts = createHostReader({ cache: { findPack }, swarm, clock }, reading);
+  const through = readThrough(cache, fromHosts);
+  const byDigest = createDigestReader({ cache, findPack, fromCache: through.readChunks, fromHosts });
+  const allChunks = fullChunkSet(limits.maxChunksPerPack);
+  return {
+    ...through,
+    findPack,
+    readable: () => allChunks,
+    readChunks(pack, ...rest) {
+      if (offered.secrets.has(pack)) return fromHosts(pack, ...rest);
+      return cache.access(pack) ? through.readChunks(pack, ...rest) : byDigest(pack, ...rest);
+    },
+  };
+}
+
+interface DigestSources {
+  readonly cache: Pick<PackCache, 'findChunks'>;
+  readonly findPack: (pack: PackId) => Promise<PackDescriptor>;
+  readonly fromCache: ReadChunks;
+  readonly fromHosts: ReadChunks;
+}
+
+/** The result reads an unknown public pack. Perhaps no host has its chunks, so the seeder's public packs come first. */
+function createDigestReader({ cache, findPack, fromCache, fromHosts }: DigestSources): ReadChunks {
+  return async (pack, first, count, { into, signal } = {}) => {
+    const descriptor = await findPack(pack);
+    const digests = descriptor.digests.subarray(first * limits.digestBytes, (first + count) * limits.digestBytes);
+    const locations = await cache.findChunks(digests, { scopes: [publicScope], signal });
+    const offsetOf = (index: number): number => chunkOffset(descriptor, first + index) - chunkOffset(descriptor, first);
+    const result = into ?? new Uint8Array(offsetOf(count));
+    for (let index = 0; index < count; ) {
+      const location = locations[index];
+      let end = index + 1;
+      while (!location && end < count && !locations[end]) end += 1;
+      const bytes = location
+        ? await fromCache(location.pack, location.chunk, 1, { signal })
+        : await fromHosts(pack, first + index, end - index, { signal });
+      result.set(bytes, offsetOf(index));
+      index = end;
+    }
+    return result;
+  };
+}

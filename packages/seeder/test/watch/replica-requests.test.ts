@@ -1,0 +1,124 @@
+// The store sends a shelved snapshot unasked only for a host that will keep it, and only once in its life.
+import type { ImageKey } from '@quarry/content';
+import { expect, onTestFinished, test } from 'vitest';
+import { anyImage } from '../../src/watch-policy.ts';
+import { CHUNK_BYTES, diskChunks } from '../signing/offering.ts';
+import { openDiskSeeder } from '../test-seeder.ts';
+import { idle, minuteOfDay, startGlanceSeeder } from './watching-seeder.ts';
+
+const IMAGE_BYTES = 4 * CHUNK_BYTES;
+const diskOf = (seed: number): Buffer => Buffer.concat(diskChunks(4, seed));
+
+async function start(settingsOf: Parameters<typeof startGlanceSeeder>[0] = () => ({})) {
+  const onDisk = await openDiskSeeder({});
+  onTestFinished(onDisk.close);
+  const seeder = await startGlanceSeeder((clock) => ({ needsPlace: true, ...settingsOf(clock) }), onDisk);
+  const { glance, watcher, ask, clock } = seeder;
+  return {
+    ...seeder,
+    /** Adds a snapshot to Glance, and lets the seeder list it. */
+    shelve: async (seed: number): Promise<ImageKey> => {
+      const key = glance.add(diskOf(seed), { name: 'vm-shelved' });
+      await watcher.passNow();
+      await idle(watcher);
+      return key;
+    },
+    /** Polls as the seeder that decides does, for a limited time. */
+    copy: async (key: ImageKey) => {
+      for (let polls = 1; ; polls += 1) {
+        const answer = await ask({ kind: 'replica', key });
+        if (answer.state !== 'working' || polls === 20) return answer;
+        await idle(watcher);
+        await clock.advance(2000);
+      }
+    },
+  };
+}
+
+test('a snapshot is read when it has a place, and not again after an eviction and any number of lists', async () => {
+  const { glance, watcher, cache, delivered, clock, shelve, copy } = await start();
+  const key = await shelve(1);
+  expect(glance.use.opened).toEqual([]);
+  expect(await copy(key)).toMatchObject({ state: 'signed' });
+  expect((await cache.evict(0)).keptBytes).toBe(IMAGE_BYTES);
+  expect(await copy(key)).toMatchObject({ state: 'signed' });
+
+  delivered.add(key.ref);
+  await clock.advance(3_600_000);
+  await cache.evict(0);
+  await shelve(2);
+  expect(await copy(key)).toMatchObject({ state: 'refused', obstacle: 'already-read' });
+  expect(glance.link.sentBytes).toBe(IMAGE_BYTES);
+  expect(watcher.backgroundReads()).toEqual({ bytes: IMAGE_BYTES, bytesPerSecond: 0 });
+});
+
+test('a read for a waiting host does not use up the unasked one', async () => {
+  const { glance, watcher, ask, cache, clock, shelve, copy } = await start();
+  const key = await shelve(1);
+  await ask({ kind: 'await', key });
+  await idle(watcher);
+  await clock.advance(3_600_000);
+  await cache.evict(0);
+  expect(await copy(key)).toMatchObject({ state: 'signed' });
+  expect([glance.link.sentBytes, watcher.backgroundReads().bytes]).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES]);
+});
+
+test('a full cache makes room, but keeps the snapshots that their hosts still lack', async () => {
+  const { glance, delivered, shelve, copy } = await start(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
+  const [first, second] = [await shelve(1), await shelve(2)];
+  await copy(first);
+  expect(await copy(second)).toMatchObject({ state: 'refused', obstacle: 'no-capacity' });
+  delivered.add(first.ref);
+  expect(await copy(second)).toMatchObject({ state: 'signed' });
+  expect(glance.link.sentBytes).toBe(2 * IMAGE_BYTES);
+});
+
+test('a store that keeps breaking off sends less than twice the snapshot', async () => {
+  const { glance, watcher, clock, shelve, copy } = await start();
+  const key = await shelve(1);
+  Object.assign(glance.link, { hasRanges: false, breaksAfter: Array(99).fill(0.75 * IMAGE_BYTES) });
+  for (let hours = 0; hours < 5; hours += 1) {
+    expect(await copy(key)).toMatchObject({ state: 'refused' });
+    await clock.advance(3_600_000);
+    await watcher.passNow();
+    await idle(watcher);
+  }
+  expect(glance.link.sentBytes).toBe(1.5 * IMAGE_BYTES);
+});
+
+test('the read of another seeder counts', async () => {
+  const { glance, watcher, ask, shelve, copy } = await start();
+  const key = await shelve(1);
+  await ask({ kind: 'adopt', key, wasReadInBackground: true });
+  await idle(watcher);
+  expect(await copy(key)).toMatchObject({ state: 'refused', obstacle: 'already-read' });
+  expect(glance.use.opened).toEqual([]);
+});
+
+test('a copy waits while the seeder reads another image', async () => {
+  const { glance, watcher, ask, shelve, copy } = await start();
+  const [key, awaited] = [await shelve(1), await shelve(2)];
+  const store = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = store.promise;
+  await ask({ kind: 'await', key: awaited });
+  await ask({ kind: 'replica', key });
+  expect(watcher.summary().counts.queued).toBe(1);
+  store.resolve();
+  expect(await copy(key)).toMatchObject({ state: 'signed' });
+});
+
+test('a copy waits for watch.hours', async () => {
+  const hoursOf = (minute: number) => [{ from: (minute + 60) % 1440, to: (minute + 120) % 1440 }];
+  const { glance, clock, shelve, copy } = await start((now) => ({ hours: hoursOf(minuteOfDay(now)) }));
+  const key = await shelve(1);
+  expect(await copy(key)).toMatchObject({ state: 'working' });
+  expect(glance.use.opened).toEqual([]);
+  await clock.advance(3_600_000);
+  expect(await copy(key)).toMatchObject({ state: 'signed' });
+});
+
+test.for(['skip', 'on-request'] as const)('a rule with the action %s forbids the read', async (action) => {
+  const { glance, shelve, copy } = await start(() => ({ policy: { rules: [{ ...anyImage, name: 'mine', action }] } }));
+  expect(await copy(await shelve(1))).toMatchObject({ state: 'refused', reason: expect.stringContaining('"mine"') });
+  expect(glance.use.opened).toEqual([]);
+});

@@ -1,0 +1,109 @@
+import { randomUUID } from 'node:crypto';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { Abortable } from '@quarry/runtime';
+import type { Storm } from '@quarry/scenario';
+import type { Site } from '../site.ts';
+import { LoadTestError } from '../load-test-error.ts';
+import { nodeCommand, startProcess } from '../toolkit/processes.ts';
+import { within } from '../toolkit/timeouts.ts';
+import type { GlanceCommand, GlanceFailure, GlancePlan } from './embedded-glance.ts';
+import { snapshotProperties } from './nova-requests.ts';
+
+/** Glance, on the host of the origin. */
+export interface LoadTestGlance {
+  /** `http://10.…:9292`. All hosts can reach it. */
+  readonly url: string;
+  /** For the header X-Auth-Token. */
+  readonly token: string;
+  /** Makes reads of image data fail, or work again. */
+  setFailing(how: GlanceFailure, options: Abortable): Promise<void>;
+  /** Bytes of images that Glance has sent since its start, to hosts and to seeders. */
+  sentBytes(options: Abortable): Promise<number>;
+  /** Id of an image of the storm; undefined if Glance does not have it yet. */
+  id(image: number): string | undefined;
+  /** Like `id`. @throws LoadTestError STORM_PART_FAILED if Glance does not have the image yet */
+  requireId(image: number): string;
+  /** Registers an image that was uploaded. */
+  setId(image: number, id: string): void;
+}
+
+const PORT = 9292;
+const READY_WITHIN_MS = 60_000;
+
+/**
+ * Starts a small server that answers like Glance. It has all images of the storm, except those that hosts shelve during
+ * the storm. The lifecycle of the stage stops it. Its files are in `glance/` in the directory of the stage.
+ * @throws LoadTestError STORM_PART_FAILED with the last output of the process
+ */
+export async function startLoadTestGlance(stage: Site): Promise<LoadTestGlance> {
+  const { storm, images, network, lifecycle, signal } = stage;
+  const { address, prefix } = network.origin;
+  const directory = join(stage.directory, 'glance');
+  const storeDirectory = join(directory, 'images');
+  await mkdir(storeDirectory, { recursive: true });
+  const shelvedLater = new Set(storm.shelves.map(({ image }) => image));
+  const ids = new Map<number, string>();
+  for (const image of images.files.keys()) if (!shelvedLater.has(image)) ids.set(image, randomUUID());
+  const visibility = visibilities(storm);
+  const plan: GlancePlan = {
+    address,
+    port: PORT,
+    token: randomUUID(),
+    storeDirectory,
+    readDelayMs: storm.origin.readDelayMs,
+    workers: storm.origin.workers,
+    images: images.files.flatMap(({ name, path, sizeBytes, sha512, md5, baseImage }, image) => {
+      const id = ids.get(image);
+      if (id === undefined) return [];
+      const isPublic = visibility[image] === 'public' || images.files.some((file) => file.baseImage === image);
+      const qcow2 = md5 !== undefined && { format: 'qcow2', md5 };
+      const properties = baseImage === undefined ? {} : snapshotProperties(name, ids.get(baseImage));
+      return [{ id, name, path, sizeBytes, sha512, ...qcow2, properties, visibility: isPublic ? 'public' : 'private' }];
+    }),
+  };
+  const planFile = join(directory, 'plan.json');
+  await writeFile(planFile, JSON.stringify(plan), { mode: 0o600 });
+  const script = fileURLToPath(new URL('embedded-glance.ts', import.meta.url));
+  const glance = startProcess('Glance', nodeCommand(script, planFile), { signal, prefix });
+  lifecycle.onClose('Glance', () => glance.stop());
+  await within(READY_WITHIN_MS, 'Glance was not ready', stage, (late) =>
+    glance.findLine((line) => line === 'ready', late),
+  );
+  let commands = 0;
+  const run = (command: GlanceCommand, abortOptions: Abortable): Promise<string> => {
+    commands += 1;
+    const number = commands;
+    glance.write(command);
+    return glance.findLine((_, index) => index === number, abortOptions);
+  };
+  return {
+    url: `http://${address}:${PORT}`,
+    token: plan.token,
+    setFailing: async (how, abortOptions) => void (await run(how, abortOptions)),
+    sentBytes: async (abortOptions) => Number(await run('count', abortOptions)),
+    id: (image) => ids.get(image),
+    requireId(image) {
+      const id = ids.get(image);
+      if (id !== undefined) return id;
+      throw new LoadTestError('STORM_PART_FAILED', `Glance does not have ${storm.images[image]?.name} yet`);
+    },
+    setId: (image, id) => void ids.set(image, id),
+  };
+}
+
+/**
+ * Visibility of each image. Public are images that several hosts unshelve, and base images: other images have all their
+ * chunks too. All others are snapshots of one project.
+ */
+export function visibilities({ images, unshelves }: Storm): readonly ('public' | 'private')[] {
+  const unshelvesOf = Map.groupBy(unshelves, ({ image }) => image);
+  const users = new Map<number, number>();
+  for (const { runs } of images)
+    for (const pack of new Set(runs.map((run) => run.pack))) users.set(pack, (users.get(pack) ?? 0) + 1);
+  return images.map(({ runs }, image) => {
+    const isBase = runs.every(({ pack }) => (users.get(pack) ?? 0) > 1);
+    return isBase || (unshelvesOf.get(image)?.length ?? 0) > 1 ? 'public' : 'private';
+  });
+}

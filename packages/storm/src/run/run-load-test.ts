@@ -1,0 +1,256 @@
+import { cp, mkdir, readdir, rm } from 'node:fs/promises';
+import { dirname, join, relative } from 'node:path';
+import { createLifecycle, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
+import { awaitedUnshelves, bindingPart, shelvedBytesOf } from '@quarry/scenario';
+import type { Storm } from '@quarry/scenario';
+import { expectedToFinish, simulate } from '@quarry/simulator';
+import type { AttemptAccount, Contestant, Stage } from '../contestant.ts';
+import { startLoadTestGlance } from '../glance/load-test-glance.ts';
+import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
+import { boundFor, describePlayed, downloadsOf, neededStorm, plainShareOf } from '../played-storm.ts';
+import { cleanUp } from '../site.ts';
+import type { Site } from '../site.ts';
+import { cpuSecondsOfChildren, readMachineTime } from '../toolkit/process-usage.ts';
+import { findCommand } from '../toolkit/processes.ts';
+import { measureHostMemory } from './host-memory.ts';
+import { playStorm } from './play-storm.ts';
+import type { PlayedUnshelve } from './play-storm.ts';
+import type { ContestantResult, LoadTestResult, UnshelveResult } from './load-test-result.ts';
+
+/** Plays a storm with one contestant after the other, on one network and with the same images. @throws LoadTestError */
+export async function runLoadTest(
+  site: Site,
+  { contestants, logs }: { readonly contestants: readonly Contestant[]; readonly logs: string | undefined },
+): Promise<LoadTestResult> {
+  const { storm, signal, note } = site;
+  const bound = boundFor(site, 'quarry');
+  note('simulating the same storm');
+  const { report } = await simulate(onPayloadLinks(neededStorm(site)), { signal });
+  const results: LoadTestResult['contestants'][number][] = [];
+  for (const contestant of contestants) {
+    const { name } = contestant;
+    const missing = contestant.needs.find((command) => findCommand(command) === undefined);
+    const whyNot = missing && `${missing} is not installed; benchmarks/install-peers.sh installs it`;
+    if (whyNot === undefined) note(`${name}: preparing`);
+    results.push(whyNot === undefined ? await runContestant(contestant, site, logs) : { name, whyNot });
+  }
+  const sizes = site.images.files.map(({ sizeBytes }) => sizeBytes);
+  return {
+    scenario: storm.name,
+    about: storm.about,
+    played: describePlayed(site),
+    uniqueBytes: bound.uniqueBytes,
+    shelved: shelvedBytesOf(neededStorm(site)),
+    seed: storm.seed,
+    hosts: storm.hosts.length,
+    linkBytesPerSecond: Math.max(...storm.hosts.map(({ downBytesPerSecond }) => downBytesPerSecond)),
+    originBytesPerSecond: storm.origin.bytesPerSecond,
+    imageBytes: { count: sizes.length, smallest: Math.min(...sizes), largest: Math.max(...sizes) },
+    boundSeconds: bound.boundMs / 1000,
+    boundBy: bindingPart(bound),
+    simulated: {
+      makespanSeconds: report.makespanSeconds,
+      p50Seconds: report.p50Seconds,
+      p99Seconds: report.p99Seconds,
+      originBytes: report.originBytes,
+    },
+    contestants: results,
+  };
+}
+
+/**
+ * Reduces all links by the part that headers take. The harness counts headers in its rates, but the simulator does not,
+ * and would be 4 % too fast.
+ */
+export function onPayloadLinks(storm: Storm): Storm {
+  const payload = (bytesPerSecond: number): number => (bytesPerSecond * FRAME_PAYLOAD_BYTES) / FRAME_BYTES;
+  const both = <T extends { readonly upBytesPerSecond: number; readonly downBytesPerSecond: number }>(links: T): T => ({
+    ...links,
+    upBytesPerSecond: payload(links.upBytesPerSecond),
+    downBytesPerSecond: payload(links.downBytesPerSecond),
+  });
+  return {
+    ...storm,
+    hosts: storm.hosts.map(both),
+    zones: storm.zones.map(both),
+    origin: { ...storm.origin, bytesPerSecond: payload(storm.origin.bytesPerSecond) },
+  };
+}
+
+/**
+ * Prepares a contestant, plays the storm, and compares the images. Rejects only if the preparation fails. `logs` is a
+ * directory for the logs of all processes.
+ */
+async function runContestant(contestant: Contestant, site: Site, logs: string | undefined): Promise<ContestantResult> {
+  const { storm, images, clock, network, signal, note } = site;
+  const lifecycle = createLifecycle();
+  const directory = join(site.directory, 'c');
+  const received = join(site.directory, 'received');
+  await Promise.all([mkdir(directory), mkdir(received)]);
+  const fileOf = (index: number): string => join(received, String(index));
+  try {
+    await network.unshape({ signal });
+    const bare = { ...site, directory, lifecycle };
+    const stage: Stage = { ...bare, glance: await startLoadTestGlance(bare) };
+    const attempt = await contestant.prepare(stage);
+    await network.shape({ signal });
+    const before = {
+      machine: await readMachineTime(),
+      cpuSeconds: await cpuSecondsOfChildren(process.pid),
+      originBytes: await network.originOutBytes({ signal }),
+    };
+    note(`${contestant.name}: the storm begins`);
+    const onEnded = (count: number): void =>
+      site.progress(`${contestant.name}: ${count} of ${storm.unshelves.length} unshelves are done`);
+    onEnded(0);
+    const played = await playStorm(
+      storm,
+      { clock, network, glance: stage.glance, attempt },
+      { fileOf, limitMs: limitOf(site), signal, onEnded },
+    );
+    const machine = await readMachineTime();
+    const cpuSeconds = (await cpuSecondsOfChildren(process.pid)) - before.cpuSeconds;
+    const originBytes = (await network.originOutBytes({ signal })) - before.originBytes;
+    const peakRssMiB = await measureHostMemory(attempt.processes());
+    const account = await attempt.account({ signal }).catch((error: unknown): AttemptAccount => {
+      signal.throwIfAborted();
+      return { explanation: [`There is no explanation: ${messageOf(error)}`] };
+    });
+    await cleanUp(lifecycle, () => {}); // the call below reports failures
+    note(`${contestant.name}: comparing the images with their sources, byte by byte`);
+    const done = played.unshelves.filter(({ endedMs }) => endedMs !== undefined);
+    const wrong = await countWrongBytes(site, played.unshelves, fileOf);
+    const bound = boundFor(site, contestant.name);
+    const isComplete = awaitedUnshelves(storm).every((is, at) => !is || played.unshelves[at]?.endedMs !== undefined);
+    const originPlainBytes = Math.round(
+      account.originSavedBytes === undefined
+        ? originBytes * plainShareOf(site)
+        : originBytes + account.originSavedBytes,
+    );
+    const seconds = done.map(({ atMs, endedMs = 0 }) => (endedMs - atMs) / 1000).toSorted((a, b) => a - b);
+    const makespanSeconds = Math.max(0, ...done.map(({ endedMs = 0 }) => endedMs / 1000));
+    const gb = done.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0) / 1e9;
+    const busySeconds = machine.busySeconds - before.machine.busySeconds;
+    const idleSeconds = machine.idleSeconds - before.machine.idleSeconds;
+    const expected = expectedOf(storm, contestant.name);
+    return {
+      name: contestant.name,
+      about: contestant.about,
+      finished: done.length,
+      expectedToFinish: expected.size,
+      makespanSeconds,
+      right: wrong.filter((bytes) => bytes === 0).length,
+      boundSeconds: bound.boundMs / 1000,
+      ratio: isComplete ? makespanSeconds / (bound.boundMs / 1000) : Infinity,
+      p50Seconds: quantile(seconds, 0.5),
+      p99Seconds: quantile(seconds, 0.99),
+      originBytes,
+      dayStoreBytes: account.dayStoreBytes ?? originBytes,
+      originPlainBytes,
+      originAmplification: bound.uniqueBytes > 0 ? originPlainBytes / bound.uniqueBytes : 0,
+      wrongBytes: wrong.reduce((sum, bytes) => sum + bytes, 0),
+      cpuSecondsPerGb: gb > 0 ? cpuSeconds / gb : 0,
+      peakRssMiB,
+      cpuIdlePercent: (100 * idleSeconds) / (busySeconds + idleSeconds),
+      unshelves: played.unshelves.map((unshelve) => unshelveResult(storm, unshelve, account)),
+      failures: played.unshelves.flatMap(({ host, failure }, index) =>
+        failure === undefined ? [] : [{ host, failure, isExpected: expected.has(index) }],
+      ),
+      sources: account.sources,
+      explanation: account.explanation ?? [],
+      notes: played.notes,
+    };
+  } finally {
+    await cleanUp(lifecycle, note);
+    if (logs !== undefined) await copyLogs(directory, join(logs, contestant.name));
+    await Promise.all([directory, received].map((path) => rm(path, { recursive: true, force: true, maxRetries: 3 })));
+  }
+}
+
+function unshelveResult(
+  storm: Storm,
+  { host, image, atMs, endedMs }: PlayedUnshelve,
+  { causes = [] }: AttemptAccount,
+): UnshelveResult {
+  const name = storm.images[image]?.name ?? '';
+  const explained = causes.find((each) => each.host === host && each.image === name);
+  return {
+    host: storm.hosts[host]?.name ?? '',
+    image: name,
+    startedSeconds: atMs / 1000,
+    seconds: endedMs === undefined ? undefined : (endedMs - atMs) / 1000,
+    cause: explained?.cause,
+    bottleneck: explained?.bottleneck,
+  };
+}
+
+const MIN_LIMIT_MS = 120_000;
+/** All hosts share the processors of this machine. */
+const LIMIT_MS_PER_HOST = 10_000;
+const LIMIT_MS_PER_UNSHELVE = 1000;
+
+/**
+ * Maximum duration: that of the scenario, but at least twice the time to send each image to each host over the link of
+ * the origin, which is what most contestants do.
+ */
+function limitOf(site: Site): number {
+  const { storm, images } = site;
+  const bytes = downloadsOf(site).reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0);
+  const rate = Math.min(storm.origin.bytesPerSecond, storm.origin.budgetBytesPerSecond);
+  const lastMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
+  const directMs = rate < Infinity ? (bytes / rate) * 1000 : 0;
+  const busyMs = storm.hosts.length * LIMIT_MS_PER_HOST + storm.unshelves.length * LIMIT_MS_PER_UNSHELVE;
+  return Math.max(storm.limitMs, lastMs + Math.max(MIN_LIMIT_MS, busyMs) + 2 * directMs);
+}
+
+/**
+ * Indexes of the unshelves that must finish. For Quarry the simulator decides. For all others: those on hosts that
+ * survive, and none if a host or Glance is cut off or fails.
+ */
+function expectedOf(storm: Storm, contestant: string): ReadonlySet<number> {
+  if (contestant === 'quarry') return expectedToFinish(storm);
+  const isDisturbed = storm.faults.some((fault) => fault.kind === 'originFails' || fault.kind === 'partition');
+  const killed = new Set(storm.faults.flatMap((fault) => (fault.kind === 'kill' ? [fault.host] : [])));
+  return new Set(storm.unshelves.flatMap(({ host }, index) => (isDisturbed || killed.has(host) ? [] : [index])));
+}
+
+const COMPARED_AT_ONCE = 4;
+
+/** The number of wrong bytes of each finished unshelve. */
+async function countWrongBytes(
+  { images, signal, progress }: Site,
+  unshelves: readonly PlayedUnshelve[],
+  fileOf: (index: number) => string,
+): Promise<readonly number[]> {
+  const slots = createSemaphore(COMPARED_AT_ONCE);
+  const compare = async (image: number, index: number): Promise<number> => {
+    progress(`comparing ${index + 1} of ${unshelves.length}`);
+    const wrong = await images.countWrongBytes(image, fileOf(index), { signal }).catch((error: unknown) => {
+      if (errorCode(error) === 'ENOENT') return images.files[image]?.sizeBytes ?? 0; // every byte is missing
+      throw error;
+    });
+    await rm(fileOf(index), { force: true });
+    return wrong;
+  };
+  return await Promise.all(
+    unshelves.flatMap(({ image, endedMs }, index) =>
+      endedMs === undefined ? [] : [slots.run(() => compare(image, index), { signal })],
+    ),
+  );
+}
+
+async function copyLogs(from: string, to: string): Promise<void> {
+  for (const entry of await readdir(from, { recursive: true, withFileTypes: true })) {
+    const isOfLevelDb = /^\d+\.log$/.test(entry.name);
+    if (!entry.isFile() || !entry.name.endsWith('.log') || isOfLevelDb) continue;
+    const path = join(entry.parentPath, entry.name);
+    const target = join(to, relative(from, path));
+    await mkdir(dirname(target), { recursive: true });
+    await cp(path, target);
+  }
+}
+
+/** The smallest value that `part` of all values do not exceed; 0 if there are none. */
+function quantile(sorted: readonly number[], part: number): number {
+  return sorted[Math.max(0, Math.ceil(part * sorted.length) - 1)] ?? 0;
+}

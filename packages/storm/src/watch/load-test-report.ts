@@ -1,0 +1,131 @@
+/** Makes the data of `--report` from the result of a storm and its recordings. */
+import type { HostProgress, Savings } from '@quarry/summaries';
+import type { Problem, StormOutcome, LoadTestReport } from '@quarry/console/build-page';
+import { counted, moveToFront } from '@quarry/runtime';
+import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
+import type { ContestantResult, LoadTestResult } from '../run/load-test-result.ts';
+import type { Course } from './record-course.ts';
+import type { Recording } from './watch-storm.ts';
+
+/** Maximum number of samples in a line of the store's chart. */
+const MAX_SAMPLES = 180;
+const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
+
+export function loadTestReport(
+  result: LoadTestResult,
+  budgetBytesPerSecond: number,
+  recordings: ReadonlyMap<string, Recording>,
+): LoadTestReport {
+  const ran = result.contestants.filter((each) => 'finished' in each);
+  const [quarry, alone] = ['quarry', 'direct'].map((wanted) => ran.find(({ name }) => name === wanted));
+  const recording = recordings.get('quarry');
+  const durationOf = (each: ContestantResult | undefined): number =>
+    Math.max(1000 * (each?.makespanSeconds ?? 0), recordings.get(each?.name ?? '')?.points.at(-1)?.atMs ?? 0);
+  const everyMs = 1000 * Math.max(1, Math.ceil(Math.max(durationOf(quarry), durationOf(alone)) / 1000 / MAX_SAMPLES));
+  const samplesOf = (each: ContestantResult | undefined): readonly number[] =>
+    resample(recordings.get(each?.name ?? '')?.points ?? [], everyMs);
+  const frames = (recording?.frames ?? []).filter(({ hosts }) => hosts.some(({ downloads }) => downloads.running > 0));
+  // The first frame can contain downloads from before the storm.
+  const before = sum(recording?.frames[0]?.hosts.map(arrivedBytes) ?? []);
+  const delivered = frames.map(({ atMs, hosts }) => ({ atMs, bytes: sum(hosts.map(arrivedBytes)) - before }));
+  const finite = (rate: number): number | null => (rate < Infinity ? rate : null);
+  return {
+    title: `Storm "${result.scenario}": ${counted(quarry?.unshelves.length ?? 0, 'unshelve')} on ${counted(result.hosts, 'host')}`,
+    about: result.about,
+    quarry: outcomeOf(quarry),
+    alone: alone ? { ...outcomeOf(alone), sentBytes: samplesOf(alone) } : null,
+    store: {
+      everyMs,
+      sentBytes: samplesOf(quarry),
+      deliveredBytes: resample(delivered, everyMs),
+      limitBytesPerSecond: finite(budgetBytesPerSecond),
+      linkBytesPerSecond: finite(result.originBytesPerSecond),
+    },
+    saved: savingsOf(quarry, alone),
+    frames: [...frames, { atMs: durationOf(quarry), hosts: hostsAtEnd(quarry, recording, durationOf(quarry)) }],
+    problems: result.contestants.flatMap((each): readonly Problem[] =>
+      'whyNot' in each ? [{ level: 'warning', text: `${each.name} did not run: ${each.whyNot}.` }] : problemsOf(each),
+    ),
+    text: textReport(result),
+  };
+}
+
+const sum = (values: readonly number[]): number => values.reduce((total, each) => total + each, 0);
+const arrivedBytes = ({ bytesBySource }: Pick<HostProgress, 'bytesBySource'>): number =>
+  sum(Object.values(bytesBySource));
+
+/** Bytes in each full interval since the start of the storm. Between two points the counter grows evenly. */
+function resample(points: Course['points'], everyMs: number): readonly number[] {
+  const countAt = (ms: number): number => {
+    const index = points.findIndex(({ atMs }) => atMs >= ms);
+    const from = points[index - 1] ?? { atMs: 0, bytes: 0 };
+    const to = points[index] ?? from;
+    return from.bytes + ((to.bytes - from.bytes) * (ms - from.atMs)) / Math.max(1, to.atMs - from.atMs);
+  };
+  return Array.from({ length: Math.floor((points.at(-1)?.atMs ?? 0) / everyMs) }, (_, index) =>
+    Math.max(0, Math.round(countAt((index + 1) * everyMs) - countAt(index * everyMs))),
+  );
+}
+
+/**
+ * Compares with the measured traffic of Glance alone, if both did the same work. The bytes that hosts report would
+ * overstate it: they count the raw form of an image that Glance stores compressed.
+ */
+function savingsOf(quarry: ContestantResult | undefined, alone: ContestantResult | undefined): Savings | null {
+  if (!quarry?.sources || alone?.finished !== quarry.finished) return null;
+  return { bytesBySource: quarry.sources, sentBytes: quarry.originBytes, baselineBytes: alone.originBytes };
+}
+
+function outcomeOf(result: ContestantResult | undefined): StormOutcome {
+  const { makespanSeconds = 0, originBytes = 0, finished = 0, unshelves = [], wrongBytes = 0 } = result ?? {};
+  const durationMs = 1000 * makespanSeconds;
+  return { durationMs, storeBytes: originBytes, unshelves: unshelves.length, finished, wrongBytes };
+}
+
+/** The hosts by the clock of the harness, which needs no seeder. The cause is that of the longest unshelve. */
+function hostsAtEnd(
+  result: ContestantResult | undefined,
+  recording: Recording | undefined,
+  stormMs: number,
+): readonly HostProgress[] {
+  return [...Map.groupBy(result?.unshelves ?? [], ({ host }) => host)].map(([host, unshelves]) => {
+    const done = unshelves.filter(({ seconds }) => seconds !== undefined);
+    const startMs = 1000 * Math.min(...unshelves.map(({ startedSeconds }) => startedSeconds));
+    const ends = unshelves.map(({ startedSeconds, seconds }) =>
+      seconds === undefined ? stormMs : 1000 * (startedSeconds + seconds),
+    );
+    const bytesBySource = recording?.sourcesByHost?.get(host) ?? NO_BYTES;
+    const [longest] = unshelves.toSorted((a, b) => (b.seconds ?? stormMs) - (a.seconds ?? stormMs));
+    return {
+      host,
+      zone: '',
+      downloads: { running: 0, done: done.length, failed: unshelves.length - done.length },
+      totalBytes: (arrivedBytes({ bytesBySource }) * unshelves.length) / Math.max(1, done.length),
+      bytesBySource,
+      elapsedMs: Math.max(startMs, ...ends) - startMs,
+      etaMs: null,
+      cause: longest?.cause ?? '',
+      bottleneck: longest?.bottleneck,
+    };
+  });
+}
+
+function problemsOf({ name, failures, wrongBytes, cpuIdlePercent, notes }: ContestantResult): readonly Problem[] {
+  const who = { quarry: 'With Quarry', direct: 'With Glance alone' }[name] ?? `With ${name}`;
+  const [first] = moveToFront(failures, ({ isExpected }) => isExpected);
+  const problems: Problem[] = notes.map((note) => ({ level: 'warning', text: `${who}: ${note}.` }));
+  if (wrongBytes > 0)
+    problems.push({
+      level: 'error',
+      text: `This storm failed. ${who}, images had ${counted(wrongBytes, 'wrong byte')}.`,
+    });
+  if (first) {
+    const text = `${who}, ${counted(failures.length, 'unshelve')} did not finish. The first one: ${first.failure}.`;
+    problems.push({ level: first.isExpected ? 'error' : 'warning', text });
+  }
+  if (cpuIdlePercent < IDLE_LIMIT_PERCENT) {
+    const text = `${who}, the processors were the limit (${cpuIdlePercent.toFixed(0)} % idle): all hosts of a storm share one machine.`;
+    problems.push({ level: 'warning', text });
+  }
+  return problems;
+}

@@ -1,0 +1,51 @@
+import { expect, test } from 'vitest';
+import { savedBytes } from '../../../console/src/page/host-progress.ts';
+import { loadTestReport } from '../../src/watch/load-test-report.ts';
+import { recorded, unshelved } from '../support/recordings.ts';
+import { made, resultOf } from '../support/storm-results.ts';
+
+test('has the measured traffic of Quarry and of Glance alone, and the course of the hosts', () => {
+  const result = resultOf(made({ unshelves: unshelved(14, 10) }), made({ name: 'direct', makespanSeconds: 30 }));
+  const recordings = new Map([
+    ['quarry', recorded(15, 100)],
+    ['direct', { ...recorded(30, 700), frames: [] }],
+  ]);
+  const { store, alone, frames } = loadTestReport(result, Infinity, recordings);
+  expect(store).toMatchObject({ sentBytes: Array(15).fill(100), limitBytesPerSecond: null, linkBytesPerSecond: 2.5e6 });
+  expect(alone).toMatchObject({ durationMs: 30_000, sentBytes: Array(30).fill(700) });
+  expect(frames[0]?.hosts).toMatchObject([{ host: 'h0', cause: 'slow host h1' }]);
+  expect(frames.at(-1)?.hosts).toMatchObject([
+    { host: 'h0', elapsedMs: 14_000, bytesBySource: { peer: 90 } },
+    { host: 'h1', elapsedMs: 10_000 },
+  ]);
+});
+
+test('has the end of the storm without any sample of a seeder, and names what failed', () => {
+  const failures = [{ host: 1, failure: 'its host died', isExpected: true }];
+  const quarry = made({ unshelves: unshelved(14, undefined), finished: 1, wrongBytes: 1, failures });
+  const report = loadTestReport(resultOf(quarry, { name: 'aria2', whyNot: 'it is missing' }), Infinity, new Map());
+  expect(report.frames).toMatchObject([{ hosts: [{ downloads: { done: 1 } }, { downloads: { failed: 1 } }] }]);
+  expect(report.problems).toEqual([
+    { level: 'error', text: expect.stringContaining('This storm failed') },
+    { level: 'error', text: expect.stringContaining('its host died') },
+    { level: 'warning', text: 'aria2 did not run: it is missing.' },
+  ]);
+});
+
+const sources = { local: 2500, peer: 700, seeder: 100, origin: 0 };
+
+test.for([1000, 3300, 5000])('counts the savings from the %i bytes that Glance alone sent', (originBytes) => {
+  const result = resultOf(made({ sources, originBytes: 60 }), made({ name: 'direct', originBytes }));
+  const { saved } = loadTestReport(result, Infinity, new Map());
+  expect(saved && savedBytes(saved)).toEqual({ sharing: originBytes - 100, compression: 40 });
+});
+
+test('states no savings unless Glance alone did the same work', () => {
+  for (const others of [[], [made({ name: 'direct', finished: 1 })]])
+    expect(loadTestReport(resultOf(made({ sources }), ...others), Infinity, new Map()).saved).toBeNull();
+});
+
+test('has only real numbers if nothing was played', () => {
+  const report = loadTestReport(resultOf({ name: 'quarry', whyNot: 'no' }), Infinity, new Map());
+  expect(JSON.parse(JSON.stringify(report))).toEqual(report);
+});

@@ -1,0 +1,147 @@
+// Real Glance, Nova's own code, and any number of seeders and of hosts that prepare disks. It ends with the test.
+import { createHash, randomBytes, randomUUID } from 'node:crypto';
+import { mkdir, realpath, rm, stat, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { runToEnd, startProcess } from '@quarry/storm';
+import { expect, onTestFinished } from 'vitest';
+import { showMetrics } from '../../../packages/daemon/src/control/control-api.ts';
+import { showPins } from '../../../packages/daemon/src/features/pins/api.ts';
+import { startGlance } from '../../glance/start-glance.ts';
+import { readAccessLog, readsOfImageData } from '../../openstack/access-log.ts';
+import { startNovaClient } from '../../openstack/nova-client.ts';
+import { startNovaApi } from '../../openstack/start-nova-api.ts';
+import { createCluster, daemonScript, type Cluster, type Member } from './cluster.ts';
+import { startGatewayNode } from './gateway-node.ts';
+import { startGlanceSeeder } from './glance-seeder.ts';
+
+/** The gateway passes on images below 1 MiB, and this one is compressed. */
+const BASE_BYTES = 3 * 2 ** 20;
+/** Quarry cuts a raw image every 64 KiB only if it looks like a disk. */
+const EXT4_SIGNATURE = { offset: 0x438, bytes: [0x53, 0xef] };
+/** The disk ends inside a chunk, so the raw image of a qcow2 file ends in a pack that the seeder makes. */
+const CHANGED_BYTES = 2 ** 20 + 512;
+const FORMATS = { qcow2: ['-O', 'qcow2'], compressed: ['-c', '-O', 'qcow2'], raw: ['-O', 'raw'] } as const;
+
+export type ReplicaHost = Awaited<ReturnType<typeof startHost>>;
+
+interface BaseImage {
+  readonly id: string;
+  readonly bytes: Uint8Array;
+}
+
+export interface Snapshot {
+  readonly id: string;
+  readonly base: string;
+  readonly instance: string;
+  /** Its size in Glance. */
+  readonly imageBytes: number;
+  /** The raw disk that was shelved. */
+  readonly path: string;
+}
+
+export async function startReplicaSite() {
+  const cluster = stoppedLater(await createCluster());
+  const root = await realpath(cluster.root);
+  const snapshots = new Map<string, string>();
+  const [glance, nova, api] = await Promise.all([
+    startGlance({ dir: join(root, 'glance') }).then(stoppedLater),
+    startNovaClient(root).then(stoppedLater),
+    startNovaApi((instance) => snapshots.get(instance)).then(stoppedLater),
+  ]);
+  const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+  const novaOn = (host: ReplicaHost | 'without Quarry') =>
+    host === 'without Quarry'
+      ? nova.at(glance.url, identity)
+      : nova.at(host.node().url, identity, { DEFAULT: { instances_path: host.instances } });
+  const writeImage = async (bytes: Uint8Array, format: keyof typeof FORMATS) => {
+    const rawPath = join(root, randomUUID());
+    const path = `${rawPath}.image`;
+    await writeFile(rawPath, bytes);
+    await runToEnd(['qemu-img', 'convert', '-f', 'raw', ...FORMATS[format], rawPath, path]);
+    return { rawPath, path };
+  };
+  return {
+    startSeeder: (name: string, flags: readonly string[] = []) =>
+      startGlanceSeeder(cluster, glance.url, { name, flags, token: identity.token }),
+    startHost: (name: string, flags: readonly string[]) =>
+      startHost(cluster, { root, glanceUrl: glance.url, novaUrl: api.url }, name, flags),
+    async publish(visibility: 'community' | 'shared'): Promise<BaseImage> {
+      const bytes = compressibleBytes(BASE_BYTES);
+      bytes.set(EXT4_SIGNATURE.bytes, EXT4_SIGNATURE.offset);
+      const { path } = await writeImage(bytes, 'compressed');
+      const { id } = await glance.createImage({ name: 'linux', diskFormat: 'qcow2', path, more: { visibility } });
+      return { id, bytes };
+    },
+    download: (host: ReplicaHost, { id }: BaseImage) => novaOn(host).download(id, join(root, randomUUID())),
+    boot: (host: ReplicaHost, { id }: BaseImage) => novaOn(host).spawnDisk({ instance: randomUUID(), image: id }),
+    async shelve(
+      host: ReplicaHost | 'without Quarry',
+      base: BaseImage,
+      format: keyof typeof FORMATS,
+    ): Promise<Snapshot> {
+      const instance = randomUUID();
+      const { rawPath, path } = await writeImage(Buffer.concat([base.bytes, compressibleBytes(CHANGED_BYTES)]), format);
+      const upload = { path, base: base.id, instance, name: 'web-shelved' };
+      const id = await novaOn(host).shelve({ ...upload, format: format === 'raw' ? 'raw' : 'qcow2' });
+      snapshots.set(instance, id);
+      return { id, base: base.id, instance, path: rawPath, imageBytes: (await stat(path)).size };
+    },
+    /** Unshelves the instance, compares its disk, and deletes it. The snapshot stays in Glance. */
+    async expectPrepared(host: ReplicaHost, { id, base, instance, path }: Snapshot): Promise<void> {
+      const before = await countPrepared(host.node());
+      const disk = await novaOn(host).unshelveDisk({ instance, snapshot: id, base, diskBytes: 4 * BASE_BYTES });
+      await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'raw', disk.path, path]);
+      expect(await countPrepared(host.node()), `${id} in ${host.instances}`).toBe(before + 1);
+      await rm(join(host.instances, instance), { recursive: true });
+    },
+    /** The bytes of this image that Glance has sent. */
+    countStoreBytes: async ({ id }: { readonly id: string }): Promise<number> =>
+      readsOfImageData(await readAccessLog(glance), id).reduce((sum, { answerBytes }) => sum + answerBytes, 0),
+  };
+}
+
+async function startHost(
+  cluster: Cluster,
+  { root, glanceUrl, novaUrl }: Readonly<Record<'root' | 'glanceUrl' | 'novaUrl', string>>,
+  name: string,
+  joining: readonly string[],
+) {
+  const instances = join(root, `${name}-instances`);
+  const socket = join(root, `${name}-writer`);
+  await mkdir(join(instances, '_base'), { recursive: true });
+  const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
+  stoppedLater(startProcess('the writer', [process.execPath, daemonScript, ...words]));
+  const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket];
+  const startNode = () => startGatewayNode(cluster, name, glanceUrl, [...joining, ...flags]);
+  let node = await startNode();
+  return {
+    instances,
+    node: () => node,
+    async startAgain(): Promise<void> {
+      node = await startNode();
+    },
+    /** Writes a base file as Nova does, so that the cache has nothing of it. */
+    addBaseFile: ({ id, bytes }: BaseImage): Promise<void> =>
+      writeFile(join(instances, '_base', createHash('sha1').update(id).digest('hex')), bytes),
+    async countCompleteReplicas(): Promise<number> {
+      const { pins } = await node.client.call(showPins);
+      const copies = pins.filter(({ host, owner }) => host === node.id && owner === 'shelve');
+      return copies.filter(({ state, reason }) => state === 'complete' && reason === '').length;
+    },
+  };
+}
+
+async function countPrepared({ client }: Member): Promise<number> {
+  const metrics = await client.call(showMetrics);
+  return Number(/^quarry_unshelve_disks_total\{.*result="prepared".*\} (\d+)$/m.exec(metrics)?.[1] ?? 0);
+}
+
+/** Half of each byte is random, so that qemu-img compresses the clusters. */
+function compressibleBytes(length: number): Uint8Array {
+  return randomBytes(length).map((byte) => byte & 0x0f);
+}
+
+function stoppedLater<Service extends { stop(): Promise<void> }>(service: Service): Service {
+  onTestFinished(() => service.stop());
+  return service;
+}

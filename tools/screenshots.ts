@@ -1,0 +1,71 @@
+// Takes the pictures of the documentation from a real storm (`npm run screenshots -- [arguments of the storm]`):
+//
+//   docs/console.png   the live console of the seeder, when half of the unshelves are done
+//   docs/load-test.png     the report of the storm, which is also in load-test-report.html
+//
+// Needs root and Chromium. The browser runs only for a picture, and is no child of the storm, so that the storm does
+// not count its processor time. If a picture fails, the old one stays, the storm continues, and the exit code is 1.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { setPriority } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { pathToFileURL } from 'node:url';
+import { chromium } from 'playwright-core';
+import { CHROMIUM_LAUNCH } from '../test/browser/chromium-launch.ts';
+
+const root = join(import.meta.dirname, '..');
+const report = join(root, 'load-test-report.html');
+const TIMEOUT_MS = 90_000;
+const NOTICE_MS = 30_000;
+
+async function takePicture(url: string, name: string): Promise<boolean> {
+  try {
+    const args = [...CHROMIUM_LAUNCH.args, '--disable-lcd-text']; // grey edges of letters make smaller files
+    await using browser = await chromium.launch({ ...CHROMIUM_LAUNCH, args, timeout: TIMEOUT_MS });
+    const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, colorScheme: 'light' });
+    page.setDefaultTimeout(TIMEOUT_MS);
+    await page.goto(url);
+    await page.locator('.chart.tall canvas').waitFor();
+    // A busy daemon may miss a request. The page then has a notice until the next one succeeds.
+    await page
+      .locator('.notice, header .failed')
+      .first()
+      .waitFor({ state: 'detached', timeout: NOTICE_MS })
+      .catch(() => {
+        console.error(`docs/${name} shows a notice: the daemon answers slowly`);
+      });
+    await page.screenshot({ path: join(root, 'docs', name), fullPage: true });
+    console.error(`Wrote docs/${name}`);
+    return true;
+  } catch (error) {
+    console.error(`Cannot take docs/${name}: ${String(error)}`);
+    return false;
+  }
+}
+
+await rm(report, { force: true });
+const rush = ['--scenario', join(root, 'benchmarks/results/rush.toml'), '--until', 'disk', '--against', 'direct'];
+const words = [join(root, 'packages/storm/src/main.ts'), ...rush, ...process.argv.slice(2), '--report', report];
+const storm = spawn(process.execPath, [...process.execArgv, ...words], { stdio: ['ignore', 'inherit', 'pipe'] });
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => storm.kill(signal));
+try {
+  setPriority(-10); // The browser inherits this. Among a hundred busy daemons it would otherwise miss the storm.
+} catch {
+  // without root the storm reports the problem
+}
+let url: string | undefined;
+let watching: Promise<boolean> | undefined;
+createInterface(storm.stderr).on('line', (line) => {
+  console.error(line);
+  url ??= /watch the storm at (\S+)/.exec(line)?.[1];
+  const [, done, all] = /quarry: (\d+) of (\d+) unshelves are done/.exec(line) ?? [];
+  if (url !== undefined && Number(done) >= Number(all) / 2) watching ??= takePicture(url, 'console.png');
+});
+const [code] = (await once(storm, 'close')) as [number | null];
+const hasConsole = (await watching) === true;
+if (!hasConsole) console.error('docs/console.png is not new: the storm needs a seeder, and must last a minute.');
+const hasReport = existsSync(report) && (await takePicture(pathToFileURL(report).href, 'load-test.png'));
+process.exitCode = code === 0 ? Number(!hasConsole || !hasReport) : (code ?? 1);
