@@ -73,7 +73,7 @@ test('every daemon runs in the slice that gives way to instances, and has a memo
   for (const name of services) {
     const [, slice = ''] = /^Slice=(.+)$/m.exec(unit(name)) ?? [];
     expect(unit(name), name).toMatch(/^MemoryMax=\S+$/m);
-    if (/files|standby/.test(name)) continue; // instances and Nova wait for their answers
+    if (/fuse|standby/.test(name)) continue; // instances and Nova wait for their answers
     // A slice without a dash lies beside machine.slice, where the instances have a weight of 100.
     expect(slice, name).not.toContain('-');
     for (const weight of ['CPUWeight', 'IOWeight'])
