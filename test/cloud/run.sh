@@ -4,7 +4,7 @@ set -uo pipefail
 umask 022
 . "$(dirname "${BASH_SOURCE[0]}")/lib/all.sh"
 
-SHORT=(rebuild-poisons-cache nodes-stopped shelved-copy-is-used whole-base-file lazy-boot-kill-all seeder-can-only-read)
+SHORT=(rebuild-poisons-cache nodes-stopped shelved-replica-is-used whole-base-file lazy-boot-kill-all seeder-can-only-read)
 BUILD_LIMIT_SECONDS=2400
 SCENARIO_LIMIT_SECONDS=1200
 TIMINGS_LIMIT_SECONDS=4800
@@ -13,29 +13,36 @@ usage() {
   cat <<TEXT
 Usage: npm run test:cloud -- [OPTION...] [SCENARIO...]
 
-Builds an OpenStack cloud from Debian's packages, installs the Quarry of this checkout, runs scenarios, and stops the
-cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be a pattern: 'unshelve-*'.
+Builds an OpenStack cloud from Debian packages, installs Quarry from this checkout, runs scenarios, and stops the cloud.
+Requires root on Debian 12. Runs all scenarios by default. SCENARIO can be a glob pattern, such as 'unshelve-*'.
 
-  --short     run the scenarios of CI:
+  --short     run the scenarios that CI runs:
               ${SHORT[*]}
   --timings[=MIB,...]
-              compare shelves and unshelves with those of Nova alone. MIB: what the guest has changed (128,2048)
-              The rows "prepared" show the first unshelve of a host, and "lacking" one without the base image.
-              QUARRY_TIMING_WAYS='prepared again whole at-once' has a later one, one without FUSE, and one right after its shelve
+              compare shelve and unshelve times with and without Quarry. MIB is the amount of data that the guest
+              has changed (default: 128,2048). QUARRY_TIMING_VARIANTS selects the rows to measure
+              (default: 'prepared lacking'):
+                prepared  the first unshelve on a host
+                again     a subsequent unshelve on that host; must follow "prepared"
+                lacking   an unshelve on a host that does not have the base image
+                whole     an unshelve without FUSE
+                at-once   an unshelve immediately after the shelve
   --replica-timings[=MIB,...]
-              measure a host's first unshelve where the weigher finds its copy. It implies --xfs
+              measure the first unshelve on a host that the weigher selects because it holds a replica. Implies --xfs
   --volume-timings
-              measure the unshelve of an instance that boots from a volume
+              measure the unshelve of a boot-from-volume instance
   --boot-timings[=PART,...]
-              measure new instances of a Debian image, with and without base files. Parts: $ALL_BOOT_PARTS
+              measure instance creation from a Debian image, with and without Quarry's base files.
+              Parts: $ALL_BOOT_PARTS
   --json FILE write the measured times to this file, in seconds
   --kolla HOST
               the compute host that runs Nova and Quarry in containers: c1, c2 or none.
               Default: c2, or none for timings and --bare
-  --xfs       put the instances and the cache of each compute host on one XFS, in a loop file. It implies --kolla none
-  --bare      only start a cloud without Quarry, to try an installation by hand
+  --xfs       put the instances and the cache of each compute host on one loop-mounted XFS file system.
+              Implies --kolla none
+  --bare      start a cloud without Quarry and run no scenarios, to try a manual installation
   --keep      leave the cloud running at the end
-  --reuse     use the running cloud, upgrade its Quarry, and leave it running
+  --reuse     use the running cloud, upgrade Quarry in it, and leave it running
   --stop      stop the running cloud
   --on HOST [COMMAND...]
               run a command or a shell on a host of the running cloud: ${HOSTS[*]}
@@ -43,12 +50,12 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
   --check     only check that this machine can run the cloud
 
 QUARRY_CLOUD_DIR    directory for all files and logs ($CLOUD)
-QUARRY_CLOUD_SUITE  Debian's release in the cloud: trixie (13, Nova 31) or bookworm (12, Nova 26; default: --kolla none)
+QUARRY_CLOUD_SUITE  Debian release of the hosts: trixie (13, Nova 31) or bookworm (12, Nova 26; defaults to --kolla none)
 QUARRY_CLOUD_NAME   name of the cgroup, and prefix of the network namespaces ($NAME)
 TEXT
 }
 
-refuse() { echo "$*" >&2; exit 2; }
+die() { echo "$*" >&2; exit 2; }
 
 select_scenarios() {
   local name is_known=false
@@ -56,13 +63,13 @@ select_scenarios() {
     # shellcheck disable=SC2053 # the argument is a pattern
     if [[ $name == $1 ]]; then selected+=("$name") is_known=true; fi
   done
-  $is_known || refuse "There is no scenario \"$1\". Use --list to see the names."
+  $is_known || die "Unknown scenario \"$1\". Use --list to list the scenarios."
 }
 
 select_boot_parts() {
   local part
   for part in ${1//,/ }; do
-    [[ " $ALL_BOOT_PARTS " == *" $part "* ]] || refuse "There is no part \"$part\". Use --help to see the parts."
+    [[ " $ALL_BOOT_PARTS " == *" $part "* ]] || die "Unknown --boot-timings part \"$part\". Use --help to list the parts."
   done
   export BOOT_PARTS=${1//,/ }
 }
@@ -70,17 +77,17 @@ select_boot_parts() {
 check_machine() {
   local reason
   reason=$(missing_requirement)
-  [ -z "$reason" ] || refuse "This machine cannot run the test cloud: $reason."
+  [ -z "$reason" ] || die "This machine cannot run the test cloud: $reason."
 }
 
-# step NAME LIMIT_SECONDS FUNCTION...: runs a function in its own cgroup, and prints one line with the result.
-# The function runs in the background, because bash delays its traps until a foreground command has ended.
+# step NAME LIMIT_SECONDS FUNCTION...: runs a function in its own cgroup and prints a one-line result.
+# The function runs in the background because bash defers traps until a foreground command exits.
 step() {
   local name=$1 limit=$2 log=$CLOUD/logs/$1.log start=$SECONDS status=0 result
   mkdir -p "$CGROUP/step"
   timeout --foreground "$limit" "$HERE/lib/step.sh" "${@:3}" > "$log" 2>&1 < /dev/null {lock}>&- &
   wait $! || status=$?
-  end_cgroup step
+  kill_cgroup step
   case $status in
     0) result=ok ;;
     "$MISSED") result=MISSED ;;
@@ -94,12 +101,12 @@ step() {
   return "$status"
 }
 
-# A scenario that did not run counts as failed.
+# Cleans up and prints the summary. A selected scenario that did not run counts as failed.
 finish() {
   local status=$?
   trap '' INT TERM HUP PIPE
   disown -a # Otherwise bash reports the killed step.
-  end_cgroup step || status=1
+  kill_cgroup step || status=1
   if $keeps; then
     echo "The cloud is still running. Stop it with: npm run test:cloud -- --stop"
   else
@@ -117,7 +124,7 @@ while [ $# -gt 0 ]; do
     --list) printf '%s\n' "${SCENARIOS[@]}"; exit ;;
     --check) check_machine; exit ;;
     --on)
-      [ -n "$(init_of "${2:-}")" ] || refuse "The host \"${2:-}\" is not running. Start the cloud with --keep."
+      [ -n "$(init_of "${2:-}")" ] || die "The host \"${2:-}\" is not running. Start the cloud with --keep."
       [ $# -gt 2 ] || set -- "$@" bash
       on "${@:2}"
       exit ;;
@@ -126,50 +133,50 @@ while [ $# -gt 0 ]; do
     --replica-timings) selected+=(replica-timings) instances=xfs ;;
     --timings=* | --replica-timings=*)
       export TIMING_SIZES=${1#*=}
-      [[ $TIMING_SIZES =~ ^[0-9]+(,[0-9]+)*$ ]] || refuse "--timings takes sizes in MiB, such as 128,2048."
-      if [[ $1 == --copy* ]]; then selected+=(replica-timings) instances=xfs; else selected+=(timings); fi ;;
+      [[ $TIMING_SIZES =~ ^[0-9]+(,[0-9]+)*$ ]] || die "--timings takes sizes in MiB, such as 128,2048."
+      if [[ $1 == --replica-* ]]; then selected+=(replica-timings) instances=xfs; else selected+=(timings); fi ;;
     --volume-timings) selected+=(volume-timings) ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;
     --kolla)
-      [[ ${2:-} =~ ^(c1|c2|none)$ ]] || refuse "--kolla needs c1, c2 or none."
+      [[ ${2:-} =~ ^(c1|c2|none)$ ]] || die "--kolla requires c1, c2 or none."
       kolla=$2
       shift ;;
     --json)
       json=${2:-}
-      echo '{}' > "$json" || refuse "--json needs a file that can be written."
+      echo '{}' > "$json" || die "--json requires a writable file."
       shift ;;
     --xfs) instances=xfs ;;
     --bare) is_bare=true keeps=true kolla=${kolla:-none} ;;
     --keep) keeps=true ;;
     --reuse) reuses=true keeps=true ;;
     --stop) stops=true ;;
-    -*) refuse "There is no option $1. Use --help to see the options." ;;
+    -*) die "Unknown option $1. Use --help to list the options." ;;
     *) select_scenarios "$1" ;;
   esac
   shift
 done
 if $is_bare; then
-  if $reuses || [ ${#selected[@]} -gt 0 ]; then refuse "--bare starts a new cloud, and runs no scenario."; fi
+  if $reuses || [ ${#selected[@]} -gt 0 ]; then die "--bare cannot be combined with --reuse or with scenarios."; fi
 elif [ ${#selected[@]} = 0 ]; then
   selected=("${SCENARIOS[@]}")
 fi
-[ $instances = plain ] || [ "${kolla:=none}" = none ] || refuse "--xfs needs --kolla none."
-# The crun of Debian 12 needs a higher limit on locked memory than many machines allow.
+[ $instances = plain ] || [ "${kolla:=none}" = none ] || die "--xfs requires --kolla none."
+# Debian 12's crun requires a higher locked-memory limit than many machines allow.
 [ "$SUITE" != bookworm ] || $reuses || kolla=${kolla:-none}
 
 check_machine
 mkdir -p "$CLOUD/logs" "$CLOUD/shared" || exit 2
 exec {lock}> "$CLOUD/lock"
-flock --nonblock "$lock" || refuse "Another run uses $CLOUD. Wait for it, or stop it."
+flock --nonblock "$lock" || die "Another run is using $CLOUD. Wait for it to finish, or stop it."
 if $stops; then stop_cloud; exit; fi
 
 if $reuses; then
-  is_cloud_running || refuse "No cloud is running in $CLOUD. Start one with --keep."
-  [ $instances = plain ] || [ -e "$CLOUD/c1.xfs" ] || refuse "The running cloud has no XFS. Stop it with --stop."
-  [ -z "$kolla" ] || is_kolla "$kolla" || refuse "The running cloud has another layout. Stop it with --stop."
+  is_cloud_running || die "No cloud is running in $CLOUD. Start one with --keep."
+  [ $instances = plain ] || [ -e "$CLOUD/c1.xfs" ] || die "The running cloud does not use XFS. Stop it with --stop."
+  [ -z "$kolla" ] || is_kolla "$kolla" || die "The running cloud has a different --kolla layout. Stop it with --stop."
 else
-  ! is_populated . || refuse "The cloud \"$NAME\" is running. Use it with --reuse, or stop it with --stop."
+  ! is_populated . || die "The cloud \"$NAME\" is already running. Use it with --reuse, or stop it with --stop."
   tools=(debootstrap jq iproute2 binutils podman crun)
   [ $instances = plain ] || tools+=(xfsprogs)
   "$CHECKOUT/deploy/install-test-packages.sh" "${tools[@]}" > /dev/null || exit 2
@@ -184,7 +191,7 @@ trap 'exit 130' INT
 trap 'exit 141' PIPE
 trap 'exit 143' TERM
 
-echo "The cloud is in $CLOUD. Its first build takes 5 to 15 minutes."
+echo "The cloud is in $CLOUD. The first build takes 5 to 15 minutes."
 step build "$BUILD_LIMIT_SECONDS" build_files || exit 1
 [[ ${selected[*]} != *boot-timings* ]] || step build-debian "$BUILD_LIMIT_SECONDS" build_debian || exit 1
 $reuses || step start-openstack "$SCENARIO_LIMIT_SECONDS" start_cloud $instances || exit 1

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Boots Debian's own kernel in a virtual machine, installs the Quarry of this checkout, and runs checks. See README.md.
+# Boots Debian's kernel in a VM, installs Quarry from this checkout, and runs checks. See README.md.
 set -euo pipefail
 HERE=$(dirname "$(readlink -f "$0")")
 VM=${QUARRY_VM:-/var/tmp/quarry-vm}
 TREE=$VM/tree SHARE=$VM/share
-ALL=(units apparmor-usual healthy-host apparmor-lazy apparmor-snapshot fuse-recovers nfs-instances no-acls)
+ALL=(units apparmor-default healthy-host apparmor-lazy apparmor-snapshot fuse-recovers nfs-instances no-acls)
 PACKAGES='systemd-sysv udev dbus kmod iproute2 procps busybox-static apparmor acl python3 nfs-kernel-server
   libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils'
 MODULES='virtio_pci virtio_blk crc32c_generic ext4 9pnet_virtio 9p'
@@ -13,13 +13,13 @@ usage() {
   cat <<TEXT
 Usage: npm run test:vm -- [OPTION...] [CHECK...]
 
-Needs root, debootstrap and qemu-system-x86. Without names, all checks run: ${ALL[*]}
+Requires root, debootstrap and qemu-system-x86. Runs all checks by default: ${ALL[*]}
 
-  --keep            leave the machine running at the end
+  --keep            leave the VM running at the end
   --no-landlock     boot a kernel without Landlock, as on RHEL before 9.6
-  --more CHECK...   run further checks in the running machine
-  --on COMMAND      run a command in it
-  --stop            stop it
+  --more CHECK...   run more checks in the running VM
+  --on COMMAND      run a command in the running VM
+  --stop            stop the running VM
 
 QUARRY_VM   directory for all files and logs ($VM)
 TEXT
@@ -28,13 +28,13 @@ TEXT
 is_running() { [ -e "$VM/pid" ] && grep -qas "$VM/disk" "/proc/$(cat "$VM/pid" 2> /dev/null)/cmdline"; }
 stop() { ! is_running || kill "$(cat "$VM/pid")"; while is_running; do sleep 0.2; done; rm -f "$VM/pid" "$VM/disk"; }
 
-# in_tree COMMAND...: the mounts end with the command.
+# in_tree COMMAND...: runs a command in a chroot of the tree. No mount outlives the command.
 in_tree() {
   unshare --mount --pid --fork sh -ec 'mount -t proc proc "$0/proc"; mount --rbind /dev "$0/dev"; exec chroot "$0" "$@"' \
     "$TREE" env DEBIAN_FRONTEND=noninteractive LC_ALL=C "$@"
 }
 
-# Debian 12 with its own kernel. The kernel is only unpacked, because it needs no boot loader.
+# Builds a Debian 12 tree. The kernel is unpacked instead of installed, because QEMU boots it without a boot loader.
 build_tree() {
   rm -rf --one-file-system "$TREE"
   unshare --mount --pid --fork debootstrap --variant=minbase bookworm "$TREE"
@@ -66,7 +66,7 @@ build_initrd() {
   (cd "$work" && find . | ./busybox cpio -o -H newc > "$VM/initrd")
 }
 
-# All that needs no kernel of its own happens here, because the emulated machine is slow.
+# The emulated VM is slow, so all setup that does not need the VM's kernel is done here, before it boots.
 build_disk() {
   rm -rf "$SHARE" "$VM/disk"; mkdir -p "$SHARE/jobs" "$SHARE/images"
   cp -r "$HERE/inside" "$SHARE/"
@@ -79,7 +79,7 @@ build_disk() {
   build_initrd
 }
 
-# The clock counts instructions, so a busy host causes no timeouts inside. The machine has no network card.
+# The VM's clock counts instructions, so load on the host cannot cause timeouts in the VM. The VM has no NIC.
 boot() {
   qemu-system-x86_64 -accel tcg,tb-size=1024 -icount shift=1 -rtc clock=vm -cpu Westmere -m 3072 -nodefaults -display none \
     -kernel "$TREE"/boot/vmlinuz-* -initrd "$VM/initrd" -append "console=ttyS0 quiet mitigations=off cryptomgr.notests $1" \
@@ -87,7 +87,7 @@ boot() {
     -virtfs "local,path=$SHARE,mount_tag=share,security_model=none" -daemonize -pidfile "$VM/pid"
 }
 
-# on COMMAND: runs it as root in the machine, with the functions of inside/lib.sh.
+# on COMMAND: runs a command as root in the VM, with the functions from inside/lib.sh available.
 on() {
   local job=$SHARE/jobs/$EPOCHREALTIME
   cp -r "$HERE/inside" "$SHARE/"
@@ -123,14 +123,14 @@ while [[ ${1:-} == --* ]]; do
   shift
 done
 for check in "$@"; do
-  [ -e "$HERE/inside/checks/$check.sh" ] || { echo "There is no check \"$check\". Use --help to see the names." >&2; exit 2; }
+  [ -e "$HERE/inside/checks/$check.sh" ] || { echo "Unknown check \"$check\". Use --help to list the checks." >&2; exit 2; }
 done
 for program in debootstrap qemu-system-x86_64 mkfs.ext4; do
-  command -v $program > /dev/null || { echo "This needs root, and: apt install debootstrap qemu-system-x86" >&2; exit 2; }
+  command -v $program > /dev/null || { echo "These tests require root and the following packages: apt install debootstrap qemu-system-x86" >&2; exit 2; }
 done
 mkdir -p "$VM"
 stop
-echo "Building the machine. The log is $VM/build.log."
+echo "Building the VM. The log is in $VM/build.log."
 { [ -e "$VM/tree.done" ] || build_tree; build_disk; } > "$VM/build.log" 2>&1
 [ -n "$keep" ] || trap stop EXIT
 boot "$options"

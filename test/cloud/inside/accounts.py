@@ -1,4 +1,4 @@
-"""Creates the catalog, the user "service", and the ordinary users alice and bob."""
+"""Creates the service catalog, the "service" user, and the unprivileged users alice and bob."""
 import openstack
 
 USERS = [('service', 'service', ['admin', 'service']), ('alice', 'alpha', ['member']), ('bob', 'beta', ['member'])]

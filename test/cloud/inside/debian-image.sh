@@ -1,9 +1,9 @@
 #!/bin/bash
-# Builds two compressed images in /opt/guest from the Debian system in /opt/guest/root. They have the same files:
-# debian.qcow2 has a disk of 3 GiB, and debian-sparse.qcow2 has a disk of 50 GiB.
+# Builds two compressed images in /opt/guest from the Debian system in /opt/guest/root. Both contain the same files.
+# The virtual size is 3 GiB for debian.qcow2 and 50 GiB for debian-sparse.qcow2.
 set -eu
 cd /opt/guest
-# Real images have programs that no boot reads. These compress as real images do, which random data would not.
+# Real images contain programs that are not read during boot. Unlike random data, these files compress realistically.
 mkdir root/srv/programs
 cp -al /usr/lib root/srv/programs/
 [ "$(du -sm root | cut -f1)" -ge 1024 ] || { echo "The image has less than 1 GiB of data." >&2; exit 1; }

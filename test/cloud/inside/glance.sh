@@ -1,7 +1,8 @@
 #!/bin/bash
-# Sets up Glance under uWSGI, with the options of Glance's documentation and of Kolla. Debian would start eventlet.
-# A worker has one thread, so each transfer holds it to the end. The router of uWSGI ("http") passes chunked uploads
-# on, and closes a connection on which a request has waited 60 s for a worker.
+# Sets up Glance under uWSGI instead of Debian's default, eventlet, with the options from Glance's documentation and
+# Kolla.
+# Workers are single-threaded, so each transfer occupies a worker until it finishes. The uWSGI router ("http") forwards
+# chunked uploads, and closes the connection if a request has waited 60 s for a worker.
 set -eu
 . /shared/inside/common.sh
 settings /etc/glance/glance-api.conf <<INI
@@ -24,7 +25,7 @@ http = 127.0.0.1:19292
 http-auto-chunked = true
 http-chunked-input = true
 http-raw-body = true
-# Nova sends chunks of 1 MiB, and the default limit is too small for them.
+# Nova sends 1 MiB chunks, which exceed the default limit.
 chunked-input-limit = 4194304
 socket-timeout = 30
 add-header = Connection: close

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Puts haproxy with TLS on the usual ports of Keystone, Nova and Glance. Each service moves to its port plus 10000.
-# Glance's long timeouts are those of Kolla. The log has one line for each request to Glance.
+# Runs haproxy with TLS on the standard Keystone, Nova and Glance ports. Each service listens on its port plus 10000.
+# The long timeouts match Kolla's for Glance. haproxy logs one line per Glance request.
 set -eu
 sed -i 's/^UWSGI_PORT=/&1/' /etc/init.d/{keystone,nova-api}
 cat > /etc/haproxy/haproxy.cfg <<'CONF'

@@ -1,4 +1,4 @@
-"""Holds one of Nova's lock files for ten minutes, or until systemd stops this process. Nova waits for the lock."""
+"""Blocks Nova by holding one of its lock files for ten minutes, or until systemd stops this process."""
 import fcntl
 import os
 import socket

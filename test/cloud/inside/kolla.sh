@@ -1,6 +1,7 @@
 #!/bin/bash
-# Moves nova-compute, libvirt and Nova's sshd into containers, as Kolla-Ansible runs them. Nova's files are in a named
-# volume, its user is unknown to the host, and each start of nova-compute changes all owners. Units keep their names.
+# Moves nova-compute, libvirt and Nova's sshd into containers, the way Kolla-Ansible runs them: Nova's files are in a
+# named volume, the nova user does not exist on the host, and nova-compute runs a recursive chown on every start. The
+# systemd units keep their names.
 set -eu
 . /shared/inside/common.sh
 ROOT=/opt/kolla
@@ -15,7 +16,7 @@ graphroot = "/var/lib/containers/storage"
 [storage.options]
 additionalimagestores = ["/shared/images"]
 TOML
-# The cgroup of this host has no controllers.
+# This host's cgroup has no controllers.
 printf '[containers]\npids_limit = 0\ndefault_sysctls = []\ndefault_ulimits = []\n' > /etc/containers/containers.conf
 
 settings /etc/nova/nova.conf <<INI
@@ -24,9 +25,9 @@ api_servers = https://controller:9292
 [libvirt]
 connection_uri = qemu+tcp://127.0.0.1/system
 INI
-# The guests outlive the container of libvirt, and so must their console logs.
+# Guests outlive the libvirt container, so their console logs must not depend on it.
 printf 'user = "nova"\ngroup = "nova"\nstdio_handler = "file"\n' >> /etc/libvirt/qemu.conf
-# With controllers, libvirt would move each guest out of the container's cgroup by itself.
+# This hook moves each guest out of the container's cgroup, as libvirt would if cgroup controllers were available.
 install -D /dev/stdin /etc/libvirt/hooks/qemu <<'SCRIPT'
 #!/bin/sh
 [ "$2" = started ] || exit 0
@@ -49,10 +50,11 @@ cp -a /var/lib/nova/. $VOLUME
 chown -R $NOVA_ID:$NOVA_ID $VOLUME /var/log/nova
 rm -r /var/lib/nova
 userdel nova
-# Only the scenarios use this link. It is relative, so that it also works outside of the host.
+# Only the scenarios use this symlink. It is relative so that it also resolves from outside the host.
 ln -s "${VOLUME#/var/lib/}" /var/lib/nova
 
-# container UNIT NAME OPTIONS COMMAND. A scenario can change the variables with a drop-in.
+# container UNIT NAME OPTIONS COMMAND: writes a unit that runs a container. A scenario can override the unit's
+# environment variables with a drop-in.
 container() {
   cat > "/etc/systemd/system/$1.service" <<UNIT
 [Unit]

@@ -1,8 +1,8 @@
 #!/usr/bin/python3
-"""read-latency.py BASE: opens a lazy base file, and waits until the real file has replaced the link.
+"""read-latency.py BASE: opens a lazy base file, and waits until the complete file replaces the symlink.
 
-Then prints the mean nanoseconds of a random read of 4 KiB at depth 1, as "lazy plain" with O_DIRECT (Nova's default
-cache mode), and as "lazy plain" from a warm page cache. It reads only parts with data.
+Then prints the mean latency, in nanoseconds, of random 4 KiB reads at queue depth 1. The output is two "lazy plain"
+pairs: first with O_DIRECT (Nova's default cache mode), then from a warm page cache. Only nonzero blocks are read.
 """
 import mmap, os, random, sys, time
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# boot.sh ROOT SHARED: becomes the systemd of a host. The caller has created new namespaces for this process.
-# All mounts are in the mount namespace of the host, so they end with its last process.
+# boot.sh ROOT SHARED: sets up a host's mounts and execs its systemd. The caller must have created new namespaces.
+# All mounts are in the host's mount namespace, so they disappear when its last process exits.
 set -eu
 mount --bind "$1" "$1"
 cd "$1"

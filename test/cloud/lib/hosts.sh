@@ -1,21 +1,22 @@
-# The hosts. Each has its own systemd, mounts, process ids, network and cgroup. They can reach only each other.
+# Manages the hosts. Each has its own systemd, cgroup, and mount, PID and network namespaces, and can reach only the
+# other hosts.
 
-# Prints why this machine cannot run the cloud, or nothing.
+# Prints the reason if this machine cannot run the cloud.
 missing_requirement() {
   local probe=$CGROUP-probe-$$
   if [ "$(id -u)" != 0 ]; then
-    echo "it needs root"
+    echo "root is required"
   elif ! grep -qsx VERSION_CODENAME=bookworm /etc/os-release || [ "$(uname -m)" != x86_64 ]; then
-    echo "it needs Debian 12 on x86-64"
+    echo "Debian 12 on x86-64 is required"
   elif [ ! -c /dev/fuse ]; then
-    echo "it needs /dev/fuse"
+    echo "/dev/fuse is required"
   elif [ -z "$CGROUP_ROOT" ] || ! mkdir "$probe" 2> /dev/null; then
-    echo "it needs a writable cgroup2 file system"
+    echo "a writable cgroup2 file system is required"
   else
     if [ ! -e "$probe/cgroup.kill" ]; then
-      echo "it needs cgroup.kill (Linux 5.14)"
+      echo "cgroup.kill (Linux 5.14) is required"
     elif ! unshare --mount --pid --net --uts --ipc --cgroup --fork --mount-proc true 2> /dev/null; then
-      echo "it needs to create namespaces"
+      echo "permission to create namespaces is required"
     fi
     rmdir "$probe"
   fi
@@ -37,7 +38,7 @@ on() {
     env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
 }
 
-# The file "kolla" names the compute host with Kolla's layout, or none.
+# The file "kolla" contains the name of the compute host that uses the Kolla layout, or "none".
 is_kolla() { [ "$1" = "$(cat "$CLOUD/kolla")" ]; }
 layout_of() { if is_kolla "$1"; then echo kolla; else echo packages; fi; }
 nova_directory() { if is_kolla "$1"; then echo /etc/kolla/nova; else echo /etc/nova; fi; }
@@ -51,7 +52,7 @@ has_booted() { [ -n "$(init_of "$1")" ] && [[ $(on "$1" systemctl is-system-runn
 copy_tree() {
   local root=$CLOUD/$1 host
   mkdir "$root"
-  cp -al "$CLOUD/tree/usr" "$root/" # Hard links are safe: dpkg replaces files, and never writes into them.
+  cp -al "$CLOUD/tree/usr" "$root/" # Hard links are safe: dpkg replaces files instead of modifying them.
   find "$CLOUD/tree" -mindepth 1 -maxdepth 1 ! -name usr -exec cp -a -t "$root" {} +
   echo "$1" > "$root/etc/hostname"
   tr -d - < /proc/sys/kernel/random/uuid > "$root/etc/machine-id"
@@ -77,8 +78,8 @@ create_network() {
 
 start_host() { copy_tree "$1"; boot_host "$1"; }
 
-# Kills all processes of a host at once, and boots it again. Unlike a loss of power, this keeps unsynced data.
-crash_host() { end_cgroup "$1"; boot_host "$1"; }
+# Kills all of a host's processes and boots it again. Unlike a power failure, this does not lose unsynced data.
+crash_host() { kill_cgroup "$1"; boot_host "$1"; }
 
 boot_host() {
   mkdir -p "$CGROUP/$1"
@@ -90,18 +91,18 @@ boot_host() {
   within 300 has_booted "$1" || fail "$1 did not boot: $(cat "$CLOUD/logs/boot-$1.log")"
 }
 
-# end_cgroup NAME: kills all processes in a cgroup of the cloud, and removes the cgroup.
-end_cgroup() {
+# kill_cgroup NAME: kills all processes in one of the cloud's cgroups, and removes the cgroup.
+kill_cgroup() {
   [ -d "$CGROUP/$1" ] || return 0
   echo 1 > "$CGROUP/$1/cgroup.kill"
   within 120 is_empty "$1" && find "$CGROUP/${1#.}" -depth -type d -delete
 }
 
-# The hosts need no clean shutdown, because the next run creates new ones. Their files stay until then.
+# A clean shutdown is unnecessary because the next run creates new hosts. The hosts' files are kept until then.
 stop_cloud() {
   local name status=0
   rm -f "$CLOUD/cloud.done"
-  end_cgroup . || { echo "Could not remove the cgroup $CGROUP." >&2; status=1; }
+  kill_cgroup . || { echo "Could not remove the cgroup $CGROUP." >&2; status=1; }
   for name in "${HOSTS[@]}" switch; do
     [ ! -e "/run/netns/$NAME-$name" ] || ip netns delete "$NAME-$name" || status=1
   done
@@ -109,10 +110,10 @@ stop_cloud() {
   return "$status"
 }
 
-# A live migration takes the first free ports of libvirt's range.
+# Live migration uses the first free ports in libvirt's range.
 MIGRATION_PORTS='49152 49153'
 
-# limit_device NAMESPACE DEVICE RATE. RabbitMQ, ssh, libvirt and the APIs except Glance stay fast for Nova.
+# limit_device NAMESPACE DEVICE RATE: throttles a device, except for RabbitMQ, ssh, libvirt and all APIs but Glance.
 limit_device() {
   local tc=(tc -n "$NAME-$1") port side
   "${tc[@]}" qdisc add dev "$2" root handle 1: htb default 1
@@ -125,14 +126,14 @@ limit_device() {
   done
 }
 
-# slow_link HOST RATE: limits the transfer of images to and from a host.
+# slow_link HOST RATE: throttles image transfers to and from a host.
 slow_link() {
   fast_link "$1"
   limit_device switch "$1" "$2"
   limit_device "$1" eth0 "$2"
 }
 
-# slow_store RATE: limits only the connections to Glance, in each direction. "fast_link controller" undoes it.
+# slow_store RATE: throttles only connections to Glance, in both directions. Undo it with "fast_link controller".
 slow_store() {
   limit_port switch controller dport "$1"
   limit_port controller eth0 sport "$1"
@@ -155,7 +156,7 @@ fast_link() {
 # link_bytes HOST tx|rx: prints the number of bytes that the host has sent or received.
 link_bytes() { on "$1" cat "/sys/class/net/eth0/statistics/$2_bytes"; }
 
-# recent_errors SECONDS: prints the last errors of Nova and the last log lines of Quarry in this period.
+# recent_errors SECONDS: prints the latest Nova errors and Quarry log lines from the last SECONDS.
 recent_errors() {
   local host since
   since=$(date -u -d "-$1 seconds" '+%F %T')

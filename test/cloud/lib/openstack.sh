@@ -1,15 +1,15 @@
-# Uses the cloud through its APIs, as the user in WHO: alice (the default), bob or admin.
-# The functions call curl, because the openstack command needs seconds to start.
+# OpenStack API helpers. Requests are made as the user in WHO: alice (the default), bob or admin.
+# They use curl because the openstack command takes seconds to start.
 KEYSTONE=https://controller:5000/v3
 NOVA=https://controller:8774/v2.1
 GLANCE=https://controller:9292/v2
 INSTANCES=/var/lib/nova/instances
-# Timeout in seconds for one action of Nova, and for one boot of a guest.
+# Timeout in seconds for a single Nova action or guest boot.
 ACTION_SECONDS=400
 
-https() { on controller curl -sS --cacert "$AUTHORITIES" "$@"; }
+https() { on controller curl -sS --cacert "$CA_BUNDLE" "$@"; }
 
-# Keystone's tokens end after an hour.
+# Keystone tokens expire after an hour, so a cached token is replaced after 20 minutes.
 token() {
   local who=${WHO:-alice} project
   local file=$CLOUD/token-$who
@@ -34,7 +34,7 @@ start_glance() {
   POLL_SECONDS=2 wait_until 200 api GET "$GLANCE/images" > /dev/null
 }
 
-# glance_log LOG_POSITION: prints haproxy's line for each request to Glance that has ended since that time.
+# glance_log LOG_POSITION: prints haproxy's log line for each Glance request that has finished since LOG_POSITION.
 glance_log() { on controller journalctl -u haproxy -o cat --since "$1"; }
 
 # Images
@@ -46,7 +46,7 @@ shelved_image() { snapshots_of "$1" | jq -er '.images[0].id'; }
 cache_name() { printf %s "$1" | sha1sum | cut -c1-40; }
 base_of() { echo "$INSTANCES/_base/$(cache_name "$1")"; }
 
-# upload NAME FILE FORMAT VISIBILITY: prints the id of the new image. FILE is in the shared directory.
+# upload NAME FILE FORMAT VISIBILITY: uploads FILE from the shared directory, and prints the new image's ID.
 upload() {
   local id fields="name: \"$1\", disk_format: \"$3\", container_format: \"bare\", visibility: \"$4\""
   id=$(api POST "$GLANCE/images" "{$fields}" | jq -er .id)
@@ -54,13 +54,13 @@ upload() {
   echo "$id"
 }
 
-# new_image [FILE]: uploads a public image under a new id, which no host has in _base. Prints the id.
+# new_image [FILE]: uploads a public image and prints its ID. The ID is new, so no host has the image in _base.
 new_image() {
   local file=${1:-tiny.qcow2}
   WHO=admin upload "new-$RANDOM" "$file" "${file##*.}" public
 }
 
-# cache_image HOST IMAGE: lets Nova download the image into _base, as "openstack aggregate cache image" does.
+# cache_image HOST IMAGE: makes Nova download the image into _base, as "openstack aggregate cache image" does.
 cache_image() {
   local zone WHO=admin
   zone=$(api GET "$NOVA/os-aggregates" | jq -e ".aggregates[] | select(.name == \"$1\") | .id")
@@ -76,40 +76,41 @@ state_of() { server_field "$1" '"\(.status) \(."OS-EXT-STS:task_state")"'; }
 host_of() { server_field "$1" '."OS-EXT-SRV-ATTR:host"'; }
 backing_of() { on "$(host_of "$1")" qemu-img info -U --output=json "$INSTANCES/$1/disk" | jq -r '."backing-filename"'; }
 has_status() { [ "$(state_of "$1")" = "$2 null" ]; }
-is_gone() { ! WHO=admin api GET "$NOVA/servers/$1" > /dev/null 2>&1; }
+is_deleted() { ! WHO=admin api GET "$NOVA/servers/$1" > /dev/null 2>&1; }
 
-# BUILD and SHELVED are states between two tasks.
+# BUILD and SHELVED are intermediate states between two tasks.
 is_idle() { [[ $(state_of "$1") =~ ^([A-Z_]+)\ null$ && ! ${BASH_REMATCH[1]} =~ ^(BUILD|SHELVED)$ ]]; }
 wait_for_idle() { POLL_SECONDS=1 wait_until $ACTION_SECONDS is_idle "$1"; }
 
-# settle SERVER STATUS: waits until Nova has no task for the server. Fails if the server has another status.
+# settle SERVER STATUS: waits until the server has no task in progress. Fails unless it then has this status.
 settle() {
   wait_for_idle "$1"
-  has_status "$1" "$2" || fail "server $1 is $(state_of "$1"), not $2"
+  has_status "$1" "$2" || fail "server $1 is $(state_of "$1"), expected $2"
 }
 
-# begin_create IMAGE HOST [FLAVOR [MORE_FIELDS]]: prints the id. Only an instance on HOST "any" can migrate.
-begin_create() {
+# start_create IMAGE HOST [FLAVOR [MORE_FIELDS]]: requests a new instance and prints its ID, without waiting.
+# The instance can migrate only if HOST is "any".
+start_create() {
   local fields="name: \"test\", imageRef: \"$1\", flavorRef: \"${3:-small}\", networks: \"none\""
   [ "$2" = any ] || fields+=", availability_zone: \"$2\""
   api POST "$NOVA/servers" "{server: {$fields, ${4:-}}}" | jq -er .server.id
 }
 
-# create IMAGE HOST [FLAVOR [MORE_FIELDS]]: creates an instance, checks its first boot, and prints its id.
+# create IMAGE HOST [FLAVOR [MORE_FIELDS]]: creates an instance, checks its first boot, and prints its ID.
 create() {
   local id
-  id=$(begin_create "$@")
+  id=$(start_create "$@")
   settle "$id" ACTIVE
   check_guest "$id" >&2
   echo "$id"
 }
 
 shelve() { act "$1" '{shelve: null}'; settle "$1" SHELVED_OFFLOADED; }
-begin_unshelve() { act "$1" "{unshelve: {availability_zone: \"$2\"}}"; }
-unshelve() { begin_unshelve "$1" "$2"; settle "$1" ACTIVE; }
+start_unshelve() { act "$1" "{unshelve: {availability_zone: \"$2\"}}"; }
+unshelve() { start_unshelve "$1" "$2"; settle "$1" ACTIVE; }
 rebuild() { act "$1" "{rebuild: {imageRef: \"$2\"}}" > /dev/null; settle "$1" ACTIVE; }
 
-# snapshot SERVER NAME: prints the id of the new image.
+# snapshot SERVER NAME: snapshots the instance and prints the new image's ID.
 snapshot() {
   local id
   id=$(act "$1" "{createImage: {name: \"$2\"}}" | jq -er .image_id)
@@ -126,7 +127,7 @@ confirm_resize() {
   wait_until $ACTION_SECONDS has_status "$1" ACTIVE
 }
 
-delete_server() { api DELETE "$NOVA/servers/$1"; wait_until $ACTION_SECONDS is_gone "$1"; }
+delete_server() { api DELETE "$NOVA/servers/$1"; wait_until $ACTION_SECONDS is_deleted "$1"; }
 
 # Deletes all instances, and all images except "tiny".
 delete_everything() {
@@ -141,7 +142,7 @@ delete_everything() {
   rm -f "$CLOUD"/guest-*
 }
 
-# Guests. The file guest-SERVER holds the line of the last boot that was checked.
+# Guests. The file guest-SERVER contains the console line from the last boot that was checked.
 
 guest_line() { on "$2" cat "$INSTANCES/$1/console.log" 2> /dev/null | grep -ao 'GUEST .* end' | tail -n 1; }
 last_line() { cat "$CLOUD/guest-$1" 2> /dev/null || true; }
@@ -151,19 +152,19 @@ has_new_line() {
   [ -n "$line" ] && [ "$line" != "$(last_line "$1")" ]
 }
 
-# expect_disk_of SOURCE SERVER: the next boot of SERVER must find the disk as SOURCE left it.
+# expect_disk_of SOURCE SERVER: expects SERVER's next boot to find the disk in the state that SOURCE left it in.
 expect_disk_of() { cp "$CLOUD/guest-$1" "$CLOUD/guest-$2"; }
 expect_new_disk() { rm "$CLOUD/guest-$1"; }
 
-# check_guest SERVER: waits for a new boot. Fails unless the files are intact, and are those that the last boot left.
+# check_guest SERVER: waits for a new boot. Fails unless the files are intact and match what the previous boot left.
 check_guest() {
   local host line expected=' boot=1 '
   host=$(host_of "$1")
   if [[ $(last_line "$1") =~ left=([0-9a-f]+) ]]; then expected=" found=${BASH_REMATCH[1]} "; fi
-  within $ACTION_SECONDS has_new_line "$1" "$host" || fail "the guest $1 on $host does not boot"
+  within $ACTION_SECONDS has_new_line "$1" "$host" || fail "guest $1 on $host did not boot"
   line=$(guest_line "$1" "$host")
   echo "$line" > "$CLOUD/guest-$1"
   echo "$host: $line"
-  [[ $line == *' verdict=ok '* ]] || fail "the guest $1 has damaged files"
-  [[ $line == *"$expected"* ]] || fail "the guest $1 has a wrong disk: expected$expected"
+  [[ $line == *' verdict=ok '* ]] || fail "guest $1 has corrupt files"
+  [[ $line == *"$expected"* ]] || fail "guest $1 booted from the wrong disk: expected$expected"
 }

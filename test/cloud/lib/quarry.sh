@@ -1,7 +1,7 @@
 # Installs Quarry as docs/install.md describes, and switches between its modes.
 GATEWAY=http://127.0.0.1:9292
 
-# install_package HOST [NAME]: installs NAME.deb of the shared directory, or the container image with it.
+# install_package HOST [NAME]: installs NAME.deb from the shared directory, or the container image built from it.
 install_package() {
   local name=${2:-quarry} image script
   if is_kolla "$1"; then
@@ -13,7 +13,7 @@ install_package() {
   fi
 }
 
-# purge_package HOST: also deletes settings and keys.
+# purge_package HOST: uninstalls Quarry, including its settings and keys.
 purge_package() {
   if is_kolla "$1"; then
     on "$1" sh -c 'quarry-setup --remove && rm -r /etc/quarry /var/lib/quarry'
@@ -24,14 +24,14 @@ purge_package() {
 
 has_join_command() { on controller quarry join --show > "$CLOUD/join-command"; }
 
-# join_cluster HOST: also approves the host. After a purge, that ends its old certificate.
+# join_cluster HOST: joins and approves the host. After a purge, the approval revokes the host's old certificate.
 join_cluster() {
   local command
   [ ! -e "$CLOUD/$1/etc/quarry/quarry.d/join.toml" ] || return 0
   read -ra command < <(grep -o 'quarry join .*' "$CLOUD/join-command")
   if [ "$1" = $CA_FILE_HOST ]; then
-    add_authority "$1" # A purge deletes the file.
-    install -D -m 0644 <(echo "origin.caFile = \"$CA_FILE\"") "$CLOUD/$1/etc/quarry/quarry.d/authorities.toml"
+    install_ca "$1" # A purge deletes the file.
+    install -D -m 0644 <(echo "origin.caFile = \"$CA_FILE\"") "$CLOUD/$1/etc/quarry/quarry.d/ca.toml"
   fi
   on "$1" "${command[@]}" --glance "${GLANCE%/v2}"
   on controller quarry hosts approve "$1" --yes
@@ -42,7 +42,7 @@ check_approved() {
   local states
   states=$(on controller quarry hosts --json |
     jq -r --arg name "$1" '.[] | select(.name == $name and .state != "removed") | .state')
-  [ "$states" = approved ] || fail "the certificates of $1 are: $states"
+  [ "$states" = approved ] || fail "expected one approved certificate for $1, found: $states"
 }
 
 install_quarry() {
@@ -65,14 +65,14 @@ restart_nova() {
   wait_until 200 has_nova_started "$1" "$starts"
 }
 
-# reserve_disk HOST: gives reserved_host_disk_mb the value that the doctor advises, if it advises one.
+# reserve_disk HOST: sets reserved_host_disk_mb to the value that "quarry doctor" recommends, if any.
 reserve_disk() {
   local mib
   mib=$({ on "$1" quarry doctor --quick || true; } | sed -n 's/.*"reserved_host_disk_mb = \([0-9]*\)".*/\1/p')
   [ -z "$mib" ] || on "$1" crudini --set "$(nova_directory "$1")/nova.conf" DEFAULT reserved_host_disk_mb "$mib"
 }
 
-# set_endpoint HOST URL: an empty URL lets Nova use Glance directly.
+# set_endpoint HOST URL: sets Nova's Glance endpoint. With an empty URL, Nova uses Glance directly.
 set_endpoint() {
   local file
   file=$(nova_directory "$1")/nova.conf
@@ -87,7 +87,7 @@ set_endpoint() {
   restart_nova "$1"
 }
 
-# nova_settings MODE: prints the section of the configuration for this mode.
+# nova_settings MODE: prints the [nova] section of Quarry's configuration for this mode.
 nova_settings() {
   [[ $1 != off && $1 != gateway ]] || return 0
   printf '[nova]\nurl = "%s"\n' "$NOVA"
@@ -111,7 +111,7 @@ configure_node() {
   esac
 }
 
-# configure_seeder SETTINGS: they win over seeder.toml. The seeder restarts if they have changed.
+# configure_seeder SETTINGS: applies settings that override seeder.toml, and restarts the seeder if they changed.
 configure_seeder() {
   local file=$CLOUD/controller/etc/quarry/seeder.d/scenario.toml
   [ "$1" != "$(cat "$file" 2> /dev/null)" ] || return 0
@@ -120,11 +120,12 @@ configure_seeder() {
   on_each "${COMPUTES[*]}" wait_for_node
 }
 
-# After repeated crashes, a node is connected a minute before it serves Nova.
+# Being connected is not enough: after repeated crashes, a node stays in passthrough mode for a minute.
+# "only passes" is the wording of the build in test/previous-build.txt, which upgrade-all-hosts installs.
 is_serving() {
   local status
   status=$(on "$1" quarry status 2>&1 | tr -s '\n ' ' ') || return 1
-  [[ $status == *'with 2 other hosts'* && $status != *'only passes'* ]]
+  [[ $status == *'with 2 other hosts'* && $status != *'is in passthrough mode'* && $status != *'only passes'* ]]
 }
 wait_for_node() { POLL_SECONDS=1 wait_until 180 is_serving "$1"; }
 start_node() { on "$1" systemctl start quarry-node; }
@@ -135,14 +136,18 @@ set_mode() {
   if [ "$2" = off ]; then set_endpoint "$1" ''; else set_endpoint "$1" $GATEWAY; fi
 }
 
-# use_mode off|gateway|prepared|whole|lazy: Nova uses Glance, the gateway, or the gateway with fast unshelves. Their
-# base files are as after "quarry join --fast-unshelve", all whole because FUSE is missing, or all lazy.
+# use_mode MODE: configures all compute hosts.
+#   off       Nova uses Glance directly
+#   gateway   Nova uses the gateway, without fast unshelves
+#   prepared  fast unshelves, with base files as configured by "quarry join --fast-unshelve"
+#   whole     fast unshelves, with only whole base files because the FUSE server is disabled
+#   lazy      fast unshelves, with only lazy base files
 use_mode() {
   on_each "${COMPUTES[*]}" set_mode "$1"
   on_each "${COMPUTES[*]}" wait_for_node
 }
 
-# reset_cloud MODE: undoes all that an earlier scenario may have changed, also if that scenario failed.
+# reset_cloud MODE: undoes any changes made by an earlier scenario, even one that failed.
 reset_cloud() {
   local host
   for host in "${HOSTS[@]}"; do
@@ -161,39 +166,39 @@ reset_cloud() {
   use_mode "$1"
 }
 
-# seeder_metric NAME: prints the sum over all labels of a counter of the seeder.
+# seeder_metric NAME: prints one of the seeder's metrics, summed over all labels.
 seeder_metric() {
   on controller quarry status --metrics |
     awk -F '[{ ]' -v name="$1" '$1 == name { sum += $NF } END { if (NR == 0) exit 1; printf "%.0f", sum }'
 }
 
-# Prints the bytes that the seeder has sent to hosts so far. They come from its cache.
+# Prints the total bytes that the seeder has sent to hosts from its cache.
 seeder_bytes() { seeder_metric quarry_sent_bytes_total; }
 
-# Prints the bytes that Glance has sent so far: over the link of the controller, and to the seeder on the same host.
+# Prints the total bytes that Glance has sent, both over the controller's link and to the seeder on the same host.
 store_bytes() {
   local read_bytes sent_bytes packets header_bytes=66
   read_bytes=$(seeder_metric quarry_watch_read_bytes_total) || return
   sent_bytes=$(seeder_bytes) || return
-  # Without the headers of packets, because the acknowledgements of an upload are no data from the store.
+  # Subtract packet headers, so that the ACKs for an upload do not count as data read from the Glance store.
   packets=$(on controller cat /sys/class/net/eth0/statistics/tx_packets)
   echo $(($(link_bytes controller tx) - packets * header_bytes - sent_bytes + read_bytes))
 }
 
-# Prints the current time in the form that node_log accepts.
+# Prints the current time in the format that node_log accepts.
 log_position() { date +@%s.%6N; }
 node_log() { on "$1" journalctl -u quarry-node -o cat --since "$2"; }
 was_prepared() { node_log "$2" "$3" | grep 'prepared the disk' | grep -q "$1"; }
 
-# check_prepared SERVER HOST LOG_POSITION: fails unless Quarry has prepared the disk since that time.
+# check_prepared SERVER HOST LOG_POSITION: fails unless Quarry has prepared the disk since LOG_POSITION.
 check_prepared() {
   within 20 was_prepared "$@" ||
     fail "Quarry did not prepare the disk of $1. $(node_log "$2" "$3" | grep 'Nova downloads the whole snapshot')"
-  ! prints "cannot ask the Nova API.*$1" "$2" journalctl -u quarry-writer -o cat --since "$3" ||
-    fail "the writer could not ask Nova about $1"
+  ! prints "$1.*cannot query the Nova API" "$2" journalctl -u quarry-writer -o cat --since "$3" ||
+    fail "the disk writer could not query the Nova API for $1"
 }
 
-# unshelve_prepared SERVER HOST: unshelves and checks the guest. Fails unless Quarry has prepared the disk.
+# unshelve_prepared SERVER HOST: unshelves the instance and checks the guest. Fails unless Quarry prepared the disk.
 unshelve_prepared() {
   local since
   since=$(log_position)
@@ -204,10 +209,10 @@ unshelve_prepared() {
 
 move_prepared() { shelve "$1"; unshelve_prepared "$1" "$2"; }
 
-# move SERVER HOST: shelves, unshelves and checks the guest. Nova may download the whole snapshot.
+# move SERVER HOST: shelves and unshelves the instance, and checks the guest. Does not require a prepared disk.
 move() { shelve "$1"; unshelve "$1" "$2"; check_guest "$1"; }
 
-# prints PATTERN HOST COMMAND...: shows the output of a command, and returns whether it has the pattern.
+# prints PATTERN HOST COMMAND...: prints a command's output, and succeeds if the output matches the pattern.
 prints() {
   local text
   text=$(on "${@:2}" 2>&1) || true

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# step.sh FUNCTION [ARGUMENT...]: runs one step of run.sh. The first command that fails ends the step.
-# There is no pipefail, because "grep -q" and "head" close their input early.
+# step.sh FUNCTION [ARGUMENT...]: runs one step of run.sh. The step stops at the first command that fails.
+# pipefail is off because "grep -q" and "head" close their input early.
 set -Eeu
 shopt -s inherit_errexit
 . "$(dirname "${BASH_SOURCE[0]}")/all.sh"

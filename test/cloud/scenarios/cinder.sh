@@ -1,11 +1,11 @@
-# cinder-volume runs on c1 behind the gateway. It creates a volume from an image, and uploads the volume as an image.
-# Both must have the content of the first image.
+# cinder-volume runs on c1 and uses the gateway. It creates a volume from an image, then uploads the volume as a new
+# image. Both must match the original image.
 CINDER=http://controller:8776/v3
 
 has_pool() { WHO=admin api GET "$CINDER/scheduler-stats/get_pools" 2> /dev/null | grep -q files; }
 volume_status() { api GET "$CINDER/volumes/$1" | jq -r .volume.status; }
 is_volume_idle() { [[ $(volume_status "$1") =~ available|error ]]; }
-is_volume_gone() { ! api GET "$CINDER/volumes/$1" > /dev/null 2>&1; }
+is_volume_deleted() { ! api GET "$CINDER/volumes/$1" > /dev/null 2>&1; }
 
 start_cinder() {
   on controller /shared/inside/cinder.sh api
@@ -13,7 +13,7 @@ start_cinder() {
   wait_until 300 has_pool
 }
 
-# create_volume IMAGE: prints the id.
+# create_volume IMAGE: creates a volume from the image, and prints the volume ID.
 create_volume() {
   local volume
   volume=$(api POST "$CINDER/volumes" "{volume: {size: 1, imageRef: \"$1\"}}" | jq -er .volume.id)
@@ -25,7 +25,7 @@ create_volume() {
 delete_volume() {
   wait_until 120 is_volume_idle "$1"
   api DELETE "$CINDER/volumes/$1"
-  wait_until 120 is_volume_gone "$1"
+  wait_until 120 is_volume_deleted "$1"
 }
 
 scenario lazy-cinder cinder
@@ -38,7 +38,7 @@ cinder() {
   on c1 sh -c "qemu-img compare /shared/tiny.qcow2 /var/lib/cinder/mnt/*/volume-$volume"
   node_log c1 "$since" | grep -q "$image" || missed "Cinder did not use the gateway"
 
-  # The Cinder of Debian 13 fails to create an image without any property.
+  # In Debian 13, Cinder fails to create an image that has no properties.
   api POST "$CINDER/volumes/$volume/action" '{"os-set_image_metadata": {metadata: {os_distro: "tiny"}}}' > /dev/null
   image=$(api POST "$CINDER/volumes/$volume/action" \
     '{"os-volume_upload_image": {image_name: "from-volume", disk_format: "qcow2"}}' | jq -er '.[].image_id')
@@ -47,7 +47,8 @@ cinder() {
   delete_volume "$volume"
 }
 
-# Nova refuses each reboot while it finds a Cinder that does not run. So it usually looks in the region "none".
+# Nova rejects every reboot if it finds a Cinder endpoint that is down, so it normally looks for Cinder in region
+# "none".
 set_cinder_region() {
   on controller crudini --set /etc/nova/nova.conf cinder os_region_name "$1"
   on controller systemctl restart nova-api nova-conductor
@@ -55,7 +56,7 @@ set_cinder_region() {
   restart_nova c2
 }
 
-# Measures the unshelve of an instance that boots from a volume. Nova copies no disk, so a small image is enough.
+# Measures the unshelve of a boot-from-volume instance. Nova does not copy a disk, so a small image is enough.
 volume_timings() {
   local volume disk id unshelve_ms runs=()
   start_cinder
@@ -64,19 +65,19 @@ volume_timings() {
   set_cinder_region RegionOne
   volume=$(create_volume "$(image_id tiny)")
   disk="{boot_index: 0, source_type: \"volume\", destination_type: \"volume\", uuid: \"$volume\"}"
-  # The instance starts on the host that unshelves it later, because the first volume of a host takes longer.
+  # Create the instance on the host that will unshelve it, because a host's first volume takes longer to attach.
   id=$(create '' c2 small "block_device_mapping_v2: [$disk]")
   for _ in 1 2 3; do
     stop_guest "$id"
     shelve "$id"
-    unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
+    unshelve_ms=$(time_task "$id" start_unshelve "$id" c2)
     runs+=("$unshelve_ms")
     settle "$id" ACTIVE
     check_guest "$id"
   done
   unshelve_ms=$(median "${runs[@]}")
-  figure volume.unshelve "$unshelve_ms"
-  echo "TIMING An instance on a volume: unshelve $unshelve_ms ms, the median of ${runs[*]}"
+  record_result volume.unshelve "$unshelve_ms"
+  echo "TIMING Boot-from-volume instance: unshelve $unshelve_ms ms (median of ${runs[*]})"
   delete_server "$id"
   delete_volume "$volume"
 }

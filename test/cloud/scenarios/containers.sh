@@ -1,19 +1,19 @@
-# What only happens on the host with Kolla's layout.
+# Scenarios specific to the host that uses the Kolla layout.
 
-# Prints that host.
+# Prints the name of the host that uses the Kolla layout.
 kolla_host() {
-  ! is_kolla none || missed "no host has Kolla's layout"
+  ! is_kolla none || missed "no host uses the Kolla layout"
   cat "$CLOUD/kolla"
 }
 
-# set_container_options HOST LINE: the line goes to /etc/default/quarry, and the node and the writer restart.
+# set_container_options HOST LINE: writes LINE to /etc/default/quarry, and restarts the node and the disk writer.
 set_container_options() {
   echo "$2" > "$CLOUD/$1/etc/default/quarry"
   on "$1" systemctl try-restart quarry-node quarry-writer
   wait_for_node "$1"
 }
 
-# Nova's container changes all owners when it starts. The guest still reads through quarry-fuse at that time.
+# Nova's container runs a recursive chown when it starts, while the guest is still reading through quarry-fuse.
 scenario lazy-containers-restart
 lazy_containers_restart() {
   local host id image qemu
@@ -24,21 +24,21 @@ lazy_containers_restart() {
   qemu=$(on "$host" pgrep -f "^/usr/bin/qemu-system.*$id")
   on "$host" systemctl restart quarry-node quarry-writer quarry-fuse libvirtd ssh
   restart_nova "$host"
-  on "$host" test -d "/proc/$qemu" || fail "the guest has not survived the restart"
-  guest_reads "$id" 1050 || fail "the guest gets I/O errors"
+  on "$host" test -d "/proc/$qemu" || fail "the guest did not survive the restart"
+  guest_reads "$id" 1050 || fail "the guest saw I/O errors"
   fast_link "$host"
   check_base "$host" "$image" padded.raw
   move_prepared "$id" "$host"
 }
 
-scenario container-lacks-volume
-container_lacks_volume() {
+scenario container-missing-volume
+container_missing_volume() {
   local host
   host=$(kolla_host)
   # shellcheck disable=SC2064 # the variable is local
   trap "set_container_options $host ''" EXIT
   set_container_options "$host" NOVA_DIRECTORY=/nowhere
-  doctor_says "$host" 'the guard against the old disk of a failed unshelve is off'
+  doctor_reports "$host" 'stale disks from failed unshelves \(is off\|cannot be detected\)'
 }
 
 restore_writer() {
@@ -47,9 +47,10 @@ restore_writer() {
   set_container_options "$1" ''
 }
 
-# The writer runs on the host, and it and the node know the instances by the host's path. The disk must have Nova's.
-scenario whole-writer-has-another-path
-whole_writer_has_another_path() {
+# The disk writer runs directly on the host, and both it and the node use the host's path to the instances directory.
+# The prepared disk must still refer to its backing file by Nova's path.
+scenario whole-writer-different-path
+whole_writer_different_path() {
   local host id image path user program=/opt/package/usr/lib/quarry
   host=$(kolla_host)
   path=$(on "$host" realpath $INSTANCES)
@@ -57,7 +58,7 @@ whole_writer_has_another_path() {
   # shellcheck disable=SC2064 # the variable is local
   trap "restore_writer $host" EXIT
   on "$host" sh -c 'rm -rf /opt/package; dpkg-deb --extract /shared/quarry.deb /opt/package'
-  # podman lets only root enter its storage.
+  # By default, only root can enter podman's storage directories.
   on "$host" chmod o+x /var/lib/containers{,/storage{,/volumes{,/nova_compute}}}
   change_unit "$host" quarry-writer "ExecStart=
 ExecStart=setpriv --reuid $user --regid $user --groups quarry $program/bin/node $program/quarry.mjs writer \
@@ -67,10 +68,10 @@ ExecStart=setpriv --reuid $user --regid $user --groups quarry $program/bin/node 
   image=$(image_id tiny)
   id=$(create "$image" "$host")
   move_prepared "$id" "$host"
-  [ "$(backing_of "$id")" = "$(base_of "$image")" ] || fail "the backing file is $(backing_of "$id")"
+  [ "$(backing_of "$id")" = "$(base_of "$image")" ] || fail "unexpected backing file: $(backing_of "$id")"
 }
 
-# A second seeder runs from the image, beside the node. It needs qemu-img for a raw image.
+# A second seeder runs from the container image, alongside the node. It needs qemu-img to build a raw image.
 scenario seeder-in-container
 seeder_in_container() {
   local host settings
@@ -79,14 +80,14 @@ seeder_in_container() {
   # shellcheck disable=SC2064 # the variables are local
   trap "on $host systemctl stop quarry-seeder; rm -r $settings" EXIT
   token | install -D -m 0644 /dev/stdin "$settings/token"
-  install -m 0644 "$CLOUD$AUTHORITIES" "$settings/authorities"
+  install -m 0644 "$CLOUD$CA_BUNDLE" "$settings/ca-bundle"
   printf '[[rule]]\nname = "tiny"\nnames = ["tiny"]\n' | install -m 0644 /dev/stdin "$settings/policy"
   install -D -m 0644 /dev/stdin "$settings/scenario.toml" <<TOML
 node.dataDirectory = "/var/lib/quarry-seeder"
 network.listen = ["/ip4/127.0.0.1/tcp/4797"]
 origin.kind = "glance"
 origin.url = "$GLANCE"
-origin.caFile = "/etc/quarry/seeder.d/authorities"
+origin.caFile = "/etc/quarry/seeder.d/ca-bundle"
 origin.tokenFile = "/etc/quarry/seeder.d/token"
 watch.policyFile = "/etc/quarry/seeder.d/policy"
 watch.everyMs = "1m"

@@ -1,7 +1,8 @@
-# c1 has one small disk for its instances and for Quarry, and its guests fill that disk.
+# On c1, the instances and Quarry share one small disk, which the guests then fill.
 SMALL=/srv/small
 
-# without_quarry HOST COMMAND...: runs the command while Quarry has no file open, and Nova reserves no disk space.
+# without_quarry HOST COMMAND...: runs a command while Quarry is stopped and has no open files, then resets Nova's
+# reserved disk space to what "quarry doctor" recommends.
 without_quarry() {
   on "$1" systemctl stop quarry-node quarry-writer.socket quarry-writer quarry-fuse
   on "$@"
@@ -23,11 +24,11 @@ use_small_disk() {
     rm -rf /var/lib/quarry/cache $INSTANCES/_base/*
     cp -a /var/lib/quarry $INSTANCES $SMALL/
     mount --bind $SMALL/quarry /var/lib/quarry; mount --bind $SMALL/instances $INSTANCES" || status=$?
-  losetup -d "$device" # It goes with its last mount.
+  losetup -d "$device" # The device is released when it is last unmounted.
   return $status
 }
 
-use_usual_disk() {
+restore_disk() {
   on c1 rm -f $SMALL/guests
   delete_everything
   without_quarry c1 umount -l /var/lib/quarry "$INSTANCES" $SMALL
@@ -36,13 +37,14 @@ use_usual_disk() {
 disk_mib() { on c1 df -m --output="$1" $SMALL | tail -n 1 | tr -d ' '; }
 cache_mib() { on c1 du -sxm /var/lib/quarry | cut -f 1; }
 
-# guests_take MIB: a negative number frees space.
-guests_take() {
+# guests_allocate MIB: simulates guests using more disk space. A negative number frees space.
+guests_allocate() {
   GUESTS_MIB=$((${GUESTS_MIB:-0} + $1))
   if [ "$1" -le 0 ]; then
     on c1 truncate -s ${GUESTS_MIB}M $SMALL/guests
   else
-    on c1 fallocate -l ${GUESTS_MIB}M $SMALL/guests || fail "a guest finds the disk full. The cache has $(cache_mib) MiB"
+    on c1 fallocate -l ${GUESTS_MIB}M $SMALL/guests ||
+      fail "a guest ran out of disk space while the cache held $(cache_mib) MiB"
   fi
 }
 
@@ -52,39 +54,39 @@ reserved_mib() {
 }
 is_cache_reserved() { [ "$(reserved_mib)" -ge "$(($(disk_mib size) / 4))" ] && [ "$(reserved_mib)" -lt "$(disk_mib size)" ]; }
 
-# Whatever fits with Nova alone fits with Quarry, also while its node is stopped.
+# Any workload that fits on the disk without Quarry must also fit with Quarry, even while the node is stopped.
 scenario guests-fill-the-disk
 guests_fill_the_disk() {
   local image id since before
-  trap use_usual_disk EXIT
+  trap restore_disk EXIT
   use_small_disk
   wait_until 90 is_cache_reserved
   image=$(seeded_data_image)
   cache_image c1 "$image"
-  used_instances 2 "$image" c2 96
+  create_used_instances 2 "$image" c2 96
   for id in "${IDS[@]}"; do shelve "$id"; done
   for id in "${IDS[@]}"; do await_ready "$(shelved_image "$id")"; done
 
-  # The guests take all that the scheduler may give them.
+  # The guests use all the space that the scheduler can allocate to them.
   stop_node c1
-  guests_take $(($(disk_mib avail) + $(cache_mib) - $(reserved_mib)))
+  guests_allocate $(($(disk_mib avail) + $(cache_mib) - $(reserved_mib)))
   start_node c1
   wait_for_node c1
-  # A running node makes room even for guests that take more.
-  guests_take $(($(disk_mib avail) - 100))
+  # A running node frees space even when the guests use more than that.
+  guests_allocate $(($(disk_mib avail) - 100))
   for _ in $(seq 12); do
     sleep 1
     [ $(($(disk_mib avail) + $(cache_mib))) -gt 48 ] || break
-    guests_take 16
+    guests_allocate 16
   done
 
-  # Nova alone needs twice the snapshot's 144 MiB.
-  guests_take $(($(disk_mib avail) + $(cache_mib) - 320))
+  # Stock Nova needs twice the snapshot's size of 144 MiB.
+  guests_allocate $(($(disk_mib avail) + $(cache_mib) - 320))
   since=$(log_position) before=$(store_bytes)
   unshelve "${IDS[0]}" c1
   check_prepared "${IDS[0]}" c1 "$since"
   check_disk "${IDS[0]}"
-  echo "TIMING With 320 MiB of room, the disk is prepared with $((($(store_bytes) - before) >> 20)) MiB from the store"
+  echo "TIMING With 320 MiB free, preparing the disk read $((($(store_bytes) - before) >> 20)) MiB from the Glance store"
   delete_server "${IDS[0]}"
   on c1 systemctl stop quarry-writer.socket quarry-writer
   unshelve "${IDS[1]}" c1

@@ -1,4 +1,4 @@
-# Other ways to set up Nova. Each scenario undoes its changes when it ends.
+# Tests alternative Nova configurations. Each scenario undoes its changes on exit.
 
 PLUG_IN=/opt/quarry-nova
 
@@ -9,20 +9,22 @@ install_plug_in() {
   on "$1" sh -c "cd $PLUG_IN && python3 setup.py -q egg_info"
 }
 
-# change_unit HOST UNIT SETTING: adds a setting to a service until the next call. An empty one removes it.
+# change_unit HOST UNIT SETTING: adds a setting to a service, replacing that of the previous call. An empty SETTING
+# removes it.
 change_unit() {
   install -D -m 0644 <(printf '[Service]\n%s\n' "$3") "$CLOUD/$1/etc/systemd/system/$2.service.d/scenario.conf"
   on "$1" systemctl daemon-reload
 }
 
-# change_nova HOST SETTING VARIABLE: changes the unit of nova-compute, or a variable of its container (see kolla.sh).
+# change_nova HOST SETTING VARIABLE: adds SETTING to the nova-compute unit or, in the Kolla layout, sets VARIABLE for
+# its container (see kolla.sh).
 change_nova() {
   local setting=$2
   ! is_kolla "$1" || setting=${2:+Environment=\"$3\"}
   change_unit "$1" nova-compute "$setting"
 }
 
-doctor_says() { prints "$2" "$1" quarry doctor --quick --verbose || fail "doctor on $1 does not report: $2"; }
+doctor_reports() { prints "$2" "$1" quarry doctor --quick --verbose || fail "doctor on $1 did not report: $2"; }
 
 # c2 uploads directly to Glance, and downloads with the plug-in.
 scenario plug-in
@@ -33,7 +35,7 @@ plug_in() {
   printf '[quarry]\ngateway = 127.0.0.1:9292\n' > "$CLOUD/c2$(nova_directory c2)/quarry.conf"
   change_nova c2 "Environment=PYTHONPATH=$PLUG_IN" "MORE_OPTIONS=--env PYTHONPATH=$PLUG_IN --volume $PLUG_IN:$PLUG_IN"
   set_endpoint c2 ''
-  doctor_says c2 'with the plug-in'
+  doctor_reports c2 'with the plug-in'
   image=$(seeded_image tiny.qcow2)
   id=$(create "$image" c2)
   check_base c2 "$image" tiny.raw
@@ -48,27 +50,28 @@ api_servers() {
   trap 'change_unit c2 nova-compute ""; restart_nova c2' EXIT
   change_nova c2 "Environment=$setting" "MORE_OPTIONS=--env $setting"
   restart_nova c2
-  doctor_says c2 'api_servers is set'
+  doctor_reports c2 'api_servers is set'
   create "$(new_image)" c2
-  POLL_SECONDS=5 wait_until 60 prints 'without asking the gateway' c2 quarry status
-  ! prints 'without asking the gateway' c1 quarry status || fail "c1 reports a Nova that has started nothing"
+  POLL_SECONDS=5 wait_until 60 prints 'Nova is bypassing the gateway' c2 quarry status
+  ! prints 'Nova is bypassing the gateway' c1 quarry status || fail "c1 reported a gateway bypass, but started no instances"
 }
 
-# As in a container, the mounts of the host do not reach nova-compute.
-scenario lazy-mount-does-not-reach-nova
-lazy_mount_does_not_reach_nova() {
+# The host's mounts do not propagate to nova-compute, as can happen in a container.
+scenario lazy-mount-not-propagated
+lazy_mount_not_propagated() {
   local image since
   trap 'change_unit c2 nova-compute ""; restart_nova c2' EXIT
   change_nova c2 MountFlags=private LAZY_VOLUME=
   restart_nova c2
-  doctor_says c2 'does not reach nova-compute'
+  doctor_reports c2 'does not propagate to nova-compute'
   since=$(log_position)
   image=$(seeded_image tiny.qcow2)
   create "$image" c2
   check_base c2 "$image" tiny.raw
-  node_log c2 "$since" | grep 'does not reach nova-compute' || fail "the base file was not whole for this reason"
+  node_log c2 "$since" | grep 'does not propagate to nova-compute' ||
+    fail "the log does not give mount propagation as the reason for the whole base file"
   use_mode prepared
-  doctor_says c2 'takes longer: the mount'
+  doctor_reports c2 'take longer: the mount'
 }
 
 run_nova_as_nova() {
@@ -85,19 +88,20 @@ nova_as_root() {
   trap run_nova_as_nova EXIT
   change_nova c2 User=root 'MORE_OPTIONS=--user root'
   restart_nova c2
-  doctor_says c2 'runs as root'
+  doctor_reports c2 'runs as root'
   since=$(log_position)
   image=$(seeded_image tiny.qcow2)
   id=$(create "$image" c2)
   move "$id" c2
-  node_log c2 "$since" | grep 'runs as root' || fail "the log has no reason"
-  ! node_log c2 "$since" | grep -E 'placed a base file|prepared the disk' || fail "Quarry has written a file for root"
+  node_log c2 "$since" | grep 'runs as root' || fail "the log does not report that nova-compute runs as root"
+  ! node_log c2 "$since" | grep -E 'placed a base file|prepared the disk' ||
+    fail "Quarry wrote a file although nova-compute runs as root"
 }
 
 has_scheduler_started() { [ "$(scheduler_starts)" -gt "$1" ]; }
 scheduler_starts() { grep -ac 'Creating RPC server for service' "$CLOUD/controller/var/log/nova/nova-scheduler.log"; }
 
-# use_weighers CLASSES: an empty list restores those of Nova.
+# use_weighers CLASSES: sets the scheduler's weigher classes. An empty list restores Nova's defaults.
 use_weighers() {
   local starts
   starts=$(scheduler_starts)
@@ -107,7 +111,7 @@ use_weighers() {
   wait_until 200 has_scheduler_started "$starts"
 }
 
-# reserve_memory HOST MIB: changes what Placement may give to instances, until nova-compute reports again.
+# reserve_memory HOST MIB: sets the host's reserved memory in Placement, until nova-compute next reports its inventory.
 reserve_memory() {
   local provider
   provider=$(sql "select id from placement.resource_providers where name = '$1'")
@@ -124,7 +128,7 @@ shelve_and_unshelve() {
   host_of "$1"
 }
 
-# c1 has another instance, so Nova alone would choose c2.
+# c1 runs a second instance, so without Quarry's weigher the scheduler would choose c2.
 scenario weigher
 weigher() {
   local id image

@@ -1,9 +1,9 @@
-# The cloud has shelved instances before Quarry runs, and Nova has made its base files itself.
-# These instances must become ready without a command, and so must one that was running during the installation.
+# Instances were shelved, and Nova created its own base files, before Quarry was installed. Their snapshots must become
+# ready without operator action, as must the snapshot of an instance that was running during the installation.
 
 scenario shelved-before-install
 
-# The link also carries the requests to OpenStack, and the manifests.
+# Allows for OpenStack API traffic and manifests, which also use the controller's link.
 MAX_OLD_SNAPSHOTS_MIB=4
 
 # has_ready_snapshots COUNT
@@ -16,7 +16,7 @@ shelved_before_install() {
   on controller systemctl stop quarry-seeder
   image=$(data_image)
   cache_image c2 "$image"
-  used_instances 3 "$image" c1
+  create_used_instances 3 "$image" c1
   for id in "${IDS[@]:1}"; do shelve "$id"; done
 
   on controller systemctl start quarry-seeder
@@ -34,7 +34,7 @@ shelved_before_install() {
     check_prepared "$id" c2 "$since"
   done
   sent_mib=$((($(link_bytes controller tx) - before) >> 20))
-  echo "TIMING Unshelved ${#IDS[@]} instances from before the installation: the controller sent $sent_mib MiB"
+  echo "TIMING Unshelved ${#IDS[@]} instances that predate the installation: the controller sent $sent_mib MiB"
   for id in "${IDS[@]}"; do check_disk "$id"; done
-  [ $sent_mib -le $MAX_OLD_SNAPSHOTS_MIB ] || fail "$sent_mib MiB left the store"
+  [ $sent_mib -le $MAX_OLD_SNAPSHOTS_MIB ] || fail "$sent_mib MiB were read from the Glance store"
 }

@@ -1,12 +1,12 @@
-# Measures a shelve and an unshelve of a real size: a base image with 2 GiB of data, and a guest that has written
-# more. run.sh shows the lines that start with TIMING. A wrong disk fails this scenario; a high ratio does not, because
-# the ratio depends on the machine.
+# Measures shelve and unshelve times at a realistic size: a base image with 2 GiB of data, plus data written by the
+# guest. run.sh prints the lines that start with TIMING. Incorrect disk contents fail the scenario. A high ratio does
+# not, because ratios depend on the machine.
 
-# MiB that the guest has changed, and the ways that are compared with Nova alone.
+# The amounts of data changed by the guest, in MiB, and the variants to compare with stock Nova (see measure_variant).
 : "${TIMING_SIZES:=128,2048}"
-TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared lacking}
+TIMING_VARIANTS=${QUARRY_TIMING_VARIANTS:-prepared lacking}
 
-# Reads the database, because frequent requests to Nova's API would slow the unshelve down.
+# Polls the database, because frequent Nova API requests would slow down the unshelve.
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
 has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep 'raw image published' | grep -q "$1"; }
 await_raw_image() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_raw_image "$1"; }
@@ -20,7 +20,8 @@ build_large_image() {
   rm "$raw"
 }
 
-# use_warm_mode MODE: a new nova-compute starts a helper for its first instance, which takes 1.6 s.
+# use_warm_mode MODE: switches mode and creates a throwaway instance, because a restarted nova-compute spends 1.6 s
+# starting a helper process for its first instance.
 use_warm_mode() {
   use_mode "$1"
   delete_server "$(create "$(image_id tiny)" c2)"
@@ -28,7 +29,7 @@ use_warm_mode() {
 
 stop_guest() { act "$1" '{"os-stop": null}'; settle "$1" SHUTOFF; }
 
-# change_disk SERVER HOST MIB: writes new data behind the file system of a stopped guest.
+# change_disk SERVER HOST MIB: writes new data beyond the end of a stopped guest's file system.
 change_disk() {
   local offset
   for ((offset = 0; offset < $3; offset += 128)); do
@@ -37,10 +38,10 @@ change_disk() {
   done
 }
 
-# The loop file of --xfs keeps the blocks of deleted disks, until they are trimmed.
+# With --xfs, the loop file retains the blocks of deleted disks until they are trimmed.
 trim_xfs() { [ ! -e "$CLOUD/$1.xfs" ] || on "$1" fstrim "$INSTANCES"; }
 
-# time_task SERVER COMMAND...: prints the milliseconds until Nova has finished the task that the command begins.
+# time_task SERVER COMMAND...: prints how many milliseconds Nova takes to finish the task that COMMAND starts.
 time_task() {
   local start
   sync
@@ -50,8 +51,9 @@ time_task() {
   echo $(($(now_ms) - start))
 }
 
-# prepare_base_file WAY IMAGE: without XFS, a node remembers the digests of a base file while its ctime stays the same, if
-# that time was two seconds old when it read the file. So a touch makes the next unshelve on c2 a first one.
+# prepare_base_file VARIANT IMAGE: without XFS, a node caches a base file's digests for as long as the file's ctime is
+# unchanged, provided that the ctime was at least two seconds old when the node read the file. Touching the file
+# therefore makes the next unshelve on c2 behave like a first unshelve.
 prepare_base_file() {
   local file stamp=$CLOUD/base-ctime
   file=$(base_of "$2")
@@ -59,17 +61,19 @@ prepare_base_file() {
     on c2 touch "$file"
     sleep 3
   elif [ "$(on c2 stat -c %z "$file")" != "$(cat "$stamp" 2> /dev/null)" ]; then
-    echo "TIMING The base file has changed, so one run of \"again\" was a first unshelve"
+    echo "TIMING The base file changed, so one \"again\" run measured a first unshelve"
   fi
   on c2 stat -c %z "$file" > "$stamp"
 }
 
-# measure_way WAY IMAGE CHANGED_MIB RUN: prints the milliseconds of the shelve, of the unshelve, and of "server start".
-# The ways are the modes of use_mode, and "lacking": like "prepared", on a host without the base image.
-# "at-once" is like "prepared" too, but the unshelve begins without waiting for the seeder's signature.
-# "prepared" is the first unshelve of a host, which reads the base file. "again" must follow it, and is a later one.
-# Nova alone unshelves only in its first run, because that takes long. Its other runs print only the shelve.
-measure_way() {
+# measure_variant VARIANT IMAGE CHANGED_MIB RUN: prints the shelve, unshelve and "server start" times in milliseconds.
+# VARIANT is either a mode of use_mode or one of the last three below:
+#   prepared  the first unshelve on a host, which reads the base file
+#   again     a subsequent unshelve on that host; must follow "prepared"
+#   lacking   like "prepared", but the host does not have the base image
+#   at-once   like "prepared", but the unshelve starts without waiting for the seeder's signature
+# Unshelving with stock Nova ("off") is slow, so only its first run unshelves. Later runs print only the shelve time.
+measure_variant() {
   local id since shelve_ms unshelve_ms start_ms
   {
     case $1 in
@@ -91,7 +95,7 @@ measure_way() {
     [ "$1" = off ] || [ "$1" = at-once ] || await_raw_image "$(shelved_image "$id")"
     [[ $1 != prepared && $1 != again ]] || prepare_base_file "$1" "$2"
     since=$(log_position)
-    unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
+    unshelve_ms=$(time_task "$id" start_unshelve "$id" c2)
     settle "$id" ACTIVE
     check_guest "$id"
     [ "$1" = off ] || check_prepared "$id" c2 "$since"
@@ -103,12 +107,13 @@ measure_way() {
   echo "$shelve_ms $unshelve_ms $start_ms"
 }
 
-# measure_medians WAY IMAGE CHANGED_MIB: prints the same as measure_way. The main figures are medians of three runs.
+# measure_medians VARIANT IMAGE CHANGED_MIB: prints the same times as measure_variant. The main results are medians of
+# three runs.
 measure_medians() {
   local runs=1 run times step values medians=() lines=()
   [[ $3 != 128 || ! $1 =~ ^(off|prepared|again)$ ]] || runs=3
   for ((run = 1; run <= runs; run++)); do
-    times=$(measure_way "$@" "$run")
+    times=$(measure_variant "$@" "$run")
     echo "Run $run of $1 with $3 MiB, in ms: $times" >&2
     lines+=("$times")
   done
@@ -119,47 +124,48 @@ measure_medians() {
   echo "${medians[*]}"
 }
 
-# print_times WAY CHANGED_MIB TIMES TIMES_OF_NOVA_ALONE
+# print_times VARIANT CHANGED_MIB TIMES BASELINE_TIMES
 print_times() {
   local shelve_ms unshelve_ms start_ms
   read -r shelve_ms unshelve_ms start_ms <<< "$3"
-  figure "$1.$2.shelve" "$shelve_ms"
-  figure "$1.$2.unshelve" "$unshelve_ms"
-  figure "$1.$2.start" "$start_ms"
-  awk -v label="$2 MiB, ${1/off/Nova alone}" '{
-    printf "TIMING %-22s shelve %5.1f s (%.2f), unshelve %5.1f s, beyond server start %5.1f s (%.2f)\n",
+  record_result "$1.$2.shelve" "$shelve_ms"
+  record_result "$1.$2.unshelve" "$unshelve_ms"
+  record_result "$1.$2.start" "$start_ms"
+  awk -v label="$2 MiB, ${1/off/stock Nova}" '{
+    printf "TIMING %-22s shelve %5.1f s (%.2f), unshelve %5.1f s, excluding server start %5.1f s (%.2f)\n",
       label, $1 / 1000, $1 / $4, $2 / 1000, ($2 - $3) / 1000, ($2 - $3) / ($5 - $6) }' <<< "$3 $4"
 }
 
 timings() {
-  local image mib way times
-  local -A alone
+  local image mib variant times
+  local -A baseline
   build_large_image
-  echo "TIMING Base image of 2 GiB, flavor of 20 GiB, $(on c2 findmnt -n -o FSTYPE -T $INSTANCES). In brackets: against Nova alone"
+  echo "TIMING 2 GiB base image, 20 GiB flavor, $(on c2 findmnt -n -o FSTYPE -T $INSTANCES)." \
+    "Ratios to stock Nova are in parentheses"
   use_warm_mode off
   on controller systemctl stop quarry-seeder
   image=$(new_image large.qcow2)
   for mib in ${TIMING_SIZES//,/ }; do
-    alone[$mib]=$(measure_medians off "$image" "$mib")
-    print_times off "$mib" "${alone[$mib]}" "${alone[$mib]}"
+    baseline[$mib]=$(measure_medians off "$image" "$mib")
+    print_times off "$mib" "${baseline[$mib]}" "${baseline[$mib]}"
   done
   on controller systemctl start quarry-seeder
   on_each "${COMPUTES[*]}" wait_for_node
   await_raw_image "$image"
-  for way in $TIMING_WAYS; do
-    case $way in
-      again) ;; # It continues with the processes of "prepared".
+  for variant in $TIMING_VARIANTS; do
+    case $variant in
+      again) ;; # Reuses the running processes from "prepared".
       lacking | at-once) use_warm_mode prepared ;;
-      *) use_warm_mode "$way" ;;
+      *) use_warm_mode "$variant" ;;
     esac
     for mib in ${TIMING_SIZES//,/ }; do
-      times=$(measure_medians "$way" "$image" "$mib")
-      print_times "$way" "$mib" "$times" "${alone[$mib]}"
+      times=$(measure_medians "$variant" "$image" "$mib")
+      print_times "$variant" "$mib" "$times" "${baseline[$mib]}"
     done
   done
 }
 
-has_two_copies() {
+has_two_replicas() {
   local host
   for host in "${COMPUTES[@]}"; do
     on "$host" quarry pin --json |
@@ -169,9 +175,9 @@ has_two_copies() {
 
 node_read_mib() { on "$1" sh -c 'cat /proc/$(systemctl show -P MainPID quarry-node)/io' | awk '/^rchar/ { print int($2 / 2^20) }'; }
 
-# measure_copy IMAGE CHANGED_MIB: prints the milliseconds of an unshelve after a night, in which Nova has touched the base
-# file, the page cache was lost, and no unshelve has run.
-measure_copy() {
+# measure_replica IMAGE CHANGED_MIB: prints the unshelve time in milliseconds on a host that holds a replica. Simulates
+# an overnight gap in which Nova touched the base file, the page cache was dropped, and no unshelve ran.
+measure_replica() {
   local id snapshot read_mib
   {
     on c1 systemctl restart quarry-node quarry-writer
@@ -181,7 +187,7 @@ measure_copy() {
     change_disk "$id" c1 "$2"
     shelve "$id"
     snapshot=$(shelved_image "$id")
-    POLL_SECONDS=3 wait_until 900 has_two_copies "$snapshot"
+    POLL_SECONDS=3 wait_until 900 has_two_replicas "$snapshot"
     on c1 touch "$(base_of "$1")"
     sync
     on c1 find /srv/xfs -xdev -type f -size +1M -exec dd if={} iflag=nocache count=0 status=none ';'
@@ -190,18 +196,19 @@ measure_copy() {
   time_task "$id" act "$id" '{unshelve: {availability_zone: null}}'
   {
     read_mib=$(($(node_read_mib c1) - read_mib))
-    [ "$read_mib" -le 21 ] || fail "the node has read $read_mib MiB, which is more than 1 % of the snapshot"
+    [ "$read_mib" -le 21 ] || fail "the node read $read_mib MiB, which is more than 1% of the snapshot"
     settle "$id" ACTIVE
     check_guest "$id"
-    on c1 quarry explain "$snapshot" | grep 'were cloned' || fail "c1 has not cloned the changes"
+    on c1 quarry explain "$snapshot" | grep 'were cloned' || fail "c1 did not clone the changed blocks"
     delete_server "$id"
     on_each "${COMPUTES[*]}" trim_xfs
   } >&2
 }
 
-copy_timings() {
+replica_timings() {
   local image mib run times
-  on c1 quarry doctor --quick --verbose | grep 'clones its changes' || fail "the doctor finds no clones"
+  on c1 quarry doctor --quick --verbose | grep 'unshelves clone the changed blocks' ||
+    fail "doctor did not report that c1 can clone changed blocks"
   build_large_image
   install_plug_in controller
   trap 'use_weighers ""' EXIT
@@ -210,8 +217,8 @@ copy_timings() {
   await_raw_image "$image"
   for mib in ${TIMING_SIZES//,/ }; do
     times=()
-    for run in 1 2 3; do times[run]=$(measure_copy "$image" "$mib"); done
-    figure "copy.$mib.unshelve" "$(median "${times[@]}")"
-    echo "TIMING $mib MiB, with a copy on XFS: unshelve $(median "${times[@]}") ms (median of ${times[*]})"
+    for run in 1 2 3; do times[run]=$(measure_replica "$image" "$mib"); done
+    record_result "copy.$mib.unshelve" "$(median "${times[@]}")"
+    echo "TIMING $mib MiB, with a replica on XFS: unshelve $(median "${times[@]}") ms (median of ${times[*]})"
   done
 }

@@ -1,12 +1,12 @@
-# Upgrades the hosts one after the other during unshelves, and removes and installs the package. No action may fail.
+# Tests a rolling upgrade during unshelves, and removing and reinstalling the package. Every Nova action must succeed.
 UNITS=(quarry-{seeder,node,standby,writer,fuse}.service quarry-{gateway,writer}.socket)
 
 installed_version() { on "$1" quarry --version; }
 versions_seen_by() { on "$1" quarry status --json | jq -r '[.versions[].version] | join(" ")'; }
 sees_one_version() { [ "$(versions_seen_by "$1")" = "$(installed_version "$1")" ]; }
-names_as_behind() { on "$1" quarry status | grep "behind: .*$2"; }
+reports_outdated() { on "$1" quarry status | grep "outdated: .*$2"; }
 
-# keep_moving SERVER HOST OTHER_HOST: unshelves on both hosts in turn, until the file "upgraded" exists.
+# keep_moving SERVER HOST OTHER_HOST: unshelves alternately on the two hosts until the file "upgraded" exists.
 keep_moving() {
   local to=$2 next=$3 last
   until [ -e "$CLOUD/upgraded" ]; do
@@ -21,18 +21,18 @@ keep_moving() {
 has_no_download() { ! is_downloading "$1"; }
 has_unshelved() { [ "$(wc -l < "$CLOUD/unshelves")" -ge "$1" ]; }
 
-# upgrade_during_unshelve HOST UNIT RECEIVER: the service on HOST stops while Nova downloads a snapshot on RECEIVER.
+# upgrade_during_unshelve HOST UNIT RECEIVER: upgrades HOST so that UNIT stops while RECEIVER is downloading a snapshot.
 upgrade_during_unshelve() {
   local before upgrade end
   before=$(unit_state "$1" "$2")
   wait_until $ACTION_SECONDS has_no_download "$3"
-  limit_device switch "$3" 1mbit # Only what the host receives is slow, so a shelve is not.
-  within $ACTION_SECONDS is_downloading "$3" || missed "no unshelve runs on $3"
+  limit_device switch "$3" 1mbit # Throttles only inbound traffic, so shelves stay fast.
+  within $ACTION_SECONDS is_downloading "$3" || missed "no unshelve is running on $3"
   end=$(($(link_bytes "$3" rx) + NEW_BYTES))
-  disturb "$1" upgrade &
+  disrupt "$1" upgrade &
   upgrade=$!
   POLL_SECONDS=0.2 wait_until 120 has_unit_changed "$1" "$2" "$before"
-  ! has_passed "$3" rx $end || missed "the download on $3 may have ended before the upgrade of $1"
+  ! has_transferred "$3" rx $end || missed "the download on $3 may have finished before the upgrade of $1"
   fast_link "$3"
   wait $upgrade
 }
@@ -43,10 +43,10 @@ upgrade_all_hosts() {
   cp "$(node "$CHECKOUT/tools/previous-build.ts")" "$CLOUD/shared/previous.deb"
   is_kolla none || build_image previous
   on_each "${HOSTS[*]}" install_package previous
-  keep_one_copy
+  use_one_replica
   on_each "${COMPUTES[*]}" wait_for_node
   image=$(image_id tiny)
-  first=$(begin_create "$image" c1) second=$(begin_create "$image" c2)
+  first=$(start_create "$image" c1) second=$(start_create "$image" c2)
   on_each "$first $second" settle ACTIVE
   on_each "$first $second" check_guest
   on_each "$first $second" shelve
@@ -59,7 +59,7 @@ upgrade_all_hosts() {
   movers+=($!)
 
   upgrade_during_unshelve c1 quarry-node c1
-  wait_until 60 names_as_behind c1 c2
+  wait_until 60 reports_outdated c1 c2
   upgrade_during_unshelve controller quarry-seeder c2
   upgrade_during_unshelve c2 quarry-node c2
   wait_until $ACTION_SECONDS has_unshelved $(($(wc -l < "$CLOUD/unshelves") + 1))
@@ -76,13 +76,13 @@ wait_until_upgraded() { wait_for_node "$1"; wait_until 60 sees_one_version "$1";
 scenario upgrade-long-unshelve
 upgrade_long_unshelve() {
   local id image since end
-  keep_one_copy
+  use_one_replica
   image=$(image_id tiny)
   cache_image c2 "$image"
   id=$(create "$image" c1)
   shelve "$id"
   since=$(log_position) end=$(($(link_bytes c2 rx) + NEW_BYTES))
-  begin_slow_unshelve "$id"
+  start_slow_unshelve "$id"
   interrupt c2 upgrade rx $end
   settle "$id" ACTIVE
   check_guest "$id"
@@ -91,25 +91,26 @@ upgrade_long_unshelve() {
 
 unit_states() { on "$1" systemctl show -p Id -p ActiveState -p UnitFileState "${UNITS[@]}"; }
 
-# reinstall HOST: fails unless the removal stops all services, and the installation restores each as it was.
+# reinstall HOST: fails unless removing the package stops all services, and reinstalling it restores their states.
 reinstall() {
   local before
-  ! is_kolla "$1" || return 0 # Only a package remembers its services.
+  ! is_kolla "$1" || return 0 # Only the .deb package preserves service states.
   before=$(unit_states "$1")
   on "$1" dpkg --remove quarry
-  ! unit_states "$1" | grep -x ActiveState=active || fail "a service on $1 runs without its package"
+  ! unit_states "$1" | grep -x ActiveState=active || fail "a service on $1 is still running after the package was removed"
   install_package "$1"
-  diff <(echo "$before") <(unit_states "$1") || fail "the services on $1 are not as they were"
+  diff <(echo "$before") <(unit_states "$1") || fail "reinstalling did not restore the service states on $1"
 }
 
 check_removal_is_refused() {
   local before
   before=$(unit_states "$1")
-  { purge_package "$1" 2>&1 || true; } | grep "endpoint_override = $GATEWAY" || fail "$1 did not name Nova's line"
-  diff <(echo "$before") <(unit_states "$1") || fail "the refused removal has changed the services on $1"
+  { purge_package "$1" 2>&1 || true; } | grep "endpoint_override = $GATEWAY" ||
+    fail "the purge on $1 did not report Nova's endpoint_override setting"
+  diff <(echo "$before") <(unit_states "$1") || fail "the refused removal changed the service states on $1"
 }
 
-# The lazy mode uses all services.
+# Runs in lazy mode, which uses all of Quarry's services.
 scenario lazy-reinstall
 lazy_reinstall() {
   local id
@@ -121,7 +122,8 @@ lazy_reinstall() {
 
   purge_package c2
   install_package c2
-  ! unit_states c2 | grep -xE 'ActiveState=active|UnitFileState=enabled' || fail "a purge did not forget the services"
+  ! unit_states c2 | grep -xE 'ActiveState=active|UnitFileState=enabled' ||
+    fail "services are still active or enabled after a purge and reinstall"
   has_join_command
   join_cluster c2
   check_approved c2

@@ -1,4 +1,4 @@
-# The steps of Quarry's README. Seeder and node share this machine.
+# Follows the installation steps in Quarry's README. The seeder and the node both run in this VM.
 set -e
 journalctl --follow --lines all --output short-monotonic --no-hostname > $JOURNAL 2>&1 &
 ip link add eth0 up type dummy

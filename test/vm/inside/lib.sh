@@ -1,4 +1,4 @@
-# Functions for the checks. A check prints a line for each promise, and goes on after a broken one.
+# Helpers for the checks. A check prints one line per assertion, and continues after a failed one.
 FAILED=0 JOURNAL=/run/journal.txt INSTANCES=/var/lib/nova/instances CLOUD=http://10.9.0.1:19292
 exec {never}<> <(:)
 
@@ -10,33 +10,34 @@ within() { local end=$((SECONDS + $1)); until "${@:2}"; do [ $SECONDS -lt $end ]
 not() { ! "$@"; }
 show() { sed 's/^/      | /' | cut -c1-600; }
 
-# The journal since the last `mark`.
+# `log` prints the journal since the last call to `mark`.
 mark() { MARK=$(($(wc -l < $JOURNAL) + 1)); }
 log() { tail -n "+${MARK:-1}" $JOURNAL 2> /dev/null; }
 logged() { log | grep -qE "$1"; }
 
-# nova ACTION WORD...: calls a function of nova-compute, and prints its result.
+# nova ACTION ARGUMENT...: calls a function in the nova-compute stub, and prints its result.
 nova() {
-  local socket verdict answer
-  exec {socket}<> /dev/tcp/127.0.0.1/7000 && echo "$*" >&$socket && read -r -t "${NOVA_SECONDS:-200}" -u $socket verdict answer
+  local socket status result
+  exec {socket}<> /dev/tcp/127.0.0.1/7000 && echo "$*" >&$socket && read -r -t "${NOVA_SECONDS:-200}" -u $socket status result
   exec {socket}>&-
-  if [ "$verdict" = ok ]; then echo "$answer"; else echo "nova $1: ${answer:-no answer}" >&2; return 1; fi
+  if [ "$status" = ok ]; then echo "$result"; else echo "nova $1: ${result:-no response}" >&2; return 1; fi
 }
 new_id() { cat /proc/sys/kernel/random/uuid; }
 has_raw_image() { grep -q "$1.*raw image published" $JOURNAL; }
-# seeded NAME: uploads a file of /images, waits for its raw image, and prints its id.
+# seeded NAME: uploads a file from /images, waits for its raw image, and prints the image ID.
 seeded() { local id; id=$(nova upload "/images/$1") && echo "$id" && within 90 has_raw_image "$id"; }
 is_seeded() { seeded "$1" > /dev/null; }
 restarts() { systemctl show -P NRestarts "$1"; }
 has_restarted() { [ "$(restarts "$1")" -gt 0 ]; }
 
-# answers COMMAND...: shows the output, and returns the exit code. `says PATTERN` then searches that output.
-answers() { local status=0; "$@" > /run/answer 2>&1 || status=$?; show < /run/answer; return $status; }
-says() { grep -qiE "$1" /run/answer; }
-examine_seeder() { answers quarry doctor --quick --config /etc/quarry/seeder.toml; }
-join_cluster() { answers quarry join --token-file /root/token --glance $CLOUD --fast-unshelve --unshelve-nova $CLOUD/v2.1; }
+# capture COMMAND...: prints and saves a command's output, and returns its exit code.
+# output_matches PATTERN: searches the saved output.
+capture() { local status=0; "$@" > /run/output 2>&1 || status=$?; show < /run/output; return $status; }
+output_matches() { grep -qiE "$1" /run/output; }
+run_seeder_doctor() { capture quarry doctor --quick --config /etc/quarry/seeder.toml; }
+join_cluster() { capture quarry join --token-file /root/token --glance $CLOUD --fast-unshelve --unshelve-nova $CLOUD/v2.1; }
 
-receive_at() { printf '[limits]\ndownloadBytesPerSecond = "%s"\n' "$1" > /etc/quarry/quarry.d/rate.toml; systemctl reload quarry-node; }
+limit_download_rate() { printf '[limits]\ndownloadBytesPerSecond = "%s"\n' "$1" > /etc/quarry/quarry.d/rate.toml; systemctl reload quarry-node; }
 use_lazy_files() {
   [ ! -e /etc/quarry/quarry.d/lazy.toml ] || return 0
   printf '[nova]\nbaseFiles = "lazy"\n' > /etc/quarry/quarry.d/lazy.toml
@@ -44,7 +45,8 @@ use_lazy_files() {
   pause 5
 }
 
-# change_and_shelve INSTANCE IMAGE: saves the disk in /var/tmp/before, and prints the id of the signed snapshot.
+# change_and_shelve INSTANCE IMAGE: modifies the disk, saves its contents to /var/tmp/before, shelves the instance, and
+# prints the ID of the signed snapshot.
 change_and_shelve() {
   local snapshot
   qemu-io -c 'write -q -P 0x5a 8M 1M' "$INSTANCES/$1/disk"
@@ -52,8 +54,9 @@ change_and_shelve() {
   snapshot=$(nova shelve "$1" "$2") && echo "$snapshot" && within 90 has_raw_image "$snapshot"
 }
 
-# expect_quiet_gateway IMAGE_NAME REASON MOUNT_WORD...: mounts a file system for the instances, and follows the README.
-expect_quiet_gateway() {
+# expect_gateway_only IMAGE_NAME REASON MOUNT_ARGUMENT...: mounts an unsupported file system on the instances directory
+# and joins the cluster as in the README. Quarry must act only as a gateway, and raise no warnings.
+expect_gateway_only() {
   local image guest snapshot
   image=$(seeded "$1") guest=$(new_id)
   rm -f /etc/quarry/quarry.d/lazy.toml
@@ -63,24 +66,25 @@ expect_quiet_gateway() {
   mount "${@:3}" $INSTANCES
   [ "$(stat -c %U $INSTANCES)" = nova ] || chown nova: $INSTANCES
   mark
-  expect 'the host joins' join_cluster
-  expect '... and gets the reason once' test "$(grep -c "$2" /run/answer)" = 1
-  systemctl start quarry-fuse # as Ansible does, or an earlier installation at each boot
+  expect 'the host joins the cluster' join_cluster
+  expect 'join reports the unsupported file system once' test "$(grep -c "$2" /run/output)" = 1
+  systemctl start quarry-fuse # Ansible does this, and so does an earlier installation on every boot.
   pause 8
-  expect 'quarry-fuse ends, and neither fails nor restarts' \
+  expect 'quarry-fuse exits without failing or restarting' \
     test "$(systemctl show -P ActiveState,NRestarts quarry-fuse | sort | xargs)" = '0 inactive'
-  expect 'Nova makes a disk' nova spawn "$guest" "$image"
+  expect 'Nova creates a disk' nova spawn "$guest" "$image"
   snapshot=$(change_and_shelve "$guest" "$image")
   nova spawn "$guest" "$snapshot" "$image" > /dev/null
-  expect 'an unshelve gives the same disk' qemu-img compare -q "$INSTANCES/$guest/disk" /var/tmp/before
-  expect '... without bytes from Glance' not logged 'Glance sends'
-  expect 'the doctor has no warning' answers quarry doctor --quick
-  expect '... and names the reason' says "$2"
-  answers quarry status
-  expect 'the status is healthy' says 'is healthy'
+  expect 'the unshelved disk matches the shelved disk' qemu-img compare -q "$INSTANCES/$guest/disk" /var/tmp/before
+  expect 'no image data is read from Glance' not logged 'Glance is sending'
+  expect 'doctor reports no warnings' capture quarry doctor --quick
+  expect 'doctor reports the unsupported file system' output_matches "$2"
+  capture quarry status
+  expect 'status reports a healthy host' output_matches 'is healthy'
 }
 
-# start_guest INSTANCE: with the disk as Nova describes it. The guest stays paused, and `reads` asks QEMU for its blocks.
+# start_guest INSTANCE: starts a guest with its disk configured as Nova would. The guest stays paused, and `reads` reads
+# its blocks through the QEMU monitor.
 start_guest() {
   cat > "/run/$1.xml" <<XML
 <domain type='qemu'><name>$1</name><uuid>$1</uuid><memory unit='MiB'>16</memory><os><type arch='x86_64' machine='pc'>hvm</type></os>
@@ -103,16 +107,16 @@ reads() {
   show < /run/read
   return 1
 }
-# The two actions use the calls of libvirt that Nova uses.
+# These two functions make the same libvirt calls as Nova.
 attach_and_detach_volume() {
   truncate -s 1M /var/lib/nova/volume
   virsh -q "attach-disk $1 /var/lib/nova/volume sda --targetbus scsi; detach-disk $1 sda" 2>&1 | show
 }
 take_live_snapshot() {
-  local copy=$INSTANCES/snapshots/$1.delta
+  local delta=$INSTANCES/snapshots/$1.delta
   mkdir -p $INSTANCES/snapshots
-  qemu-img create -q -f qcow2 -F raw -b "$2" "$copy"
-  virsh -q blockcopy "$1" vda "$copy" --format qcow2 --shallow --reuse-external --wait --finish 2>&1 | show
-  rm "$copy"
+  qemu-img create -q -f qcow2 -F raw -b "$2" "$delta"
+  virsh -q blockcopy "$1" vda "$delta" --format qcow2 --shallow --reuse-external --wait --finish 2>&1 | show
+  rm "$delta"
 }
 denials() { log | grep -o 'apparmor="DENIED".*' | grep /var/lib/nova | sed -E 's/ pid=[0-9]+//; s/([0-9a-f]{6})[0-9a-f-]{30,}/\1/g' | sort | uniq -c | show; }

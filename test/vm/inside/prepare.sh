@@ -1,4 +1,5 @@
-# Runs in the tree before the boot: users, directories and images as on a compute host, and the package.
+# Runs in the tree before the VM boots. Creates a compute host's users and directories and the test images, and installs
+# the package.
 set -eu
 getent passwd nova || useradd --system --uid 64060 --user-group --home-dir /var/lib/nova nova
 getent passwd glance || useradd --system --uid 64061 --user-group --home-dir /var/lib/glance glance
@@ -27,7 +28,7 @@ WantedBy=multi-user.target
 UNIT
 systemctl enable jobs.service
 
-# image NAME OPTION...: a disk of 32 MiB with 4 MiB of its own data at the start. Half of that data can be compressed.
+# image NAME OPTION...: creates a 32 MiB disk that starts with 4 MiB of unique data, half of which is compressible.
 image() {
   { head -c 1M /dev/urandom | base64; head -c 4M /dev/urandom; } | head -c 4M > "/images/$1.raw" || true
   truncate -s 32M "/images/$1.raw"

@@ -1,20 +1,20 @@
-# AppArmor could deny a guest its lazy file, so the guest gets a whole one, whatever the settings say.
+# AppArmor could deny a guest access to a lazy file, so Quarry writes a whole base file regardless of the settings.
 use_lazy_files
 mark
 image=$(seeded lazy) guest=$(new_id)
 base=$(nova spawn "$guest" "$image")
 expect 'Quarry places a whole base file' within 10 logged "$image.*whole.*placed a base file"
-expect 'a guest starts on it' start_guest "$guest"
+expect 'a guest starts on the whole base file' start_guest "$guest"
 stop_guest "$guest"
-expect 'the doctor has no warning' answers quarry doctor --quick
-expect '... and names AppArmor' says AppArmor
+expect 'doctor reports no warnings' capture quarry doctor --quick
+expect 'doctor mentions AppArmor' output_matches AppArmor
 
 snapshot=$(change_and_shelve "$guest" "$image")
 rm "$base"
-receive_at 400KiB/s
+limit_download_rate 400KiB/s
 nova spawn "$guest" "$snapshot" "$image" > /dev/null
-expect 'an unshelve that lacks its base image gets a whole file, too' test -f "$base" -a ! -L "$base"
-expect 'a guest starts on it' start_guest "$guest"
-receive_at unlimited
+expect 'an unshelve on a host without the base image also uses a whole base file' test -f "$base" -a ! -L "$base"
+expect 'the unshelved guest starts' start_guest "$guest"
+limit_download_rate unlimited
 stop_guest "$guest"
 denials

@@ -1,3 +1,3 @@
-# Nova's instances are on NFS, where root has no rights.
+# Nova's instances directory is on NFS, where root has no privileges (root_squash).
 systemctl start nfs-server
-expect_quiet_gateway nfs 'is on NFS' -t nfs 10.9.0.1:/srv/instances
+expect_gateway_only nfs 'is on NFS' -t nfs 10.9.0.1:/srv/instances

@@ -1,2 +1,2 @@
-# Nova's instances are on a file system without POSIX ACLs.
-expect_quiet_gateway no-acls 'has no POSIX ACLs' -t ramfs ramfs
+# Nova's instances directory is on a file system without POSIX ACLs.
+expect_gateway_only no-acls 'does not support POSIX ACLs' -t ramfs ramfs

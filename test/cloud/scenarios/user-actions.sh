@@ -1,4 +1,4 @@
-# What users do with instances before and after an unshelve. Each guest must find its disk intact.
+# Tests common user actions before and after an unshelve. Each guest must find its disk intact.
 
 scenario reboot-rescue-rebuild
 reboot_rescue_rebuild() {
@@ -22,11 +22,11 @@ reboot_rescue_rebuild() {
 
 scenario boot-from-snapshot
 boot_from_snapshot() {
-  local id copy child
+  local id snapshot_id child
   id=$(create "$(image_id tiny)" c1)
   move_prepared "$id" c2
-  copy=$(snapshot "$id" copy)
-  child=$(begin_create "$copy" c1)
+  snapshot_id=$(snapshot "$id" snapshot)
+  child=$(start_create "$snapshot_id" c1)
   expect_disk_of "$id" "$child"
   settle "$child" ACTIVE
   check_guest "$child"
@@ -51,7 +51,7 @@ ephemeral_swap_config_drive() {
   local id
   id=$(create "$(image_id tiny)" c1 extras 'config_drive: true')
   move_prepared "$id" c2
-  [[ $(last_line "$id") == *vda,vdb,vdc* ]] || fail "the guest lacks its ephemeral disk or its swap disk"
+  [[ $(last_line "$id") == *vda,vdb,vdc* ]] || fail "the guest is missing its ephemeral disk or its swap disk"
 }
 
 scenario raw-base-image base_image_from tiny.raw
@@ -85,7 +85,7 @@ base_image_no_longer_shared() {
   move "$id" c2
 }
 
-# An operator fills Nova's cache before the unshelve.
+# An operator pre-caches the images in Nova's image cache before the unshelve.
 scenario precached-snapshot
 precached_snapshot() {
   local id image
@@ -105,7 +105,7 @@ shelved_by_admin() {
   WHO=admin move_prepared "$id" c2
 }
 
-# The user names another base image in the properties of the snapshot.
+# The user edits the snapshot's properties to refer to a different base image.
 scenario edited-snapshot
 edited_snapshot() {
   local id image other
@@ -117,19 +117,19 @@ edited_snapshot() {
     -d "$(jq -n "[{op: \"replace\", path: \"/base_image_ref\", value: \"$other\"}]")" \
     "$GLANCE/images/$(shelved_image "$id")"
   unshelve_prepared "$id" c2
-  [ "$(backing_of "$id")" = "$(base_of "$image")" ] || fail "the backing file is $(backing_of "$id")"
+  [ "$(backing_of "$id")" = "$(base_of "$image")" ] || fail "unexpected backing file: $(backing_of "$id")"
 }
 
-scenario five-at-once
-five_at_once() {
+scenario five-concurrent-unshelves
+five_concurrent_unshelves() {
   local id ids=() image since
   image=$(new_image)
-  for _ in {1..5}; do ids+=("$(begin_create "$image" c1)"); done
+  for _ in {1..5}; do ids+=("$(start_create "$image" c1)"); done
   for id in "${ids[@]}"; do settle "$id" ACTIVE; check_guest "$id"; done
   for id in "${ids[@]}"; do act "$id" '{shelve: null}'; done
   for id in "${ids[@]}"; do settle "$id" SHELVED_OFFLOADED; done
   since=$(log_position)
-  for id in "${ids[@]}"; do begin_unshelve "$id" c2; done
+  for id in "${ids[@]}"; do start_unshelve "$id" c2; done
   for id in "${ids[@]}"; do settle "$id" ACTIVE; check_guest "$id"; done
   for id in "${ids[@]}"; do check_prepared "$id" c2 "$since"; done
 }

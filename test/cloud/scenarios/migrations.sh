@@ -1,4 +1,4 @@
-# Live migration and evacuation of instances with prepared disks, whole base files and lazy ones.
+# Tests live migration and evacuation of instances with prepared disks, whole base files and lazy base files.
 
 for kind in prepared whole lazy; do
   scenario $kind-live-migration live_migration $kind
@@ -7,10 +7,10 @@ done
 
 other_host() { if [ "$1" = c1 ]; then echo c2; else echo c1; fi; }
 
-# image_to_move KIND: prints the id of an image that no host has in _base. Its raw form is padded.raw.
+# image_to_move KIND: prints the ID of an image that no host has in _base. Saves the raw contents as padded.raw.
 image_to_move() { if [ "$1" = lazy ]; then image_for_slow_hosts c1 c2; else padded_image tiny; fi; }
 
-# instance_to_move KIND IMAGE: prints the id of a running instance that belongs to no zone.
+# instance_to_move KIND IMAGE: prints the ID of a running instance that is not tied to an availability zone.
 instance_to_move() {
   local id since
   id=$(create "$2" any)
@@ -25,7 +25,8 @@ instance_to_move() {
   echo "$id"
 }
 
-# check_moved KIND IMAGE SERVER HOST: the guest boots on the host, whose base file ends with the bytes of the image.
+# check_moved KIND IMAGE SERVER HOST: checks that the guest boots on HOST, and that the completed base file there
+# matches the image.
 check_moved() {
   [ "$(host_of "$3")" = "$4" ] || fail "the instance is not on $4"
   check_guest "$3"
@@ -54,10 +55,10 @@ force_down() {
   api PUT "$NOVA/os-services/$service" "{forced_down: $2}" > /dev/null
 }
 
-# Nova refuses this until the host has deleted its old copy of the instance.
-bring_back() { on "$1" systemctl start nova-compute; POLL_SECONDS=2 wait_until 200 force_down "$1" false; }
+# Nova rejects clearing forced_down until the host has deleted its old copy of the instance.
+restore_host() { on "$1" systemctl start nova-compute; POLL_SECONDS=2 wait_until 200 force_down "$1" false; }
 
-# evacuation KIND: Nova starts an evacuated instance from its image. The bytes of a snapshot would be wrong.
+# evacuation KIND: Nova rebuilds an evacuated instance from its image, so the disk must not contain the snapshot's data.
 evacuation() {
   local image id source target
   image=$(image_to_move "$1")
@@ -65,7 +66,7 @@ evacuation() {
   source=$(host_of "$id")
   target=$(other_host "$source")
   # shellcheck disable=SC2064 # the variable is local
-  trap "bring_back $source" EXIT
+  trap "restore_host $source" EXIT
   on "$source" systemctl stop nova-compute
   on "$source" virsh destroy "$id"
   force_down "$source" true

@@ -1,45 +1,46 @@
-# An operator repairs hosts while instances use lazy files. Each action is harmless, or is refused with their names.
+# An operator performs host maintenance while instances are using lazy files. Each action must either be harmless, or be
+# refused with a message that lists the affected instances.
 
-# short_read_timeout HOST SECONDS: reset_cloud undoes it.
+# short_read_timeout HOST SECONDS: sets the read timeout for lazy files, until the next reset_cloud.
 short_read_timeout() {
   echo "readTimeoutMs = \"$2s\"" >> "$CLOUD/$1/etc/quarry/quarry.d/nova.toml"
   on "$1" systemctl restart quarry-node
   wait_for_node "$1"
 }
 
-qemu_answers() { grep -aE 'read [0-9]+/[0-9]+ bytes|readv failed' "$1" || true; }
-has_more_answers() { [ "$(qemu_answers "$1" | wc -l)" -gt "$2" ]; }
+qemu_read_results() { grep -aE 'read [0-9]+/[0-9]+ bytes|readv failed' "$1" || true; }
+has_more_read_results() { [ "$(qemu_read_results "$1" | wc -l)" -gt "$2" ]; }
 
-# guest_reads SERVER MIB: the QEMU of the instance reads 64 KiB at this offset. Returns 1 after an I/O error.
+# guest_reads SERVER MIB: makes the instance's QEMU process read 64 KiB at this offset. Returns 1 on an I/O error.
 guest_reads() {
   local host log before
   host=$(host_of "$1")
   log=$CLOUD/$host/var/log/libvirt/qemu/$(server_field "$1" '."OS-EXT-SRV-ATTR:instance_name"').log
-  before=$(qemu_answers "$log" | wc -l)
+  before=$(qemu_read_results "$log" | wc -l)
   on "$host" virsh -q qemu-monitor-command "$1" --hmp \
     "qemu-io -d /machine/peripheral/virtio-disk0/virtio-backend \"aio_read $2M 64k\"" > /dev/null
-  wait_until $ACTION_SECONDS has_more_answers "$log" "$before"
-  [[ $(qemu_answers "$log" | tail -n 1) != *failed* ]]
+  wait_until $ACTION_SECONDS has_more_read_results "$log" "$before"
+  [[ $(qemu_read_results "$log" | tail -n 1) != *failed* ]]
 }
 
-# Deployment tools change all owners. That happens while the file is incomplete, and again when it is complete.
+# Deployment tools run a recursive chown. This tests one while the base file is incomplete and one after it is complete.
 scenario lazy-chown-of-nova
 lazy_chown_of_nova() {
   local id image mib
   image=$(image_for_slow_hosts c1)
   id=$(create "$image" c1)
   check_lazy c1 "$image"
-  [ -z "$(on c1 find $INSTANCES -user quarry)" ] || fail "the daemon owns a name in $INSTANCES"
+  [ -z "$(on c1 find $INSTANCES -user quarry)" ] || fail "the quarry user owns a file in $INSTANCES"
   for mib in 1050 1052; do
     on c1 chown -R "$(nova_user c1)" $INSTANCES/_base
     on c1 systemctl restart quarry-node quarry-fuse
-    guest_reads "$id" $mib || fail "the guest gets I/O errors"
+    guest_reads "$id" $mib || fail "the guest saw I/O errors"
     fast_link c1
     check_base c1 "$image" padded.raw
   done
 }
 
-# A chmod takes the right of the daemon to write an incomplete file. No process restarts.
+# A chmod revokes the daemon's permission to write to an incomplete file. No process is restarted.
 scenario lazy-chmod-of-nova
 lazy_chmod_of_nova() {
   local id image
@@ -47,56 +48,58 @@ lazy_chmod_of_nova() {
   id=$(create "$image" c1)
   check_lazy c1 "$image"
   on c1 chmod -R go-w $INSTANCES/_base/quarry 2> /dev/null || true # The lazy files themselves are read-only.
-  guest_reads "$id" 1050 || fail "the guest gets I/O errors"
+  guest_reads "$id" 1050 || fail "the guest saw I/O errors"
   fast_link c1
   check_base c1 "$image" padded.raw
 }
 
-# A guest reads through quarry-fuse until its next hard reboot, also when its file is complete.
-scenario lazy-users-are-named
-lazy_users_are_named() {
+# A guest reads through quarry-fuse until its next hard reboot, even after its base file is complete.
+scenario lazy-readers-are-reported
+lazy_readers_are_reported() {
   local id image
   image=$(image_for_slow_hosts c1)
   id=$(create "$image" c1)
   check_lazy c1 "$image"
   fast_link c1
   check_base c1 "$image" padded.raw
-  prints "$id" c1 quarry status || fail "status does not name the instance"
+  prints "$id" c1 quarry status || fail "status did not list the instance"
   trap 'on c1 quarry undrain' EXIT
-  prints "$id" c1 quarry drain --yes || fail "drain does not name the instance"
-  if on c1 systemctl stop quarry-fuse; then fail "quarry-fuse was stopped below a guest"; fi
-  prints "$id" c1 journalctl -u quarry-fuse -n 20 || fail "the refusal does not name the instance"
-  guest_reads "$id" 1052 || fail "the refused stop has cut off the guest"
-  # Root can still force the end of the mount.
+  prints "$id" c1 quarry drain --yes || fail "drain did not list the instance"
+  if on c1 systemctl stop quarry-fuse; then fail "quarry-fuse stopped while a guest was using it"; fi
+  prints "$id" c1 journalctl -u quarry-fuse -n 20 ||
+    fail "quarry-fuse did not log the instance when it refused to stop"
+  guest_reads "$id" 1052 || fail "the guest saw I/O errors after quarry-fuse refused to stop"
+  # Root can still force an unmount.
   on c1 umount --force $INSTANCES/_base/quarry/lazy || true
   wait_until 60 prints 'I/O errors' c1 quarry doctor --quick
   hard_reboot "$id"
   on c1 systemctl stop quarry-fuse
 }
 
-# The controller reboots, and a read waits for it. If the operator has chosen a short timeout, the error is reported.
-scenario lazy-seeder-away
-lazy_seeder_away() {
+# A read blocks while the seeder is down, as during a controller reboot. If the operator has configured a short timeout
+# and a read exceeds it, the I/O error is reported.
+scenario lazy-seeder-offline
+lazy_seeder_offline() {
   local id image reader
   short_read_timeout c1 60
   image=$(image_for_slow_hosts c1)
   id=$(create "$image" c1)
-  prints 'need this seeder:.* c1' controller quarry status || fail "the seeder does not name the host"
-  prints 'host c1' controller dpkg --remove quarry || fail "the seeder was removed below a lazy file"
+  prints 'depend on this seeder:.* c1' controller quarry status || fail "status on the seeder did not list c1"
+  prints 'host c1' controller dpkg --remove quarry || fail "the seeder was removed while a lazy file depended on it"
   on controller systemctl stop quarry-seeder
-  if guest_reads "$id" 1054; then missed "the host had the block"; fi
+  if guest_reads "$id" 1054; then missed "the host already had the block"; fi
   guest_reads "$id" 1055 &
   reader=$!
   on controller systemctl start quarry-seeder
   fast_link c1
   wait $reader || fail "a read did not wait for the seeder"
   check_base c1 "$image" padded.raw
-  prints 'I/O errors' c1 quarry status || fail "status does not report the error"
-  prints "$id" c1 quarry doctor --quick || fail "doctor does not name the instance"
-  prints "^quarry_lazy_failed_reader.*$id" c1 quarry status --metrics || fail "no metric names the instance"
+  prints 'I/O errors' c1 quarry status || fail "status did not report the I/O error"
+  prints "$id" c1 quarry doctor --quick || fail "doctor did not list the instance"
+  prints "^quarry_lazy_failed_reader.*$id" c1 quarry status --metrics || fail "no metric lists the instance"
 }
 
-# nova-compute inspects a base file in its only thread. That read must not wait while the node is down.
+# nova-compute inspects a base file on its only thread, so that read must not block while the node is down.
 scenario lazy-read-freezes-nova
 lazy_read_freezes_nova() {
   local id image
@@ -106,13 +109,13 @@ lazy_read_freezes_nova() {
   stop_node c1
   on c1 systemctl restart quarry-fuse # This empties its cache.
   on c1 dd if="$(base_of "$image")" iflag=nocache count=0 status=none
-  id=$(begin_create "$image" c1)
+  id=$(start_create "$image" c1)
   settle "$id" ACTIVE
   start_node c1
   check_guest "$id"
 }
 
-# Nova copies the base file of a deleted image with scp, while the seeder is away for longer than the timeout.
+# Nova copies a deleted image's base file with scp while the seeder is offline for longer than the read timeout.
 scenario lazy-resize-copies-short-file
 lazy_resize_copies_short_file() {
   local id image host source
@@ -125,14 +128,15 @@ lazy_resize_copies_short_file() {
   on controller systemctl stop quarry-seeder
   WHO=admin act "$id" "{migrate: {host: \"$host\"}}"
   wait_until $ACTION_SECONDS has_status "$id" ERROR
-  prints 'copy to another host is refused' "$source" journalctl -u quarry-fuse -n 5 || missed "Nova did not copy the file"
-  on "$host" test ! -e "$(base_of "$image")" || fail "Nova has kept a part of the base file"
+  prints 'refused to let an incomplete lazy file be copied' "$source" journalctl -u quarry-fuse -n 5 ||
+    missed "Nova did not copy the file"
+  on "$host" test ! -e "$(base_of "$image")" || fail "Nova kept a partial base file"
   on controller systemctl start quarry-seeder
   fast_link "$source"
   check_base "$source" "$image" padded.raw
 }
 
-# With the default timeout, the same copy waits until the file is complete.
+# With the default read timeout, Nova's scp of a deleted image's base file waits until the file is complete.
 scenario lazy-resize-waits
 lazy_resize_waits() {
   local id image host source
@@ -151,7 +155,7 @@ lazy_resize_waits() {
   on "$host" cmp "$(base_of "$image")" /shared/padded.raw
 }
 
-# The host gets a new cache disk while a base file is incomplete.
+# The host's cache disk is replaced while a base file is incomplete.
 scenario lazy-node-loses-data
 lazy_node_loses_data() {
   local id image
@@ -162,13 +166,13 @@ lazy_node_loses_data() {
   on c1 find /var/lib/quarry -mindepth 1 -maxdepth 1 ! -name '*.key' -exec rm -rf {} +
   on c1 systemctl restart quarry-fuse
   start_node c1
-  guest_reads "$id" 1050 || fail "the guest gets I/O errors"
+  guest_reads "$id" 1050 || fail "the guest saw I/O errors"
   fast_link c1
   check_base c1 "$image" padded.raw
   hard_reboot "$id"
 }
 
-# The image of a stopped instance is deleted, so its lazy file is the only way to the bytes.
+# A stopped instance's image is deleted, so its lazy file is the only remaining source of the data.
 scenario lazy-removed-under-stopped-instance
 lazy_removed_under_stopped_instance() {
   local id image
@@ -178,12 +182,12 @@ lazy_removed_under_stopped_instance() {
   act "$id" '{"os-stop": null}'
   settle "$id" SHUTOFF
   check_lazy c2 "$image"
-  purge_package c2 2>&1 | grep "$id" || fail "the removal was not refused with the name of the instance"
+  purge_package c2 2>&1 | grep "$id" || fail "the purge was not refused with a message that lists the instance"
   fast_link c2
   check_base c2 "$image" padded.raw
   set_endpoint c2 ''
   trap 'install_package c2; has_join_command; join_cluster c2' EXIT
   purge_package c2
-  [ -z "$(on c2 find $INSTANCES/_base -type l -o -name '*quarry*')" ] || fail "Quarry has left files in _base"
+  [ -z "$(on c2 find $INSTANCES/_base -type l -o -name '*quarry*')" ] || fail "Quarry left files in _base"
   hard_reboot "$id"
 }
