@@ -1,4 +1,4 @@
-# Hosts of the group quarry_seeders run a seeder, those of quarry_nodes a node.
+# Installs a seeder on each host in the quarry_seeders group and a node on each host in quarry_nodes.
 - name: Quarry seeders
   hosts: quarry_seeders
   become: true

@@ -1,4 +1,4 @@
-# Values for the chart "nova": nova-compute also reads the settings in the ConfigMap of quarry.yaml.
+# Values for the "nova" chart that make nova-compute also read the settings in the ConfigMap from quarry.yaml.
 pod:
   etcSources:
     nova_compute:

@@ -1,13 +1,13 @@
-# Quarry beside the nova-compute of openstack-helm or Atmosphere. docs/containers.md explains how to use this file.
-# Each new host waits until you run "quarry hosts approve" on a seeder.
-# This file has no quarry-fuse: a new pod could not take over the mount, and guests would get I/O errors.
+# Runs Quarry alongside nova-compute on openstack-helm or Atmosphere. See docs/containers.md for instructions.
+# Each new host must be approved with "quarry hosts approve" on a seeder.
+# quarry-fuse is omitted because a replacement pod could not take over the mount, so guests would see I/O errors.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: quarry
   namespace: openstack
 spec:
-  # An upgrade stops at the first host whose node fails.
+  # Halts a rolling upgrade at the first host where the node daemon fails.
   minReadySeconds: 30
   selector:
     matchLabels: { application: quarry }
@@ -16,14 +16,14 @@ spec:
       labels: { application: quarry }
     spec:
       nodeSelector: { openstack-compute-node: enabled }
-      # Nova reaches the gateway on loopback, and the writer examines the process of nova-compute.
+      # Nova connects to the gateway over loopback, and the disk writer inspects the nova-compute process.
       hostNetwork: true
       hostPID: true
       dnsPolicy: ClusterFirstWithHostNet
       automountServiceAccountToken: false
-      # Downloads and uploads at the gateway may end first.
+      # Allow time for downloads and uploads through the gateway to finish.
       terminationGracePeriodSeconds: 540
-      # The group of the node. The directory of the writer's socket gets it, with the set-group-ID bit.
+      # The node daemon's group. It is applied, with the setgid bit, to the directory that holds the disk writer's socket.
       securityContext: { fsGroup: 44747 }
       initContainers:
         - name: join
@@ -48,7 +48,7 @@ spec:
           args: [node, --standby, --hide-disks, --unshelve-writer, /run/writer/writer.sock]
           startupProbe:
             { exec: &ask { command: [quarry, status, --metrics] }, timeoutSeconds: 20, failureThreshold: 60 }
-          # A frozen node keeps the port from the standby, so it is killed without a wait for its transfers.
+          # A hung node keeps the standby from taking over the port, so kill it without waiting for its transfers.
           livenessProbe: { exec: *ask, periodSeconds: 20, timeoutSeconds: 20, terminationGracePeriodSeconds: 1 }
           securityContext:
             runAsUser: 44747
@@ -68,7 +68,7 @@ spec:
           image: *image
           args: [writer, --listen, /run/writer/writer.sock]
           securityContext:
-            # The user and the group of nova-compute.
+            # Must match the user and group that run nova-compute.
             runAsUser: 42424
             runAsGroup: 42424
             allowPrivilegeEscalation: false
@@ -89,14 +89,14 @@ spec:
         - { name: standby, hostPath: { path: /run/quarry-standby, type: DirectoryOrCreate } }
         - { name: token, secret: { secretName: quarry-join } }
 ---
-# The standby serves Nova while the pod of the node is down.
+# The standby serves Nova while the node daemon's pod is down.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: quarry-standby
   namespace: openstack
 spec:
-  # Both pods of a host must not restart at the same time.
+  # The node and standby pods on a host must not restart at the same time.
   updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { application: quarry-standby }
@@ -145,7 +145,7 @@ metadata:
   name: quarry-nova
   namespace: openstack
 data:
-  # The chart sets api_servers, and Atmosphere also enable_rbd_download. With either, Nova would not use Quarry.
+  # The chart sets api_servers, and Atmosphere also sets enable_rbd_download. Either would make Nova bypass Quarry.
   quarry-gateway.conf: |
     [glance]
     endpoint_override = http://127.0.0.1:9292

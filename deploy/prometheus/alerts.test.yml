@@ -3,7 +3,7 @@ rule_files:
   - alerts.yml
 evaluation_interval: 1m
 tests:
-  - name: a cluster at work in a storm, the link of the store full
+  - name: no alert fires in a healthy cluster that saturates the Glance read limit during an unshelve storm
     interval: 1m
     input_series:
       - { series: 'up{job="quarry",instance="a"}', values: "1x30" }
@@ -61,7 +61,7 @@ tests:
         eval_time: 30m
         exp_samples: []
 
-  - name: a cluster without a limit and without a seeder
+  - name: no alert fires in a cluster with no read limit and no seeder
     interval: 1m
     input_series:
       - { series: 'quarry_origin_egress_bytes_total{job="quarry",instance="a"}', values: "0+9000000000x30" }
@@ -82,7 +82,7 @@ tests:
         eval_time: 30m
         exp_samples: []
 
-  - name: twice the budget leaves the store
+  - name: fires when store egress is twice the limit
     interval: 1m
     input_series:
       - { series: 'quarry_origin_egress_bytes_total{job="quarry",instance="a"}', values: "0+6000000000x20" }
@@ -95,7 +95,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryEgressAboveBudget"}', value: 1 }
 
-  - name: each byte is given twice
+  - name: fires when every segment is read from the store twice
     interval: 1m
     input_series:
       - { series: 'quarry_tracker_origin_streams_total{job="quarry",instance="a"}', values: "0+1000x30" }
@@ -106,7 +106,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryReadAmplificationHigh"}', value: 1 }
 
-  - name: the seeder is gone
+  - name: fires when the seeder goes offline
     interval: 1m
     input_series:
       - { series: 'quarry_seeders{job="quarry",instance="a"}', values: "1x20 0x15" }
@@ -117,7 +117,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarrySeederDown"}', value: 1 }
 
-  - name: Glance refuses uploads
+  - name: fires when uploads to Glance fail with HTTP 503
     interval: 1m
     input_series:
       - {
@@ -130,7 +130,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryUploadsFailing"}', value: 1 }
 
-  - name: a node does not answer
+  - name: fires when a node cannot be scraped, but ignores other jobs
     interval: 1m
     input_series:
       - { series: 'up{job="quarry",instance="a"}', values: "1x2 0x10" }
@@ -141,7 +141,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryNodeDown"}', value: 1 }
 
-  - name: two seeders name the same hosts until these return; c3 only restarts, and c4 crashes again and again
+  - name: fires once per host reported by two seeders until it recovers, and for a crash loop (c4) but not a restart (c3)
     interval: 1m
     input_series:
       - { series: 'quarry_host_absent{job="quarry",instance="a",host="c1"}', values: "1x10 stale" }
@@ -161,7 +161,7 @@ tests:
         eval_time: 13m
         exp_samples: []
 
-  - name: a node is alone among two
+  - name: fires when one of two nodes has no peers
     interval: 1m
     input_series:
       - { series: 'quarry_info{job="quarry",instance="a",role="node",version="0.1.0"}', values: "1x20" }
@@ -174,7 +174,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryNodeWithoutPeers"}', value: 1 }
 
-  - name: a rack has lost the others
+  - name: fires when a partitioned rack runs its own tracker
     interval: 1m
     input_series:
       - { series: 'quarry_is_tracker{job="quarry",instance="a"}', values: "1x30" }
@@ -185,7 +185,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryMultipleTrackers"}', value: 1 }
 
-  - name: half of the images come from Glance
+  - name: fires when half of the images fall back to Glance
     interval: 1m
     input_series:
       - { series: 'quarry_gateway_served_images_total{job="quarry",instance="a",served="quarry"}', values: "0+1x30" }
@@ -196,7 +196,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryFallbackToGlance"}', value: 1 }
 
-  - name: a download breaks off
+  - name: fires when a Nova download is interrupted
     interval: 1m
     input_series:
       - { series: 'quarry_fetches_total{job="quarry",instance="a",via="gateway",result="failed"}', values: "0x5 1x5" }
@@ -207,12 +207,12 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryDownloadsInterrupted"}', value: 1 }
 
-  - name: a tenth of the fetches fails
+  - name: fires when 10% of downloads fail
     interval: 1m
     input_series:
       - { series: 'quarry_fetches_total{job="quarry",instance="a",via="file",result="failed"}', values: "0+1x30" }
       - { series: 'quarry_fetches_total{job="quarry",instance="a",via="file",result="ok"}', values: "0+9x30" }
-      # Quarry's own downloads must not hide the failures.
+      # Successful prefetches must not dilute the failure rate.
       - { series: 'quarry_fetches_total{job="quarry",instance="a",via="prefetch",result="ok"}', values: "0+90x30" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -220,7 +220,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryFetchesFailing"}', value: 1 }
 
-  - name: a fetch gets no byte
+  - name: fires when a download makes no progress
     interval: 1m
     input_series:
       - { series: 'quarry_fetch_missing_bytes{job="quarry",instance="a"}', values: "5000x20" }
@@ -230,7 +230,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryFetchStalled"}', value: 1 }
 
-  - name: nobody has what a node needs
+  - name: fires when no host has the segments that a node needs
     interval: 1m
     input_series:
       - { series: 'quarry_unavailable_segments{job="quarry",instance="a"}', values: "12x20" }
@@ -240,7 +240,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarrySegmentsMissing"}', value: 1 }
 
-  - name: fetches take half an hour
+  - name: fires when downloads take half an hour
     interval: 1m
     input_series:
       - {
@@ -265,7 +265,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryFetchesSlow"}', value: 1 }
 
-  - name: a firewall closes the data port
+  - name: fires when a firewall blocks the data port
     interval: 1m
     input_series:
       - { series: 'quarry_bulk_fallbacks_total{job="quarry",instance="a"}', values: "0+60x40" }
@@ -275,7 +275,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryBulkPortClosed"}', value: 1 }
 
-  - name: a switch loses the large packets of one host
+  - name: fires when a switch persistently drops one host's large packets
     interval: 1m
     input_series:
       - { series: 'quarry_data_problem{job="quarry",instance="a",problem="receives-nothing"}', values: "1x20" }
@@ -286,7 +286,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryPeerTransfersFailing",instance="a"}', value: 1 }
 
-  - name: one seeder holds its watch, one cannot list, and one fails now and then
+  - name: fires for a seeder that has suspended deletions or cannot list images, but not for intermittent poll failures
     interval: 1m
     input_series:
       - { series: 'quarry_watch_suspended_deletions{job="quarry",instance="a"}', values: "9x40" }
@@ -299,7 +299,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryWatchStalled"}', value: 2 }
 
-  - name: a peer sends wrong bytes
+  - name: fires when a peer sends corrupt data
     interval: 1m
     input_series:
       - { series: 'quarry_bad_pieces_total{job="quarry",instance="a"}', values: "0x5 1x20" }
@@ -309,7 +309,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryCorruptChunks"}', value: 1 }
 
-  - name: a peer is banned
+  - name: fires when a peer is banned
     interval: 1m
     input_series:
       - { series: 'quarry_banned_peers{job="quarry",instance="a"}', values: "0x5 1x20" }
@@ -319,7 +319,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryPeerBanned"}', value: 1 }
 
-  - name: pins fill a cache
+  - name: fires when pins push a cache over its size limit
     interval: 1m
     input_series:
       - { series: 'quarry_cache_stored_bytes{job="quarry",instance="a"}', values: "130x30" }
@@ -330,7 +330,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryCacheOverBudget"}', value: 1 }
 
-  - name: a disk is full
+  - name: fires when the cache disk is full
     interval: 1m
     input_series:
       - { series: 'quarry_cache_free_bytes{job="quarry",instance="a"}', values: "2000000000x10" }
@@ -341,7 +341,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryDiskFull"}', value: 1 }
 
-  - name: a disk takes no byte
+  - name: fires when cache writes fail
     interval: 1m
     input_series:
       - { series: 'quarry_cache_write_failures_total{job="quarry",instance="a"}', values: "0+1x10" }
@@ -351,7 +351,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryCacheCannotWrite"}', value: 1 }
 
-  - name: a clock is eight seconds fast
+  - name: fires when a clock is eight seconds fast
     interval: 1m
     input_series:
       - { series: 'quarry_time_seconds{job="quarry",instance="a"}', values: "8+60x20" }
@@ -361,7 +361,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryClockSkew"}', value: 1 }
 
-  - name: a host has no CPU to spare
+  - name: fires when the event loop lags on an overloaded host
     interval: 1m
     input_series:
       - { series: 'quarry_event_loop_lag_seconds{job="quarry",instance="a"}', values: "4x10" }
@@ -371,7 +371,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryEventLoopLag"}', value: 1 }
 
-  - name: file descriptors run out
+  - name: fires when file descriptors are running out
     interval: 1m
     input_series:
       - { series: 'process_open_fds{job="quarry",instance="a"}', values: "900x10" }
@@ -382,7 +382,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryFileDescriptorsLow"}', value: 1 }
 
-  - name: a daemon restarts again and again
+  - name: fires when a daemon restarts repeatedly
     interval: 1m
     input_series:
       - { series: 'process_start_time_seconds{job="quarry",instance="a"}', values: "1 2 3 4 5 6 7x14" }
@@ -392,7 +392,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryRestarts"}', value: 1 }
 
-  - name: an upgrade stopped half-way
+  - name: fires when an incomplete upgrade leaves mixed versions running
     interval: 1m
     input_series:
       - { series: 'quarry_info{job="quarry",instance="a",role="node",version="0.1.0"}', values: "1x500" }
@@ -404,7 +404,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryVersionMismatch"}', value: 1 }
 
-  - name: a guest has had an I/O error, and another one has only seen a restart of quarry-fuse
+  - name: fires for a guest with an I/O error, but not for one that only saw quarry-fuse restart
     interval: 1m
     input_series:
       - { series: 'quarry_lazy_failed_reader{job="quarry",instance="a",reader="instance 1"}', values: "1x5" }
@@ -415,7 +415,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryGuestReadsFailing",reader="instance 1"}', value: 1 }
 
-  - name: copies run in the evening, a host reboots, and in the morning only snapshots that are not ready remain
+  - name: no alert fires during normal replication, a host reboot, or when a mass unshelve leaves only unready snapshots
     interval: 5m
     input_series:
       - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x150 5x100" }
@@ -438,7 +438,7 @@ tests:
         eval_time: 20h
         exp_samples: []
 
-  - name: the hosts are full, and two seeders report it
+  - name: fires once when two seeders report that the hosts are out of cache capacity
     interval: 5m
     input_series:
       - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x30" }
@@ -464,7 +464,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarrySnapshotsNotReady"}', value: 1 }
 
-  - name: copies do not end, also across a restart of the seeder
+  - name: fires when replication does not finish, even across a seeder restart
     interval: 5m
     input_series:
       - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x50 stale 300x60" }

@@ -1,5 +1,7 @@
-# Alerts for Quarry. List this file in `rule_files` of prometheus.yml. `severity: page` needs a person now, `ticket` within a day.
-# One Prometheus job is one Quarry cluster (scrape.yml), and its name contains "quarry". alerts.test.yml tests each of them: `promtool test rules alerts.test.yml`.
+# Prometheus alerting rules for Quarry. Add this file to `rule_files` in prometheus.yml.
+# `severity: page` requires immediate attention, and `severity: ticket` requires attention within a day.
+# Each Quarry cluster must be one Prometheus job whose name contains "quarry" (see scrape.yml).
+# Every alert is covered by `promtool test rules alerts.test.yml`.
 groups:
   - name: quarry-store
     rules:
@@ -10,13 +12,13 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: More data leaves the store than {{ $labels.job }} may read
-          description: "{{ $value | humanize1024 }}B/s crossed the link of the store for five minutes."
+          summary: Glance store egress in {{ $labels.job }} exceeds the configured limit
+          description: "Egress from the Glance store is {{ $value | humanize1024 }}B/s and has been over the limit for five minutes."
           runbook_url: docs/troubleshooting.md#too-much-leaves-the-store
           runbook: |
-            1. Run `quarry status` on the seeder and on some nodes. All must show the same limit for Glance.
-            2. If quarry_is_tracker is 1 on several hosts, the cluster is split. See QuarryMultipleTrackers.
-            3. To stop it now, run `quarry limits --origin-rate 1MB/s` on the seeder, or on each node if there is no seeder.
+            1. Run `quarry status` on the seeder and on a few nodes, and check that they all report the same Glance read limit.
+            2. If quarry_is_tracker is 1 on several hosts, the cluster is partitioned. See QuarryMultipleTrackers.
+            3. To throttle reads immediately, run `quarry limits --origin-rate 1MB/s` on the seeder, or on each node if there is no seeder.
 
       - alert: QuarryReadAmplificationHigh
         expr: |
@@ -26,14 +28,14 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: Seeders of {{ $labels.job }} send the same data more than once
-          description: "{{ $value | humanize }} copies leave the store. It should be about one."
+          summary: Seeders in {{ $labels.job }} are sending the same data more than once
+          description: "Read amplification on the Glance store is {{ $value | humanize }}x. It should be close to 1x."
           runbook_url: docs/troubleshooting.md#too-much-leaves-the-store
           runbook: |
-            1. `quarry status` on the tracker lists the hosts that it does not use as sources, and why.
-            2. If quarry_received_streams_total{outcome="failed"} grows, nodes cannot reach each other, or they restart. Open TCP 4747 and 4748 between all hosts, and see QuarryNodeDown.
-            3. If quarry_disk_wait_seconds_total grows, the disks of nodes are slow or full.
-            4. If a node sends wrong data, see QuarryCorruptChunks.
+            1. Run `quarry status` on the tracker to see which hosts it has suspended as sources, and why.
+            2. If quarry_received_streams_total{outcome="failed"} is increasing, nodes cannot reach each other or are restarting. Open TCP 4747 and 4748 between all hosts, and see QuarryNodeDown.
+            3. If quarry_disk_wait_seconds_total is increasing, the nodes' disks are slow or full.
+            4. If a node is sending corrupt data, see QuarryCorruptChunks.
 
       - alert: QuarrySeederDown
         expr: |
@@ -42,27 +44,27 @@ groups:
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: No node of {{ $labels.job }} is connected to a seeder
-          description: A node is the tracker, and nodes read from Glance themselves, within the same limit.
+          summary: No node in {{ $labels.job }} is connected to a seeder
+          description: A node has taken over as the tracker, and nodes are reading directly from Glance within the same limit.
           runbook_url: docs/troubleshooting.md#no-seeder-answers
           runbook: |
-            1. Run `systemctl status quarry-seeder` on the host of the seeder, and read its log.
-            2. Run `quarry doctor` there and on one node.
-            3. If the host is lost, install a seeder on another host, with the backup of cluster.key.
+            1. Run `systemctl status quarry-seeder` on the seeder host and check the seeder's log.
+            2. Run `quarry doctor` on the seeder host and on one node.
+            3. If the seeder host is lost, install a seeder on another host using the backup of cluster.key.
 
       - alert: QuarryUploadsFailing
         expr: sum by (job) (increase(quarry_gateway_uploads_total{status=~"5.."}[15m])) > 0
         labels: { severity: page }
         annotations:
-          summary: Snapshots cannot be uploaded to Glance
-          description: "{{ $value | humanize }} uploads failed within 15 minutes in {{ $labels.job }}. Nova does not repeat them. The instances stay where they are."
+          summary: Snapshot uploads to Glance are failing
+          description: "{{ $value | humanize }} uploads failed in {{ $labels.job }} in the last 15 minutes. Nova does not retry them, so the instances remain on their hosts."
           runbook_url: docs/troubleshooting.md#a-shelve-has-failed
           runbook: |
-            1. The log of the node has a line "image uploaded" with `status` and `reason`.
-            2. GATEWAY_GLANCE_UNREACHABLE, 502 or 503: check Glance and its load balancer. 413 or 507: the store of Glance is full.
+            1. Find the "image uploaded" entry in the node's log and check its `status` and `reason` fields.
+            2. For GATEWAY_GLANCE_UNREACHABLE, 502 or 503, check Glance and its load balancer. Status 413 or 507 means that the Glance store is full.
 
-      # The next two alerts compare with the peak of the day, because unshelves delete the ready snapshots each morning.
-      # The short range covers a restart of the seeder.
+      # The next two alerts compare against the 24-hour peak, because a mass unshelve deletes the ready snapshots.
+      # The 15-minute range bridges a seeder restart.
       - alert: QuarrySnapshotsNotReady
         expr: |
           max by (job) (sum by (job, instance) (
@@ -71,12 +73,12 @@ groups:
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: More than 5 % of the recent shelved snapshots in {{ $labels.job }} cannot become ready
-          description: "{{ $value }} unshelves would read from the store."
+          summary: More than 5% of recently shelved snapshots in {{ $labels.job }} cannot become ready
+          description: "{{ $value }} snapshots would be read from the Glance store if they were unshelved now."
           runbook_url: docs/troubleshooting.md#snapshots-are-not-ready
           runbook: |
-            1. Run `quarry shelved` on a seeder. It lists the snapshots, and the remedy for each reason.
-            2. For no-capacity, raise cache.maxBytes on the compute hosts. quarry_shelved_missing_cache_bytes is what they lack in all.
+            1. Run `quarry shelved` on a seeder to list the affected snapshots and the fix for each reason.
+            2. For no-capacity, raise cache.maxBytes on the compute hosts. quarry_shelved_missing_cache_bytes reports the total shortfall.
 
       - alert: QuarrySnapshotsStuckUnready
         expr: |
@@ -86,13 +88,13 @@ groups:
         for: 8h
         labels: { severity: ticket }
         annotations:
-          summary: More than 5 % of the recent shelved snapshots in {{ $labels.job }} have waited for copies or hosts for eight hours
-          description: "{{ $value }} unshelves would read from the store."
+          summary: More than 5% of recently shelved snapshots in {{ $labels.job }} have been waiting for replication or offline hosts for eight hours
+          description: "{{ $value }} snapshots would be read from the Glance store if they were unshelved now."
           runbook_url: docs/troubleshooting.md#snapshots-are-not-ready
           runbook: |
             1. Run `quarry shelved` on a seeder. For hosts-offline, see QuarryHostAbsent.
-            2. For replicating, `quarry pin` shows the progress. `quarry watch` shows whether the seeder is paused, or waits for watch.hours.
-            3. After the installation, the seeder reads the snapshots that no host has. That can take days. To speed it up, raise watch.bytesPerSecond.
+            2. For replicating, check progress with `quarry pin`, and run `quarry watch` to see whether the seeder is paused or waiting for watch.hours.
+            3. After Quarry is first installed, the seeder reads the snapshots that no host holds, which can take days. To speed this up, raise watch.bytesPerSecond.
 
   - name: quarry-nodes
     rules:
@@ -101,50 +103,50 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: Quarry on {{ $labels.instance }} does not answer
-          description: While the node is down, Nova on this host reads its images from Glance ("When Quarry is down" in docs/reference/openstack.md).
+          summary: Quarry on {{ $labels.instance }} is not responding
+          description: While the node is down, Nova on this host reads images directly from Glance (see "When Quarry is down" in docs/reference/openstack.md).
           runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
           runbook: |
-            1. Run `systemctl status quarry-node`. The last line of the log names the problem.
-            2. If `quarry status` on the host shows a running node, only the port for metrics is closed.
+            1. Run `systemctl status quarry-node`. The last log line reports the cause.
+            2. If `quarry status` on the host shows a running node, only the metrics port is unreachable.
 
-      # The range in the next two alerts covers a restart of the seeder, and a node that connects between its crashes.
+      # The 2-minute range in the next two alerts bridges a seeder restart, and the brief reconnects of a crash-looping node.
       - alert: QuarryHostAbsent
         expr: max by (job, host) (max_over_time(quarry_host_absent[2m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.host }} is absent from {{ $labels.job }}"
-          description: Quarry on this host is stopped, has failed, or cannot reach a seeder. The host gets no images from the cluster.
+          description: Quarry on this host is stopped, has failed, or cannot reach a seeder, so the host cannot download images from the cluster.
           runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
           runbook: |
-            1. Run `quarry status` on the host. If many hosts are absent, check the last change of their settings, and see QuarryMultipleTrackers.
+            1. Run `quarry status` on the host. If many hosts are absent, review the most recent change to their configuration and see QuarryMultipleTrackers.
             2. If the host will not return, run `quarry hosts remove HOST` on a seeder.
-            3. If the host was reinstalled, run `quarry hosts approve HOST` on a seeder. That ends its old certificate.
+            3. If the host was reinstalled, run `quarry hosts approve HOST` on a seeder. This revokes its old certificate.
 
       - alert: QuarryHostInPassthrough
         expr: max by (job, host) (max_over_time(quarry_host_passthrough[2m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.host }} only passes Nova's requests on to Glance"
-          description: The node is connected, but Nova on this host reads its images from Glance.
+          summary: "{{ $labels.host }} is in passthrough mode and only forwards Nova's requests to Glance"
+          description: The node is connected, but Nova on this host reads images directly from Glance.
           runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
           runbook: |
-            1. Run `quarry status` on the host. It shows the cause.
-            2. If quarry_host_passthrough has the reason `cache`, repair the disk of node.dataDirectory.
-            3. If the reason is `gateway`, check gateway.glance, and search the log of quarry-node for crashes.
+            1. Run `quarry status` on the host to see the cause.
+            2. If quarry_host_passthrough reports the reason `cache`, fix the disk that holds node.dataDirectory.
+            3. If the reason is `gateway`, check gateway.glance and search the quarry-node log for crashes.
 
       - alert: QuarryNodeWithoutPeers
         expr: quarry_members == 1 and on (job) (count by (job) (quarry_info) > 1)
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} is connected to no other node"
-          description: All images of this host come from Glance.
+          summary: "{{ $labels.instance }} is not connected to any peers"
+          description: This host reads all of its images from Glance.
           runbook_url: docs/troubleshooting.md#hosts-cannot-reach-each-other
           runbook: |
-            1. Run `quarry doctor` on the host. It checks the ports, the key and the addresses of other hosts.
+            1. Run `quarry doctor` on the host to check the ports, the key and the addresses of other hosts.
             2. Open TCP 4747 and 4748 between all hosts, in both directions.
 
       - alert: QuarryMultipleTrackers
@@ -152,12 +154,12 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: Hosts of {{ $labels.job }} use different trackers
-          description: "The cluster is split into {{ $value }} parts. Each part reads its own copy of an image from Glance."
+          summary: Hosts in {{ $labels.job }} are using different trackers
+          description: "The cluster is split into {{ $value }} partitions, each of which reads images from Glance separately."
           runbook_url: docs/troubleshooting.md#hosts-cannot-reach-each-other
           runbook: |
-            1. `quarry status` names the tracker of a host. Which hosts cannot reach the seeders? Run `quarry doctor` there.
-            2. All hosts need the address of a seeder in network.bootstrap. `quarry join` writes it.
+            1. Use `quarry status` to see which tracker each host uses, then run `quarry doctor` on the hosts that cannot reach the seeders.
+            2. Check that every host has a seeder's address in network.bootstrap, which `quarry join` sets.
 
       - alert: QuarryFallbackToGlance
         expr: |
@@ -167,11 +169,11 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: Nova of {{ $labels.job }} gets many images from Glance instead of Quarry
-          description: "{{ $value | humanize }} images came from Glance within 15 minutes."
+          summary: Many Nova downloads in {{ $labels.job }} are falling back to Glance
+          description: "{{ $value | humanize }} images were served by Glance instead of Quarry in the last 15 minutes."
           runbook_url: docs/troubleshooting.md#nova-gets-its-images-from-glance
           runbook: |
-            1. The label `reason` of quarry_gateway_read_problems_total{served="passed"} names the cause.
+            1. Check the `reason` label of quarry_gateway_read_problems_total{served="passed"} for the cause.
             2. SWARM_NOT_SIGNED: no seeder has signed the image. `quarry status` on the node shows why.
             3. no-hash: Glance has no os_hash_value for these images.
             4. Other SWARM_... or IMAGE_...: no reachable host has the image. See QuarryNodeWithoutPeers and QuarrySegmentsMissing.
@@ -180,13 +182,13 @@ groups:
         expr: sum by (job, instance) (increase(quarry_fetches_total{via="gateway",result="failed"}[15m])) > 0
         labels: { severity: page }
         annotations:
-          summary: Downloads of Nova broke off on {{ $labels.instance }}
-          description: "{{ $value | humanize }} within 15 minutes. Nova does not repeat a download: the instance is in the state ERROR."
+          summary: Nova downloads were interrupted on {{ $labels.instance }}
+          description: "{{ $value | humanize }} downloads were interrupted in the last 15 minutes. Nova does not retry a download, so the affected instances are in the ERROR state."
           runbook_url: docs/troubleshooting.md#nova-logs-corrupt-image-download
           runbook: |
-            1. The log has a line "image served" with `"served":"interrupted"`, the image, the request id of Nova and the `reason`.
+            1. Find the "image served" entry with `"served":"interrupted"` in the node's log. It includes the image, Nova's request ID and the `reason`.
             2. IMAGE_STALLED: neither Quarry nor Glance sent data. GATEWAY_CONTENT_MISMATCH: the data does not match the hash in Glance.
-            3. Repair the cause, then run `openstack server unshelve` or `rebuild`.
+            3. Fix the cause, then run `openstack server unshelve` or `rebuild`.
 
       - alert: QuarryFetchesFailing
         expr: |
@@ -195,12 +197,12 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: More than 5 % of the downloads in {{ $labels.job }} fail
-          description: "{{ $value | humanize }} failed within 15 minutes."
+          summary: More than 5% of downloads in {{ $labels.job }} are failing
+          description: "{{ $value | humanize }} downloads failed in the last 15 minutes."
           runbook_url: docs/troubleshooting.md#a-download-is-slow-stalls-or-fails
           runbook: |
-            1. The console lists the failed downloads of all hosts.
-            2. Run `quarry explain IMAGE@HOST` for one of them. It shows the error.
+            1. Open the console, which lists failed downloads across all hosts.
+            2. Run `quarry explain IMAGE@HOST` for one of the failed downloads to see its error.
 
       - alert: QuarryGuestReadsFailing
         expr: quarry_lazy_failed_reader > 0
@@ -208,26 +210,26 @@ groups:
         labels: { severity: page }
         annotations:
           summary: A guest on {{ $labels.instance }} has I/O errors on a lazy file
-          description: Reads of {{ $labels.reader }} have failed, or their server does not run.
+          description: Reads by {{ $labels.reader }} have failed, or the FUSE server that serves them is not running.
           runbook_url: docs/troubleshooting.md#a-guest-has-io-errors
           runbook: |
-            1. Run `quarry status` on the host. `journalctl -u quarry-fuse` has the cause.
-            2. Start what is missing: `quarry-fuse`, `quarry-node` or a seeder.
-            3. Hard-reboot the instance, so that it checks its file systems. That ends this alert.
+            1. Run `quarry status` on the host, and check `journalctl -u quarry-fuse` for the cause.
+            2. Start whichever service is down: `quarry-fuse`, `quarry-node` or a seeder.
+            3. Hard-reboot the instance so that it checks its file systems. This also clears the alert.
 
       - alert: QuarryFetchStalled
         expr: quarry_fetch_missing_bytes > 0 and changes(quarry_fetch_missing_bytes[5m]) == 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: A download on {{ $labels.instance }} makes no progress
-          description: "{{ $value | humanize1024 }}B are missing, and no data arrived for five minutes."
+          summary: A download on {{ $labels.instance }} has stalled
+          description: "{{ $value | humanize1024 }}B remain to be downloaded, and no data has arrived for five minutes."
           runbook_url: docs/troubleshooting.md#a-download-is-slow-stalls-or-fails
           runbook: |
             1. If quarry_unavailable_segments is above 0, see QuarrySegmentsMissing.
-            2. If quarry_origin_wait_seconds_total grows, the limit on reads from Glance is used up. `quarry limits` shows it.
-            3. If quarry_disk_wait_seconds_total grows, the disk of this host is too slow.
-            4. The download fails by itself after limits.giveUpMs without progress.
+            2. If quarry_origin_wait_seconds_total is increasing, the Glance read limit is saturated. Run `quarry limits` to see the limit.
+            3. If quarry_disk_wait_seconds_total is increasing, this host's disk is too slow.
+            4. The download fails automatically after limits.giveUpMs without progress.
 
       - alert: QuarrySegmentsMissing
         expr: quarry_unavailable_segments > 0
@@ -235,11 +237,11 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} needs data that no other host has"
-          description: "{{ $value }} segments are missing. Neither other hosts nor Glance send them."
+          description: "{{ $value }} segments are unavailable from both peers and Glance."
           runbook_url: docs/troubleshooting.md#a-download-is-slow-stalls-or-fails
           runbook: |
-            1. Did the only host with this snapshot stop? See QuarryNodeDown. Is the seeder that signed it running?
-            2. Does Glance answer (quarry_received_streams_total{source="origin"})? Does it still have the image?
+            1. Check whether the only host that holds the snapshot is down (see QuarryNodeDown), and whether the seeder that signed the snapshot is running.
+            2. Check that Glance is responding (quarry_received_streams_total{source="origin"}) and that the image still exists there.
 
       - alert: QuarryFetchesSlow
         expr: |
@@ -249,24 +251,24 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: 5 % of the downloads in {{ $labels.job }} take more than ten minutes
-          description: "{{ $value | humanizeDuration }} at the 95th percentile."
+          summary: 5% of downloads in {{ $labels.job }} take more than ten minutes
+          description: "The 95th percentile download time is {{ $value | humanizeDuration }}."
           runbook_url: docs/troubleshooting.md#a-download-is-slow-stalls-or-fails
           runbook: |
-            1. `quarry explain` shows what a download waited for.
-            2. The dashboard shows whether the limit on reads from Glance is reached, and whether nodes wait for their disks.
+            1. Run `quarry explain` to see what a download was waiting for.
+            2. Check the dashboard to see whether the Glance read limit is saturated or nodes are waiting for their disks.
 
       - alert: QuarryBulkPortClosed
         expr: sum by (job, instance) (increase(quarry_bulk_fallbacks_total[15m])) > 10
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} cannot use the port for image data"
-          description: Downloads work, but they are slower and need several times the processor time.
+          summary: "{{ $labels.instance }} cannot reach the data port of other hosts"
+          description: Downloads fall back to the control port, which is slower and uses several times as much CPU time.
           runbook_url: docs/troubleshooting.md#hosts-cannot-reach-each-other
           runbook: |
             1. Open TCP 4748 (network.bulkListen) between all hosts, in both directions.
-            2. `quarry doctor` on this host lists the hosts that it cannot reach.
+            2. Run `quarry doctor` on this host to list the hosts that it cannot reach.
 
   - name: quarry-health
     rules:
@@ -275,13 +277,13 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Data does not move between {{ $labels.instance }} and other hosts: {{ $labels.problem }}"
-          description: The host is in the cluster, but its test blocks fail with every host that it tries.
+          summary: "Data transfers between {{ $labels.instance }} and other hosts are failing: {{ $labels.problem }}"
+          description: The host is a member of the cluster, but its probe transfers fail with every peer that it tries.
           runbook_url: docs/troubleshooting.md#hosts-cannot-reach-each-other
           runbook: |
-            1. `quarry doctor` on the host names the reason.
-            2. receives-nothing, sends-nothing: large packets are lost. Compare the MTU of the hosts and the switches.
-            3. Otherwise open TCP 4747 and 4748 between all hosts, in both directions.
+            1. Run `quarry doctor` on the host to see the reason.
+            2. The problems receives-nothing and sends-nothing mean that large packets are being dropped. Compare the MTU of the hosts and the switches.
+            3. For other problems, open TCP 4747 and 4748 between all hosts, in both directions.
 
       - alert: QuarryWatchStalled
         expr: |
@@ -291,44 +293,44 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: The seeder on {{ $labels.instance }} does not follow Glance
-          description: It cannot list the images, or it keeps many images that Glance no longer lists.
+          summary: The seeder on {{ $labels.instance }} is out of sync with Glance
+          description: The seeder cannot list Glance's images, or it is retaining many images that Glance no longer lists.
           runbook_url: docs/troubleshooting.md#the-seeder-does-not-follow-glance
           runbook: |
-            1. `quarry watch` on the seeder shows the error, or the number of suspended deletions.
-            2. If these images were really deleted, run `quarry watch confirm`.
+            1. Run `quarry watch` on the seeder to see the error or the number of suspended deletions.
+            2. If the images really were deleted from Glance, run `quarry watch confirm`.
 
       - alert: QuarryCorruptChunks
         expr: increase(quarry_bad_pieces_total[1h]) > 0
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} received wrong data from another host"
-          description: Quarry discarded the data and banned the sender. No image is wrong. But a host with a broken disk, broken memory or changed software is in the cluster.
+          summary: "{{ $labels.instance }} received corrupt data from another host"
+          description: Quarry discarded the data and banned the sender, so no image was corrupted. However, a host in the cluster has a faulty disk, faulty memory or modified software.
           runbook_url: docs/troubleshooting.md#a-host-is-banned
           runbook: |
-            1. Run `quarry ban` on this node. It lists banned hosts with the reason.
-            2. On the banned host, run `quarry doctor --verify`, and check the disk and the memory.
-            3. When the host is repaired, run `quarry ban HOST --remove --cluster` on a seeder.
+            1. Run `quarry ban` on this node to list the banned hosts and the reason for each ban.
+            2. On the banned host, run `quarry doctor --verify` and check its disk and memory.
+            3. Once the host is fixed, run `quarry ban HOST --remove --cluster` on a seeder.
 
       - alert: QuarryPeerBanned
         expr: delta(quarry_banned_peers[1h]) > 0
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has banned another host"
-          description: An operator banned it, or it sent wrong data or invalid messages.
+          description: Either an operator banned the host, or the host sent corrupt data or invalid messages.
           runbook_url: docs/troubleshooting.md#a-host-is-banned
           runbook: |
-            1. Run `quarry ban` on this node. It lists banned hosts with time and reason. `quarry audit` shows whether an operator did it.
-            2. For wrong data see QuarryCorruptChunks. For invalid messages compare the versions (quarry_info).
-            3. When the host is repaired, run `quarry ban HOST --remove --cluster` on a seeder.
+            1. Run `quarry ban` on this node to list each ban with its time and reason. `quarry audit` shows whether an operator issued the ban.
+            2. For corrupt data, see QuarryCorruptChunks. For invalid messages, compare the hosts' versions (quarry_info).
+            3. Once the host is fixed, run `quarry ban HOST --remove --cluster` on a seeder.
 
       - alert: QuarryCacheOverBudget
         expr: quarry_cache_stored_bytes > 1.02 * quarry_cache_max_bytes
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: The cache of {{ $labels.instance }} is larger than allowed
-          description: "It has {{ $value | humanize1024 }}B. The rest cannot be evicted: it is pinned or in use."
+          summary: The cache on {{ $labels.instance }} exceeds its size limit
+          description: "The cache holds {{ $value | humanize1024 }}B. The remaining data cannot be evicted because it is pinned or in use."
           runbook_url: docs/troubleshooting.md#the-disk-of-a-cache-is-full-or-fails
           runbook: |
             1. `quarry pin` lists pinned images, and `quarry pin IMAGE --remove` unpins one. `quarry status` lists lazy files.
@@ -341,78 +343,78 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: The disk of Quarry on {{ $labels.instance }} is full
-          description: "{{ $value | humanize1024 }}B are free. Instances on the same file system are in danger."
+          summary: The cache disk on {{ $labels.instance }} is full
+          description: "{{ $value | humanize1024 }}B are free. Instances on the same file system are at risk of running out of space."
           runbook_url: docs/troubleshooting.md#the-disk-of-a-cache-is-full-or-fails
           runbook: |
-            1. `quarry gc --max 20GiB` evicts the least recently used images at once.
+            1. Run `quarry gc --max 20GiB` to evict the least recently used images immediately.
             2. Then lower cache.maxBytes, or enlarge the file system.
 
       - alert: QuarryCacheCannotWrite
         expr: sum by (job, instance) (increase(quarry_cache_write_failures_total[10m])) > 0
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} cannot write received data"
-          description: "{{ $value | humanize }} streams were lost within ten minutes."
+          summary: "{{ $labels.instance }} cannot write received data to its cache"
+          description: "{{ $value | humanize }} incoming streams could not be written in the last ten minutes."
           runbook_url: docs/troubleshooting.md#the-disk-of-a-cache-is-full-or-fails
           runbook: |
-            1. The log has the error of the system, such as ENOSPC, EIO or EROFS. Run `dmesg` and `quarry doctor`.
-            2. If the file system was read-only for some time, restart the daemon.
+            1. Check the log for the system error, such as ENOSPC, EIO or EROFS, then run `dmesg` and `quarry doctor`.
+            2. If the file system was temporarily read-only, restart the daemon.
 
       - alert: QuarryClockSkew
         expr: abs(quarry_time_seconds - timestamp(quarry_time_seconds)) > 5
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: The clock of {{ $labels.instance }} is wrong
-          description: It differs from the clock of Prometheus by {{ $value | humanizeDuration }}.
+          summary: The clock on {{ $labels.instance }} is out of sync
+          description: The host's clock differs from the Prometheus server's by {{ $value | humanizeDuration }}.
           runbook_url: docs/troubleshooting.md#the-clock-of-a-host-is-wrong
           runbook: |
-            1. Start chrony or systemd-timesyncd. `chronyc tracking` shows the difference.
-            2. With a wrong clock, a host can keep a public image that was deleted soon after its publication.
-            3. If all hosts have this alert, the clock of Prometheus is wrong.
+            1. Start chrony or systemd-timesyncd. `chronyc tracking` shows the offset.
+            2. Clock skew can cause a host to retain a public image that was deleted shortly after it was published.
+            3. If this alert fires for all hosts, the Prometheus server's clock is wrong.
 
       - alert: QuarryEventLoopLag
         expr: quarry_event_loop_lag_seconds > 2
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: Quarry on {{ $labels.instance }} is blocked
-          description: It did not react for {{ $value | humanizeDuration }}. Other hosts may think that it has stopped.
+          summary: Quarry's event loop on {{ $labels.instance }} is blocked
+          description: The daemon was unresponsive for {{ $value | humanizeDuration }}. Other hosts may treat it as offline.
           runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-is-blocked
           runbook: |
-            1. The host has no free processor time, or it swaps. Run `quarry doctor`.
-            2. If the processors are idle, report a bug and attach the log.
+            1. Run `quarry doctor`, and check whether the host is short of CPU or is swapping.
+            2. If the CPUs are idle, report a bug and attach the log.
 
       - alert: QuarryFileDescriptorsLow
         expr: process_open_fds{job=~".*quarry.*"} > 0.8 * process_max_fds{job=~".*quarry.*"}
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: Quarry on {{ $labels.instance }} has almost no free file descriptors
-          description: "{{ $value }} are open."
+          summary: Quarry on {{ $labels.instance }} is running out of file descriptors
+          description: "{{ $value }} file descriptors are open."
           runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-is-blocked
           runbook: |
-            1. Set `LimitNOFILE=65536` in the service, as deploy/systemd does, and restart it.
+            1. Set `LimitNOFILE=65536` in the systemd unit, as the units in deploy/systemd do, and restart the service.
 
       - alert: QuarryRestarts
         expr: changes(process_start_time_seconds{job=~".*quarry.*"}[1h]) > 3
         labels: { severity: ticket }
         annotations:
-          summary: Quarry on {{ $labels.instance }} restarts again and again
-          description: "{{ $value }} times within an hour."
+          summary: Quarry on {{ $labels.instance }} is restarting repeatedly
+          description: "The daemon restarted {{ $value }} times in the last hour."
           runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-is-blocked
           runbook: |
-            1. Read the last lines of the log before each start.
-            2. `coredumpctl` and `dmesg` show whether memory ran out.
+            1. Check the last log lines before each restart.
+            2. Use `coredumpctl` and `dmesg` to check whether the daemon ran out of memory.
 
       - alert: QuarryVersionMismatch
         expr: count by (job) (count by (job, version) (quarry_info)) > 1
         for: 6h
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.job }} has run different versions for hours"
-          description: "{{ $value }} versions are running. They work together, but an upgrade may have stopped half-way."
+          summary: "{{ $labels.job }} has been running mixed Quarry versions for hours"
+          description: "{{ $value }} versions are running. They are compatible, but an upgrade may have been left incomplete."
           runbook_url: docs/troubleshooting.md#hosts-run-different-versions
           runbook: |
-            1. quarry_info has the version of each host.
+            1. Query quarry_info to see which version each host runs.

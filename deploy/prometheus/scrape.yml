@@ -1,7 +1,8 @@
-# To go below `scrape_configs:` of prometheus.yml. One job for each Quarry cluster: the alerts and the dashboard take what has one job together.
+# Add this job under `scrape_configs:` in prometheus.yml. Use one job per Quarry cluster, because the alerts and the
+# dashboard aggregate by job.
 #
-# Each daemon needs `control.metricsListen` (docs/reference/settings.md). The metrics name hosts but no image, and the port is not protected: bind it to
-# the management network.
+# Set `control.metricsListen` on each daemon (docs/reference/settings.md). The port is unauthenticated and the metrics
+# identify hosts (but not images), so bind it to the management network.
 scrape_configs:
   - job_name: quarry
     scrape_interval: 15s

@@ -1,5 +1,5 @@
-"""Lets nova-compute take images from the Quarry gateway of its host. README.md describes how.
+"""Lets nova-compute download images from the local Quarry gateway. See README.md for setup.
 
-Nova up to Ussuri loads `transfer`, later releases load `seam`. Both call `fetch.fetch_image`. If that fails, Nova
-downloads the image from Glance as usual.
+Ussuri and earlier load `transfer`, and later Nova releases load `seam`. Both call `fetch.fetch_image`, and Nova falls
+back to downloading from Glance if that call fails.
 """

@@ -1,4 +1,4 @@
-"""Settings: defaults, then /etc/nova/quarry.conf, then the environment. Later ones win."""
+"""Loads the plugin's settings. The environment overrides /etc/nova/quarry.conf, which overrides the defaults."""
 import collections
 import configparser
 import os
@@ -7,15 +7,15 @@ from quarry_nova.errors import QuarryError
 
 FILE = '/etc/nova/quarry.conf'
 SECTION = 'quarry'
-# In `schemes`: all images.
+# The pseudo-scheme in `schemes` that matches all images.
 ANY = 'quarry'
 
 DEFAULTS = {
-    # `gateway.listen` of the daemon
+    # The node's `gateway.listen` address.
     'gateway': '127.0.0.1:9292',
-    # Timeout in seconds without data. The gateway sends nothing while it prepares a disk, for up to eight minutes.
+    # Idle timeout in seconds. The gateway sends no data while it prepares a disk, which can take up to eight minutes.
     'timeout': '600',
-    # Schemes of image locations. `quarry`: all images, also if Glance shows no location (Victoria and later).
+    # Image location schemes to handle. `quarry` matches all images, even with hidden locations (Victoria and later).
     'schemes': 'quarry, file, filesystem',
 }
 
@@ -33,13 +33,13 @@ def load(environment=os.environ):
         raise QuarryError('cannot read %s: %s' % (path, error))
     unknown = set(parser[SECTION]) - set(DEFAULTS)
     if unknown:
-        raise QuarryError('%s: there is no setting %s in [%s]' % (path, ', '.join(sorted(unknown)), SECTION))
+        raise QuarryError('%s: unknown setting %s in [%s]' % (path, ', '.join(sorted(unknown)), SECTION))
     values = {name: environment.get('QUARRY_NOVA_' + name.upper(), parser[SECTION][name]) for name in DEFAULTS}
     try:
         timeout = float(values['timeout'])
     except ValueError:
         timeout = 0
     if not 0 < timeout < float('inf'):
-        raise QuarryError('timeout is %r, but must be a number of seconds above 0' % values['timeout'])
+        raise QuarryError('invalid timeout %r: must be a positive number of seconds' % values['timeout'])
     schemes = tuple(word.strip() for word in values['schemes'].split(',') if word.strip())
     return Config(values['gateway'], timeout, schemes)

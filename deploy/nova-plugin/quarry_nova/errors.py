@@ -1,2 +1,2 @@
 class QuarryError(Exception):
-    """Why Quarry could not provide the image. Never contains a token."""
+    """Raised when Quarry cannot provide an image. The message never contains a token."""

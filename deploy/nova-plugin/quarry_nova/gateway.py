@@ -1,4 +1,4 @@
-"""Sends the requests of a Glance download to the gateway of this host."""
+"""Sends Glance API download requests to the local gateway."""
 import contextlib
 import http.client
 import json
@@ -10,15 +10,15 @@ from nova.image import glance
 from quarry_nova.errors import QuarryError
 
 REQUEST_ID = 'X-OpenStack-Request-ID'
-# Timeout in seconds for the record of an image. A daemon that hangs delays Nova for this time.
-RECORD_TIMEOUT = 90
+# Timeout in seconds for image metadata requests. A hung daemon delays Nova by this long.
+METADATA_TIMEOUT = 90
 
 
-def headers_of(context):
-    """The headers that Nova sends to Glance: the token of the user, that of the service, and the id of the request."""
+def request_headers(context):
+    """Returns the headers that Nova sends to Glance: the user token, the service token and the request ID."""
     headers = {REQUEST_ID: getattr(context, 'global_id', None)}
     if hasattr(glance, '_session_and_auth'):
-        # With the token of [service_user], Glance accepts a user token that has expired in the meantime.
+        # The [service_user] token makes Glance accept a user token that has expired during the operation.
         session, auth = glance._session_and_auth(context)
         headers.update(auth.get_headers(session) or {})
     else:
@@ -26,17 +26,17 @@ def headers_of(context):
     return {name: value for name, value in headers.items() if value}
 
 
-def get_record(options, image_id, headers):
-    """Glance's record of the image, as a dict."""
-    with _get(options.gateway, parse.quote(image_id, safe=''), headers, min(options.timeout, RECORD_TIMEOUT)) as body:
+def get_metadata(options, image_id, headers):
+    """Returns the image's Glance metadata as a dict."""
+    with _get(options.gateway, parse.quote(image_id, safe=''), headers, min(options.timeout, METADATA_TIMEOUT)) as body:
         try:
             return dict(json.loads(body.read().decode()))
         except (ValueError, TypeError):
-            raise QuarryError('the program that listens at %s is not a gateway' % options.gateway)
+            raise QuarryError('the server at %s is not a Quarry gateway' % options.gateway)
 
 
 def open_data(options, image_id, headers):
-    """A context manager for the data of the image, as a file object."""
+    """Returns a context manager that yields the image data as a file object."""
     return _get(options.gateway, parse.quote(image_id, safe='') + '/file', headers, options.timeout)
 
 
@@ -44,12 +44,12 @@ def open_data(options, image_id, headers):
 def _get(address, resource, headers, timeout):
     """Raises QuarryError if the status is not 200, and OSError or HTTPException if the connection fails."""
     for name, value in headers.items():
-        # The error of http.client would contain the token.
+        # Validate here, because http.client would include the token in its error message.
         if not re.fullmatch(r'[\x21-\x7e]+', value):
-            raise QuarryError('%s has an invalid character' % name)
+            raise QuarryError('header %s contains an invalid character' % name)
     with contextlib.closing(http.client.HTTPConnection(address, timeout=timeout)) as connection:
         connection.request('GET', '/v2/images/' + resource, headers=headers)
         with connection.getresponse() as response:
             if response.status != http.client.OK:
-                raise QuarryError('the gateway at %s answered HTTP %d for %s' % (address, response.status, resource))
+                raise QuarryError('the gateway at %s returned HTTP %d for %s' % (address, response.status, resource))
             yield response

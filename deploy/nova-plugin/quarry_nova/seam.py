@@ -1,10 +1,10 @@
-"""Adds a download handler to GlanceImageServiceV2 of Nova Victoria and later.
+"""Adds a download handler to GlanceImageServiceV2 in Nova Victoria and later.
 
-These releases have handlers for the schemes of image locations, but no setting for them. So this module changes the
-class when it is imported. nova-compute imports it through an entry point for monitors, and logs that it is no monitor.
+These releases select a download handler by image location scheme but offer no way to register one, so this module
+patches the class on import. nova-compute imports it through a monitor entry point, then logs that it is not a monitor.
 
-Nova does not pass the id of the image to a handler, and calls none if Glance shows no location. So `download` remembers
-the id, and `show` adds a location.
+Nova does not pass the image ID to a handler, and calls no handler if Glance hides the image's locations. The patched
+`download` therefore records the ID, and the patched `show` adds a placeholder location.
 """
 import functools
 import importlib
@@ -17,32 +17,32 @@ from quarry_nova.errors import QuarryError
 
 LOG = logging.getLogger(__name__)
 
-# Also separate for each green thread.
+# State of the current download. Under eventlet, each green thread has its own.
 _current = threading.local()
 
 
 def handle(context, url_parts, dst_path, metadata=None):
     image_id = getattr(_current, 'image_id', None)
     if image_id is None:
-        raise QuarryError('the id of the image is unknown')
-    if _current.is_tried:
+        raise QuarryError('cannot download from Quarry: the image ID is unknown')
+    if _current.attempted:
         raise QuarryError('Quarry has already failed for another location of image %s' % image_id)
-    _current.is_tried = True
-    # Nova converts such a file to raw. It keeps other files, such as kernels, as they are.
+    _current.attempted = True
+    # Nova converts `.part` files to raw. It uses other files, such as kernels, unmodified.
     if fetch.fetch_image(context, image_id, dst_path, accepts_raw=dst_path.endswith('.part')):
         _current.raw_image = image_id
 
 
 def install(service, schemes):
-    """Adds the handler to each object of the class. If the class is not as expected, Nova works without the handler."""
+    """Patches the `service` class to register the handler. If its internals differ, Nova runs without the handler."""
     if getattr(service, '_quarry', False):
         return
     service._quarry = True
-    begin, show, download = service.__init__, service.show, service.download
+    init, show, download = service.__init__, service.show, service.download
 
-    @functools.wraps(begin)
+    @functools.wraps(init)
     def __init__(self, *args, **kwargs):
-        begin(self, *args, **kwargs)
+        init(self, *args, **kwargs)
         handlers = getattr(self, '_download_handlers', None)
         if isinstance(handlers, dict):
             for scheme in schemes:
@@ -52,16 +52,16 @@ def install(service, schemes):
     def show_with_location(self, context, image_id, *args, **kwargs):
         image = show(self, context, image_id, *args, **kwargs)
         if config.ANY in schemes and getattr(_current, 'image_id', None) == image_id and 'locations' in image:
-            here = {'url': '%s:///%s' % (config.ANY, image_id), 'metadata': {}}
-            image['locations'] = [here] + list(image['locations'] or [])
+            placeholder = {'url': '%s:///%s' % (config.ANY, image_id), 'metadata': {}}
+            image['locations'] = [placeholder] + list(image['locations'] or [])
         if getattr(_current, 'raw_image', None) == image_id and _current.image_id is None:
-            # After the download, Nova compares its file with this format.
+            # After the download, Nova checks the file against this format.
             image['disk_format'], _current.raw_image = 'raw', None
         return image
 
     @functools.wraps(download)
     def download_with_id(self, context, image_id, *args, **kwargs):
-        _current.image_id, _current.is_tried, _current.raw_image = image_id, False, None
+        _current.image_id, _current.attempted, _current.raw_image = image_id, False, None
         try:
             return download(self, context, image_id, *args, **kwargs)
         finally:
@@ -83,6 +83,6 @@ try:
     _service = _find_service()
     if _service is not None:
         install(_service, config.load().schemes)
-        LOG.info('Nova takes images from Quarry')
+        LOG.info('Quarry plugin loaded; Nova will download images through Quarry')
 except Exception:
-    LOG.exception('Nova downloads images without Quarry')
+    LOG.exception('Failed to load the Quarry plugin; Nova will download images without it')

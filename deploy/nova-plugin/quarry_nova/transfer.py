@@ -1,7 +1,7 @@
-"""The interface `nova.image.download.modules` of Nova from Havana to Ussuri.
+"""Implements the `nova.image.download.modules` interface of Nova Havana through Ussuri.
 
-Nova calls the handler for image locations whose scheme is in `[glance] allowed_direct_url_schemes`. Nova passes only
-the location, so the id of the image is taken from it.
+Nova calls the handler for image locations whose scheme is in `[glance] allowed_direct_url_schemes`. It passes only the
+location, so the handler extracts the image ID from the URL.
 """
 import re
 
@@ -14,10 +14,10 @@ ID = re.compile(r'^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$')
 
 class QuarryTransfer(object):
     def download(self, context, url_parts, dst_path, metadata, **kwargs):
-        # The stores of Glance put the id at the end of the path.
+        # Glance stores put the image ID at the end of the path.
         ids = [part for part in (url_parts.path or '').split('/') if ID.match(part)]
         if not ids:
-            raise QuarryError('the location of the image (%s:) does not contain its id' % url_parts.scheme)
+            raise QuarryError('the image location (%s:) does not contain an image ID' % url_parts.scheme)
         fetch.fetch_image(context, ids[-1], dst_path)
 
 
@@ -25,7 +25,7 @@ def get_download_handler(**kwargs):
     return QuarryTransfer()
 
 
-# The name in Havana.
+# Havana looks up this misspelled name.
 get_download_hander = get_download_handler
 
 

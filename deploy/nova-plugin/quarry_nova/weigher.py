@@ -1,7 +1,7 @@
-"""A weigher for nova-scheduler: an unshelve prefers the host that shelved the instance.
+"""A nova-scheduler weigher that prefers to unshelve an instance on the host that shelved it.
 
-That host keeps the changed blocks and the base image, so the unshelve needs no network. The weigher reads only
-Nova's database. It never sees a host that is full or disabled, because Placement and the filters come first.
+That host caches the changed blocks and the base image, so the unshelve needs no network transfer. The weigher reads
+only Nova's database. It never sees full or disabled hosts, because Placement and the filters exclude them first.
 """
 from nova import context as nova_context
 from nova import objects
@@ -15,7 +15,7 @@ LOG = logging.getLogger(__name__)
 MULTIPLIER = 'shelved_host_weight_multiplier'
 
 cfg.CONF.register_opt(
-    # The default is above the sum of Nova's usual weighers, which have 1 each, and below that of failed builds.
+    # The default outweighs Nova's standard weighers combined (1 each), but not the build failure weigher.
     cfg.FloatOpt(MULTIPLIER, default=10.0, help='Weight of the host that shelved an instance.'),
     group='filter_scheduler',
 )
@@ -26,11 +26,11 @@ class ShelvedHostWeigher(weights.BaseHostWeigher):
     maxval = 1
 
     def weight_multiplier(self, host_state):
-        """The metadata of an aggregate overrides the setting, as with Nova's own weighers."""
+        """Aggregate metadata overrides the configured multiplier, as it does for Nova's own weighers."""
         return utils.get_weight_multiplier(host_state, MULTIPLIER, cfg.CONF.filter_scheduler[MULTIPLIER])
 
     def weigh_objects(self, weighed_hosts, request_spec):
-        """Asks the database once for all hosts. After an error, all hosts have the same weight."""
+        """Queries the database once for all hosts. If the query fails, all hosts receive the same weight."""
         try:
             shelved_host = find_shelved_host(request_spec)
         except Exception:
@@ -43,9 +43,9 @@ class ShelvedHostWeigher(weights.BaseHostWeigher):
 
 
 def find_shelved_host(request_spec):
-    """Returns the name of the host that made the snapshot. None unless the instance is shelved and has no host."""
+    """Returns the name of the host that shelved the instance, or None unless the instance is shelved and offloaded."""
     destination = request_spec.requested_destination if 'requested_destination' in request_spec else None
-    # The conductor names the cell of an instance that exists. So a new instance costs no query.
+    # The conductor specifies a cell only for existing instances, so scheduling a new instance needs no query.
     if destination is None or 'cell' not in destination or destination.cell is None:
         return None
     with nova_context.target_cell(nova_context.get_admin_context(), destination.cell) as context:

@@ -1,4 +1,4 @@
-"""The real plug-in, and a scripted gateway that may lie, stall or die."""
+"""Tests the real plugin against a scripted gateway that sends corrupt data, stalls or disconnects."""
 import hashlib
 import http.server
 import json
@@ -25,28 +25,28 @@ CHUNKED = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n'
 LAST_CHUNK = b'0\r\n\r\n'
 
 
-def answer_with(body):
+def ok_response(body):
     return b'HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n' % len(body) + body
 
 
-def record_of(data, **changes):
-    record = {'size': len(data), 'os_hash_algo': 'sha512', 'os_hash_value': hashlib.sha512(data).hexdigest()}
-    return answer_with(json.dumps(dict(record, **changes)).encode())
+def metadata_response(data, **changes):
+    metadata = {'size': len(data), 'os_hash_algo': 'sha512', 'os_hash_value': hashlib.sha512(data).hexdigest()}
+    return ok_response(json.dumps(dict(metadata, **changes)).encode())
 
 
-# The gateway sends this record if it has planned a prepared file.
-WITHOUT_HASH = answer_with(json.dumps({'size': len(DATA)}).encode())
+# The gateway sends this metadata if it has planned a prepared file.
+WITHOUT_HASH = ok_response(json.dumps({'size': len(DATA)}).encode())
 
 
-def context_of(token=TOKEN):
+def make_context(token=TOKEN):
     return nova_context.RequestContext(user_id='u', project_id='p', auth_token=token)
 
 
 class ScriptedHandler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.requests.append(self.headers)
-        answer = self.server.answers.pop(0)
-        for step in answer if isinstance(answer, list) else [answer]:
+        response = self.server.responses.pop(0)
+        for step in response if isinstance(response, list) else [response]:
             if callable(step):
                 step(self)
             else:
@@ -64,7 +64,7 @@ class BadGatewayTest(unittest.TestCase):
         self.directory = directory.name
         self.path = os.path.join(self.directory, 'image.part')
         self.server = http.server.HTTPServer(('127.0.0.1', 0), ScriptedHandler)
-        self.server.handle_error = lambda *args: None  # the plug-in closes connections early
+        self.server.handle_error = lambda *args: None  # the plugin closes connections early
         threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
         self.addCleanup(self.server.server_close)
         self.addCleanup(self.server.shutdown)
@@ -75,15 +75,15 @@ class BadGatewayTest(unittest.TestCase):
         patch.start()
         self.addCleanup(patch.stop)
 
-    def fetch(self, *answers, token=TOKEN, accepts_raw=True):
-        """Each answer is bytes, or a list of bytes to send and functions to call."""
-        self.server.answers = list(answers)
+    def fetch(self, *responses, token=TOKEN, accepts_raw=True):
+        """Each response is bytes, or a list of bytes to send and functions to call."""
+        self.server.responses = list(responses)
         self.server.requests = []
-        return fetch.fetch_image(context_of(token), IMAGE, self.path, accepts_raw)
+        return fetch.fetch_image(make_context(token), IMAGE, self.path, accepts_raw)
 
-    def assertRefused(self, words, *answers, token=TOKEN, accepts_raw=True):
-        with self.assertRaisesRegex(QuarryError, words) as raised:
-            self.fetch(*answers, token=token, accepts_raw=accepts_raw)
+    def assertFetchFails(self, pattern, *responses, token=TOKEN, accepts_raw=True):
+        with self.assertRaisesRegex(QuarryError, pattern) as raised:
+            self.fetch(*responses, token=token, accepts_raw=accepts_raw)
         self.assertEqual([], os.listdir(self.directory))
         self.assertNotIn(token[:5], str(raised.exception))
 
@@ -92,92 +92,92 @@ class BadGatewayTest(unittest.TestCase):
             self.assertTrue(data == file.read())
 
     def replace_file(self, handler):
-        """As the writer: waits until the client has opened its file."""
+        """Imitates the disk writer: waits until the client has opened its file, then replaces it."""
         while not os.path.exists(self.path):
             os.sched_yield()
         with open(self.path + '.raw', 'wb') as file:
             file.write(b'raw')
         os.rename(self.path + '.raw', self.path)
 
-    def test_the_file_has_the_bytes_of_the_image_wherever_its_zeros_are(self):
+    def test_writes_the_exact_image_regardless_of_where_zero_runs_fall(self):
         lengths = (0, 1, len(fetch.ZEROS) - 1, len(fetch.ZEROS), fetch.READ_BYTES + 1)
         for data in (bytes(before) + middle + bytes(after)
                      for before in lengths for middle in (b'', DATA) for after in lengths):
-            self.assertFalse(self.fetch(record_of(data), answer_with(data)))
+            self.assertFalse(self.fetch(metadata_response(data), ok_response(data)))
             self.assertFile(data)
         self.assertEqual([TOKEN, TOKEN], [headers['X-Auth-Token'] for headers in self.server.requests])
 
-    def test_zeros_take_no_space_and_the_mode_is_that_of_novas_files(self):
+    def test_writes_a_sparse_file_with_the_same_mode_as_nova(self):
         self.addCleanup(os.umask, os.umask(0o022))
         data = DATA + bytes(6 * MIB) + DATA + bytes(2 * MIB)
-        self.fetch(record_of(data), answer_with(data))
+        self.fetch(metadata_response(data), ok_response(data))
         self.assertLess(os.stat(self.path).st_blocks * 512, MIB)
         self.assertEqual(0o644, os.stat(self.path).st_mode & 0o777)
 
-    def test_other_bytes_are_refused_also_if_the_gateway_has_hidden_the_hash(self):
-        for records in ([record_of(DATA)], [WITHOUT_HASH, record_of(DATA)]):
-            self.assertRefused('does not match its hash', *records, answer_with(DATA[:-1] + b'x'))
-            for wrong in (b'', DATA[:-1], DATA + b'\0'):
-                self.assertRefused('sent %d bytes' % len(wrong), *records, answer_with(wrong))
-            self.assertRefused('sent %d bytes' % (len(DATA) - 20), *records, answer_with(DATA)[:-20])
-            self.assertFalse(self.fetch(*records, answer_with(DATA)))
+    def test_rejects_corrupt_data_even_if_the_gateway_first_omits_the_hash(self):
+        for metadata in ([metadata_response(DATA)], [WITHOUT_HASH, metadata_response(DATA)]):
+            self.assertFetchFails('does not match its hash', *metadata, ok_response(DATA[:-1] + b'x'))
+            for body in (b'', DATA[:-1], DATA + b'\0'):
+                self.assertFetchFails('sent %d bytes' % len(body), *metadata, ok_response(body))
+            self.assertFetchFails('sent %d bytes' % (len(DATA) - 20), *metadata, ok_response(DATA)[:-20])
+            self.assertFalse(self.fetch(*metadata, ok_response(DATA)))
             self.assertFile(DATA)
 
-    def test_endless_data_does_not_fill_the_disk(self):
-        self.assertRefused('sent %d bytes' % fetch.READ_BYTES, record_of(DATA), answer_with(DATA * 1000))
+    def test_stops_reading_when_the_response_exceeds_the_image_size(self):
+        self.assertFetchFails('sent %d bytes' % fetch.READ_BYTES, metadata_response(DATA), ok_response(DATA * 1000))
 
-    def test_a_prepared_file_is_taken_only_if_it_was_planned_and_placed_and_the_answer_has_ended(self):
-        planned = (WITHOUT_HASH, record_of(DATA))
+    def test_accepts_a_prepared_file_only_if_planned_and_in_place_after_a_complete_response(self):
+        planned = (WITHOUT_HASH, metadata_response(DATA))
         self.assertTrue(self.fetch(*planned, [CHUNKED, self.replace_file, LAST_CHUNK]))
         self.assertFile(b'raw')
-        self.assertRefused('sent 0 bytes', record_of(DATA), [CHUNKED, self.replace_file, LAST_CHUNK])
-        self.assertRefused('sent 0 bytes', *planned, [CHUNKED, LAST_CHUNK])
-        self.assertRefused('IncompleteRead', *planned, [CHUNKED, self.replace_file])
+        self.assertFetchFails('sent 0 bytes', metadata_response(DATA), [CHUNKED, self.replace_file, LAST_CHUNK])
+        self.assertFetchFails('sent 0 bytes', *planned, [CHUNKED, LAST_CHUNK])
+        self.assertFetchFails('IncompleteRead', *planned, [CHUNKED, self.replace_file])
 
-    def test_a_caller_that_needs_the_image_itself_lets_the_gateway_plan_nothing(self):
-        self.fetch(record_of(DATA), answer_with(DATA), accepts_raw=False)
+    def test_omits_the_request_id_from_the_metadata_request_if_the_caller_does_not_accept_raw(self):
+        self.fetch(metadata_response(DATA), ok_response(DATA), accepts_raw=False)
         self.assertEqual([False, True], ['X-OpenStack-Request-ID' in headers for headers in self.server.requests])
-        self.assertRefused('no hash', WITHOUT_HASH, accepts_raw=False)
+        self.assertFetchFails('no hash', WITHOUT_HASH, accepts_raw=False)
 
-    def test_an_image_that_cannot_be_checked_is_not_downloaded(self):
-        self.assertRefused('no hash', record_of(DATA, os_hash_value=None))
-        self.assertRefused('no size', record_of(DATA, size=None))
-        self.assertRefused('sha513', record_of(DATA, os_hash_algo='sha513'))
+    def test_rejects_an_image_without_a_size_or_a_supported_hash(self):
+        self.assertFetchFails('no hash', metadata_response(DATA, os_hash_value=None))
+        self.assertFetchFails('no size', metadata_response(DATA, size=None))
+        self.assertFetchFails('sha513', metadata_response(DATA, os_hash_algo='sha513'))
 
-    def test_a_full_disk_leaves_no_file(self):
+    def test_removes_the_partial_file_when_the_disk_is_full(self):
         limits = resource.getrlimit(resource.RLIMIT_FSIZE)
         self.addCleanup(resource.setrlimit, resource.RLIMIT_FSIZE, limits)
         resource.setrlimit(resource.RLIMIT_FSIZE, (len(DATA) // 2, limits[1]))
-        self.assertRefused('too large', record_of(DATA), answer_with(DATA))
+        self.assertFetchFails('too large', metadata_response(DATA), ok_response(DATA))
 
-    def test_silence_ends_after_the_timeout(self):
+    def test_times_out_when_the_gateway_stalls(self):
         self.configure(TIMEOUT='0.5')
-        self.assertRefused('timed out', [stall])
-        self.assertRefused('timed out', record_of(DATA), [answer_with(DATA)[:-20], stall])
+        self.assertFetchFails('timed out', [stall])
+        self.assertFetchFails('timed out', metadata_response(DATA), [ok_response(DATA)[:-20], stall])
 
-    def test_a_refusal_is_raised_with_its_status(self):
-        self.assertRefused('HTTP 403', record_of(DATA), b'HTTP/1.1 403 Forbidden\r\n\r\n')
+    def test_reports_the_http_status_of_a_rejected_request(self):
+        self.assertFetchFails('HTTP 403', metadata_response(DATA), b'HTTP/1.1 403 Forbidden\r\n\r\n')
 
-    def test_another_program_or_none_is_no_gateway(self):
-        for answer in (b'SSH-2.0\r\n', answer_with(b'hello'), answer_with(b'[1]')):
-            self.assertRefused('gateway', answer)
+    def test_fails_if_no_gateway_is_listening_at_the_address(self):
+        for response in (b'SSH-2.0\r\n', ok_response(b'hello'), ok_response(b'[1]')):
+            self.assertFetchFails('gateway', response)
         self.configure(GATEWAY='127.0.0.1:1')
-        self.assertRefused('refused')
+        self.assertFetchFails('refused')
 
-    def test_a_token_that_cannot_be_sent_is_not_in_the_message(self):
-        self.assertRefused('X-Auth-Token', token='gAAAA\n')
+    def test_keeps_a_malformed_token_out_of_the_error_message(self):
+        self.assertFetchFails('X-Auth-Token', token='gAAAA\n')
 
-    def test_only_a_plain_file_is_replaced(self):
+    def test_refuses_to_replace_anything_but_a_regular_file(self):
         os.mkfifo(self.path)
-        with self.assertRaisesRegex(QuarryError, 'not a plain file'):
+        with self.assertRaisesRegex(QuarryError, 'not a regular file'):
             self.fetch()
         self.assertTrue(os.path.exists(self.path))
 
-    def test_a_location_without_an_id_is_not_requested(self):
-        with self.assertRaisesRegex(QuarryError, 'does not contain its id'):
-            transfer.get_download_handler().download(context_of(), parse.urlparse('file:///images/x'), self.path, {})
+    def test_rejects_a_location_without_an_image_id(self):
+        with self.assertRaisesRegex(QuarryError, 'does not contain an image ID'):
+            transfer.get_download_handler().download(make_context(), parse.urlparse('file:///images/x'), self.path, {})
 
-    def test_settings_are_refused_with_their_name(self):
+    def test_reports_invalid_settings_by_name_and_lets_the_environment_override_the_file(self):
         with self.assertRaisesRegex(QuarryError, 'timeout'):
             config.load({'QUARRY_NOVA_CONF': os.devnull, 'QUARRY_NOVA_TIMEOUT': '0'})
         path = os.path.join(self.directory, 'conf')

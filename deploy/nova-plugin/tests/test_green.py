@@ -1,4 +1,4 @@
-"""As nova-compute ran until 2025: on green threads, of which one that does not let go stops all."""
+"""Tests the plugin on green threads, as nova-compute ran until 2025. A thread that never yields blocks all others."""
 import eventlet
 
 eventlet.monkey_patch()
@@ -13,7 +13,7 @@ from tests import test_with_nova as common
 
 
 class GreenTest(unittest.TestCase):
-    def test_several_downloads_at_once_do_not_mix_and_let_others_go_on(self):
+    def test_concurrent_downloads_stay_isolated_and_yield_to_other_green_threads(self):
         ticks = []
 
         def tick():
@@ -28,13 +28,13 @@ class GreenTest(unittest.TestCase):
         self.addCleanup(ticker.kill)
 
         def download(item):
-            turn, (image, source) = item
-            path = os.path.join(directory.name, str(turn))
-            glance.API().download(common.context_of(), image, dest_path=path)
-            return common.bytes_of(source) == common.bytes_of(path)
+            index, (image, source) = item
+            path = os.path.join(directory.name, str(index))
+            glance.API().download(common.make_context(), image, dest_path=path)
+            return common.read_bytes(source) == common.read_bytes(path)
 
         with self.assertLogs('quarry_nova', 'INFO') as logs:
-            right = list(eventlet.GreenPool(4).imap(download, enumerate(list(common.IMAGES.items()) * 2)))
-        self.assertEqual([True] * 2 * len(common.IMAGES), right)
-        self.assertEqual(len(right), sum('Quarry put image' in line for line in logs.output))
+            matches = list(eventlet.GreenPool(4).imap(download, enumerate(list(common.IMAGES.items()) * 2)))
+        self.assertEqual([True] * 2 * len(common.IMAGES), matches)
+        self.assertEqual(len(matches), sum('Quarry wrote image' in line for line in logs.output))
         self.assertGreater(len(ticks), 20)

@@ -1,7 +1,10 @@
-"""Nova's own image code, a real Glance and a real daemon.
+"""Tests the plugin with Nova's own image code, a real Glance and a real daemon.
 
-QUARRY_TEST_GLANCE is Glance's URL, QUARRY_TEST_IMAGES `id=path of its data` by commas, QUARRY_TEST_DIR a directory
-for downloads, QUARRY_NOVA_GATEWAY the address of the gateway.
+Environment variables:
+    QUARRY_TEST_GLANCE   Glance's URL
+    QUARRY_TEST_IMAGES   comma-separated `image ID=path to the image data` pairs
+    QUARRY_TEST_DIR      a directory for downloads
+    QUARRY_NOVA_GATEWAY  the gateway's address
 """
 import contextlib
 import io
@@ -31,14 +34,14 @@ CONF = nova.conf.CONF
 CONF.set_override('endpoint_override', os.environ['QUARRY_TEST_GLANCE'], 'glance')
 objects.register_all()
 IMAGES = dict(pair.split('=', 1) for pair in os.environ['QUARRY_TEST_IMAGES'].split(','))
-PUT = 'Quarry put image %s at %s in'
+SUCCESS_LOG = 'Quarry wrote image %s to %s in'
 
 
-def context_of():
+def make_context():
     return nova_context.RequestContext(user_id='u', project_id='p', auth_token='a-token', roles=['member'])
 
 
-def bytes_of(path):
+def read_bytes(path):
     with open(path, 'rb') as file:
         return file.read()
 
@@ -49,76 +52,76 @@ class WithNovaTest(unittest.TestCase):
         self.addCleanup(directory.cleanup)
         self.path = os.path.join(directory.name, 'image.part')
         self.image, self.source = next(iter(IMAGES.items()))
-        # as nova-compute begins: ResourceTracker.__init__
+        # Load the plugin the way nova-compute does at startup, in ResourceTracker.__init__.
         monitors.MonitorHandler(None)
 
-    def assertPut(self, lines):
-        self.assertRegex(lines[-1], PUT % (self.image, self.path))
-        self.assertEqual(bytes_of(self.source), bytes_of(self.path))
+    def assertDownloadedByPlugin(self, lines):
+        self.assertRegex(lines[-1], SUCCESS_LOG % (self.image, self.path))
+        self.assertEqual(read_bytes(self.source), read_bytes(self.path))
 
-    def assertDownloads(self):
-        """From Glance, as if the plug-in were not there."""
+    def assertFallsBackToGlance(self):
+        """Asserts that Nova downloads the image from Glance, as it would without the plugin."""
         with self.assertNoLogs('quarry_nova', 'INFO'):
-            glance.API().download(context_of(), self.image, dest_path=self.path)
-        self.assertEqual(bytes_of(self.source), bytes_of(self.path))
+            glance.API().download(make_context(), self.image, dest_path=self.path)
+        self.assertEqual(read_bytes(self.source), read_bytes(self.path))
 
     def test_nova_compute_loads_it_and_downloads_with_it(self):
         with self.assertLogs('quarry_nova', 'INFO') as logs:
-            glance.API().download(context_of(), self.image, dest_path=self.path)
-        self.assertPut(logs.output)
+            glance.API().download(make_context(), self.image, dest_path=self.path)
+        self.assertDownloadedByPlugin(logs.output)
 
-    def test_a_download_into_a_file_object_is_novas_own(self):
+    def test_leaves_downloads_into_a_file_object_to_nova(self):
         with open(self.path, 'wb') as file:
-            glance.GlanceImageServiceV2().download(context_of(), self.image, data=file)
-        self.assertEqual(bytes_of(self.source), bytes_of(self.path))
+            glance.GlanceImageServiceV2().download(make_context(), self.image, data=file)
+        self.assertEqual(read_bytes(self.source), read_bytes(self.path))
 
     @mock.patch.dict(os.environ, QUARRY_NOVA_GATEWAY='127.0.0.1:1')
-    def test_without_a_daemon_nova_downloads_without_delay(self):
+    def test_falls_back_to_glance_promptly_when_the_daemon_is_down(self):
         started = time.time()
-        self.assertDownloads()
+        self.assertFallsBackToGlance()
         self.assertLess(time.time() - started, 5)
 
-    def test_after_a_wrong_byte_nova_downloads(self):
+    def test_falls_back_to_glance_when_the_data_is_corrupt(self):
         @contextlib.contextmanager
-        def open_wrong_data(*args):
-            data = bytearray(bytes_of(self.source))
+        def open_corrupt_data(*args):
+            data = bytearray(read_bytes(self.source))
             data[-1] ^= 1
             yield io.BytesIO(data)
 
-        with mock.patch.object(gateway, 'open_data', open_wrong_data):
+        with mock.patch.object(gateway, 'open_data', open_corrupt_data):
             with self.assertRaisesRegex(QuarryError, 'does not match its hash'):
-                fetch.fetch_image(context_of(), self.image, self.path)
+                fetch.fetch_image(make_context(), self.image, self.path)
             self.assertFalse(os.path.exists(self.path))
-            self.assertDownloads()
+            self.assertFallsBackToGlance()
 
-    def test_an_image_that_is_not_there_is_not_found_as_ever(self):
+    def test_a_missing_image_still_raises_image_not_found(self):
         with self.assertRaises(exception.ImageNotFound):
-            glance.API().download(context_of(), '00000000-0000-4000-8000-000000000000', dest_path=self.path)
+            glance.API().download(make_context(), '00000000-0000-4000-8000-000000000000', dest_path=self.path)
         self.assertFalse(os.path.exists(self.path))
 
-    def test_the_gateway_refuses_what_glance_refuses(self):
+    def test_the_gateway_returns_404_for_an_image_unknown_to_glance(self):
         with self.assertRaisesRegex(QuarryError, 'HTTP 404'):
-            fetch.fetch_image(context_of(), '00000000-0000-4000-8000-000000000000', self.path)
+            fetch.fetch_image(make_context(), '00000000-0000-4000-8000-000000000000', self.path)
 
-    def test_both_tokens_go_along_where_nova_sends_both(self):
-        self.assertEqual({'X-Auth-Token', 'X-OpenStack-Request-ID'}, set(gateway.headers_of(context_of())))
+    def test_sends_the_service_token_when_nova_is_configured_to(self):
+        self.assertEqual({'X-Auth-Token', 'X-OpenStack-Request-ID'}, set(gateway.request_headers(make_context())))
         CONF.set_override('send_service_user_token', True, 'service_user')
         self.addCleanup(CONF.clear_override, 'send_service_user_token', 'service_user')
         self.addCleanup(service_auth.reset_globals)
         service_auth._SERVICE_AUTH = token_endpoint.Token('http://127.0.0.1/', 'service-token')
-        context = context_of()
+        context = make_context()
         self.assertEqual({'X-Auth-Token': 'a-token', 'X-Service-Token': 'service-token',
-                          'X-OpenStack-Request-ID': context.global_id}, gateway.headers_of(context))
+                          'X-OpenStack-Request-ID': context.global_id}, gateway.request_headers(context))
 
-    def test_nova_up_to_ussuri_loads_it_by_its_entry_point(self):
-        # what nova.image.download.load_transfer_modules and GlanceImageServiceV2 did
+    def test_ussuri_and_earlier_load_the_plugin_through_its_entry_point(self):
+        # Reproduces what nova.image.download.load_transfer_modules and GlanceImageServiceV2 did in those releases.
         namespace = 'nova.image.download.modules'
         self.assertIn('quarry', extension.ExtensionManager(namespace).names())
         module = driver.DriverManager(namespace=namespace, name='quarry', invoke_on_load=False).driver
         self.assertEqual(['file', 'filesystem'], module.get_schemes())
-        url = glance.GlanceImageServiceV2().show(context_of(), self.image, include_locations=True)['direct_url']
+        url = glance.GlanceImageServiceV2().show(make_context(), self.image, include_locations=True)['direct_url']
         for find in (module.get_download_handler, module.get_download_hander):
             with self.assertLogs('quarry_nova', 'INFO') as logs:
-                find().download(context_of(), parse.urlparse(url), self.path, {})
-            self.assertPut(logs.output)
+                find().download(make_context(), parse.urlparse(url), self.path, {})
+            self.assertDownloadedByPlugin(logs.output)
             os.unlink(self.path)

@@ -1,20 +1,20 @@
-# node or seeder
+# Either "node" or "seeder".
 quarry_role: node
-# the package, on the machine that runs Ansible
+# Path to the deb package on the Ansible control node.
 quarry_deb: ""
-# for a seeder: the cluster key there (`quarry key`); keep it in a vault
+# Seeders only: path to the cluster key (`quarry key`) on the control node. Keep the key in a vault.
 quarry_cluster_key_file: ""
-# for a node: the seeder in the inventory that makes its join token
+# Nodes only: the inventory name of the seeder that issues the join token.
 quarry_seeder: "{{ groups['quarry_seeders'] | default([]) | first | default('') }}"
-# for a node, if no seeder is in the inventory: what `quarry join --show` prints on a seeder
+# Nodes only, if the inventory contains no seeder: the token that `quarry join --show` prints on a seeder.
 quarry_join_token: ""
-# for a node: the seeder in the inventory that approves it. If empty, run `quarry hosts approve` yourself
+# Nodes only: the inventory name of the seeder that approves the node. If empty, run `quarry hosts approve` manually.
 quarry_approve_on: "{{ quarry_seeder }}"
-# for a node: its group (docs/hosts.md). If empty, a host keeps its group, and a new one gets "default"
+# Nodes only: the host group (docs/hosts.md). If empty, an existing host keeps its group and a new host joins "default".
 quarry_group: ""
-# settings as quarry.toml has them: section, key, value
+# Settings for quarry.toml, as a nested mapping of section, key and value.
 quarry_settings: {}
-# the cores that it may use, such as "0-3": those that are not in Nova's cpu_dedicated_set
+# CPU cores that Quarry can use, such as "0-3". Choose cores outside Nova's cpu_dedicated_set.
 quarry_allowed_cpus: ""
-# a host without systemd (a chroot, a container): nothing is started or approved
+# Set to false on a host without systemd, such as a chroot or container, to skip starting services and approving the node.
 quarry_start: true

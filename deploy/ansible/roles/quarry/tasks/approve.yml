@@ -1,16 +1,16 @@
-# Any machine with a join token can claim a name. So the role approves the peer id that this host reports.
-- name: Read the peer id of the node
+# Any machine with a join token can claim a host name, so the role approves the peer ID that this host reports instead.
+- name: Read the node's peer ID
   ansible.builtin.command:
     argv: [quarry, status, --json]
   register: quarry_status
   changed_when: false
 
-# The answer has the state and the group that the host had before.
+# The response contains the host's state and group from before the approval.
 - name: Approve the node on a seeder
   ansible.builtin.command:
     argv: "{{ ['quarry', 'hosts', 'approve', '--yes', '--json'] + quarry_group_option + ['--', quarry_peer] }}"
   delegate_to: "{{ quarry_approve_on or inventory_hostname }}"
-  # By default, sshd drops connections if more than ten begin at once.
+  # By default, sshd drops connections when more than ten are being established concurrently.
   throttle: 5
   vars:
     quarry_peer: "{{ (quarry_status.stdout | from_json).nodeId }}"

@@ -1,4 +1,4 @@
-- name: Say what is missing
+- name: Check the required variables
   ansible.builtin.assert:
     that:
       - quarry_role in ["node", "seeder"]
@@ -7,7 +7,7 @@
     fail_msg: "set quarry_role (node or seeder), quarry_deb and, for a seeder, quarry_cluster_key_file"
     quiet: true
 
-- name: Bring the package
+- name: Copy the package to the host
   ansible.builtin.copy:
     src: "{{ quarry_deb }}"
     dest: "/var/cache/apt/archives/{{ quarry_deb | basename }}"
@@ -16,7 +16,7 @@
     mode: "0644"
   register: quarry_package
 
-- name: Look which version is installed
+- name: Query the installed package version
   ansible.builtin.command:
     argv: [dpkg-query, --show, "--showformat=${db:Status-Status} ${Version}", quarry]
   register: quarry_installed
@@ -24,15 +24,15 @@
   failed_when: false
   check_mode: false
 
-# Does nothing where this version is installed; an upgrade restarts a running daemon by itself.
+# Does nothing if this version is already installed. On upgrade, the package itself restarts a running daemon.
 - name: Install the package
   ansible.builtin.apt:
     deb: "/var/cache/apt/archives/{{ quarry_deb | basename }}"
-  # in check mode it may not have been brought
+  # In check mode, the package may not have been copied.
   when: not (ansible_check_mode and quarry_package.changed)
 
-# In check mode the package, and with it the user, may not be there yet.
-- name: Bring the cluster key
+# In check mode, the package may not be installed yet, in which case the quarry user does not exist.
+- name: Install the cluster key
   ansible.builtin.copy:
     src: "{{ quarry_cluster_key_file }}"
     dest: /etc/quarry/cluster.key
@@ -57,14 +57,14 @@
   ansible.builtin.import_tasks: join.yml
   when: quarry_role == "node" and not ansible_check_mode
 
-# This also reads the files in quarry.d or seeder.d. If it fails, no handler restarts the daemon.
-- name: Check all settings
+# This check also covers the files in quarry.d or seeder.d. If it fails, no handler runs and the daemon is not restarted.
+- name: Validate the complete configuration
   ansible.builtin.command:
     argv: [quarry, config, check, --config, "/etc/quarry/{{ 'seeder' if quarry_role == 'seeder' else 'quarry' }}.toml"]
   changed_when: false
   when: not ansible_check_mode
 
-- name: Make a directory for settings of the slice
+- name: Create the drop-in directory for quarry.slice
   ansible.builtin.file:
     path: /etc/systemd/system/quarry.slice.d
     state: directory
@@ -73,7 +73,7 @@
     mode: "0755"
   register: quarry_slice_settings
 
-- name: Keep the daemon off the cores of pinned instances
+- name: Keep Quarry off the CPU cores dedicated to instances
   ansible.builtin.copy:
     content: |
       [Slice]
@@ -82,12 +82,12 @@
     owner: root
     group: root
     mode: "0644"
-  # in check mode the directory may not have been made
+  # In check mode, the directory may not have been created.
   when: not (ansible_check_mode and quarry_slice_settings.changed)
   notify: Restart Quarry
 
-# They are never stopped here: running guests may need them after the settings are gone.
-- name: Start the standby, and the services for base files and prepared disks
+# The role never stops these services, because running guests may still depend on them after the settings are removed.
+- name: Start the standby and, if needed, the disk writer and the FUSE server
   ansible.builtin.systemd_service:
     name: "{{ item.unit }}"
     enabled: true
@@ -113,8 +113,8 @@
     daemon_reload: true
   when: quarry_start and not ansible_check_mode
 
-# A node shows a new certificate only after its restart.
-- name: Apply the changes
+# A node presents its new certificate only after a restart.
+- name: Run pending restarts
   ansible.builtin.meta: flush_handlers
 
 - name: Approve the node

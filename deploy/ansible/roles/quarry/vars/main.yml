@@ -1,2 +1,2 @@
-# where the package has its settings
+# The package's configuration directory.
 quarry_config_directory: /etc/quarry
