@@ -4,11 +4,11 @@ updates:
     directory: /
     schedule:
       interval: weekly
-    # Most malicious versions are withdrawn within a few days.
+    # Delay updates, because most malicious releases are withdrawn within a few days.
     cooldown:
       default-days: 7
     groups:
-      # A dependency belongs to the first group that matches. An update of Node also needs one of .node-version.
+      # A dependency belongs to the first group that matches. When updating Node, also update .node-version.
       node:
         patterns: ["node-linux-*"]
       libp2p:
@@ -21,7 +21,7 @@ updates:
         dependency-type: production
         update-types: [minor, patch]
     ignore:
-      # A new major version of Node is a decision for the maintainers. blake3 is only a fallback.
+      # The maintainers decide when to move to a new major version of Node. blake3 is used only as a fallback.
       - dependency-name: "node-linux-*"
         update-types: ["version-update:semver-major"]
       - dependency-name: "@types/node"

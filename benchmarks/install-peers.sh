@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Installs what `npm run bench` and `npm run storm` need on Debian or Ubuntu:
+# Installs the dependencies of `npm run bench` and `npm run storm` on Debian or Ubuntu:
 #
-#   nginx, curl, openssl   HTTPS from a server to a client
-#   aria2                  BitTorrent
-#   qemu-utils             qemu-img, which makes the disks of instances
+#   nginx, curl, openssl   the HTTPS client/server baseline
+#   aria2                  the BitTorrent baseline
+#   qemu-utils             qemu-img, which creates instance disks
 #   iproute2, e2fsprogs    network namespaces and traffic control; a file system for the disk image
 #
-# Needs root. No service is started: the programs start their own nginx on a loopback port.
+# Requires root. No service is started, because the benchmarks run their own nginx on a loopback port.
 set -euo pipefail
 
 packages=(curl openssl aria2 iproute2 e2fsprogs qemu-utils)
-command -v nginx >/dev/null || packages+=(nginx-light) # any nginx will do
+command -v nginx >/dev/null || packages+=(nginx-light) # any nginx variant works
 exec "$(dirname "$0")/../deploy/install-test-packages.sh" "${packages[@]}"

@@ -16,14 +16,14 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    # The tests use the OpenStack packages of Debian 12. As root they create namespaces, loop devices and FUSE mounts.
-    # The authors had no runner: they checked this file with actionlint, but have not run it.
+    # The tests use Debian 12's OpenStack packages, and need root to create namespaces, loop devices and FUSE mounts.
+    # This workflow has been checked with actionlint but never run, because the authors had no runner.
     container:
       image: debian:12
       options: --privileged --init --volume /dev:/dev --volume /tmp
     steps:
-      # Without git, the checkout would have no history.
-      - name: Install what the image lacks
+      # Install git first, or the checkout would have no history.
+      - name: Install prerequisites
         run: |
           rm -f /etc/dpkg/dpkg.cfg.d/docker
           apt-get update

@@ -1,4 +1,4 @@
-# The authors had no runner: they checked this file with actionlint, but have not run it.
+# This workflow has been checked with actionlint but never run, because the authors had no runner.
 name: Release
 
 on:
@@ -6,7 +6,7 @@ on:
     tags: ["v*"]
 
 permissions:
-  contents: write # to attach the files
+  contents: write # needed to upload the release artifacts
 
 jobs:
   release:
@@ -19,16 +19,16 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version-file: .node-version
-      - name: Compare the tag with the version
+      - name: Check that the tag matches the package version
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
-      - name: Install the tools for packages
+      - name: Install the packaging tools
         run: |
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends binutils podman python3-setuptools python3-wheel rpm
       - run: npm run release -- --image-base docker.io/library/debian:13-slim
         env:
           DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}
-      - name: Attach the files to a release
+      - name: Create the release and upload its artifacts
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" deploy/dist/* --verify-tag --notes 'CHANGELOG.md lists the changes.'
+        run: gh release create "$GITHUB_REF_NAME" deploy/dist/* --verify-tag --notes 'See CHANGELOG.md for the changes.'

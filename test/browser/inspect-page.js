@@ -1,6 +1,7 @@
-// Runs inside of the page under test, which is why it is plain JavaScript: what a reader could not read, or would have to scroll for.
+// Finds content that is illegible or requires horizontal scrolling. This is plain JavaScript because it is evaluated
+// inside the page under test.
 
-/** Says where the document, an HTML page or an .svg on its own, is hard to read; every list is empty where nothing is. */
+/** Reports readability problems in an HTML page or a standalone SVG. The problem lists are empty if there are none. */
 function inspectPage() {
   const root = document.documentElement;
   const charts = [...document.querySelectorAll('svg.chart')].filter(isShown);
@@ -47,8 +48,8 @@ function ownText(element) {
   );
 }
 
-// A line's box has some air above and below its letters: boxes may touch by so much.
-const AIR_PX = 2;
+// A text box includes some padding above and below the glyphs, so boxes are allowed to overlap by this much.
+const TOLERANCE_PX = 2;
 
 function overlapsOf(chart) {
   const boxes = textsOf(chart).map((element) => ({ text: textOf(element), box: element.getBoundingClientRect() }));
@@ -58,7 +59,7 @@ function overlapsOf(chart) {
       .filter(
         ({ box: other }) =>
           Math.min(box.right, other.right) - Math.max(box.left, other.left) > 0 &&
-          Math.min(box.bottom, other.bottom) - Math.max(box.top, other.top) > AIR_PX,
+          Math.min(box.bottom, other.bottom) - Math.max(box.top, other.top) > TOLERANCE_PX,
       )
       .map((other) => `${text} | ${other.text}`),
   );
@@ -72,8 +73,8 @@ function outsideOf(chart) {
       return (
         box.left < paper.left - 1 ||
         box.right > paper.right + 1 ||
-        box.top < paper.top - AIR_PX ||
-        box.bottom > paper.bottom + AIR_PX
+        box.top < paper.top - TOLERANCE_PX ||
+        box.bottom > paper.bottom + TOLERANCE_PX
       );
     })
     .map(textOf);
@@ -94,7 +95,7 @@ function faintnessOf(element, least) {
     : [`${textOf(element).slice(0, 40)} <${element.getAttribute('class') ?? element.tagName}> ${ratio.toFixed(2)}`];
 }
 
-/** Of the nearest ancestor that has one; an .svg on its own has paper. */
+/** Returns the nearest background color up the tree. A standalone SVG uses the fill of its `.paper` element. */
 function backgroundOf(element) {
   const paper = element.closest('svg')?.querySelector('.paper');
   if (paper) return getComputedStyle(paper).fill;
@@ -105,19 +106,19 @@ function backgroundOf(element) {
   return 'rgb(255, 255, 255)';
 }
 
-/** By WCAG 2.2, 1.4.3. */
+/** Returns the contrast ratio as defined in WCAG 2.2, 1.4.3. */
 function contrast(one, other) {
   const [lighter, darker] = [luminance(one), luminance(other)].sort((a, b) => b - a);
   return (lighter + 0.05) / (darker + 0.05);
 }
 
-function luminance(colour) {
-  const [red, green, blue] = (colour.match(/[\d.]+/g) ?? []).map((part) => {
+function luminance(color) {
+  const [red, green, blue] = (color.match(/[\d.]+/g) ?? []).map((part) => {
     const value = Number(part) / 255;
     return value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4;
   });
   return 0.2126 * red + 0.7152 * green + 0.0722 * blue;
 }
 
-// What evaluating this file results in.
+// This last expression is the value returned to the test that evaluates the file.
 inspectPage();

@@ -1,4 +1,4 @@
-"""Glance's own application, prepared for workers that are forked from one process and share one SQLite file."""
+"""Glance's WSGI application, adapted for workers that are forked from one process and share one SQLite file."""
 import functools
 import sqlite3.dbapi2
 
@@ -7,7 +7,7 @@ from glance.common.wsgi_app import init_app
 
 
 class Cursor(sqlite3.Cursor):
-    """A transaction takes the lock at its start. Otherwise it fails if another worker writes after its first read."""
+    """Locks at BEGIN, because a deferred transaction fails if another worker writes after its first read."""
 
     def execute(self, statement, *parameters):
         return super().execute('BEGIN IMMEDIATE' if statement == 'BEGIN' else statement, *parameters)
@@ -19,7 +19,7 @@ class Connection(sqlite3.Connection):
 
 
 sqlite3.dbapi2.connect = functools.partial(sqlite3.connect, factory=Connection, timeout=120)
-# This would lock the log with a pipe. Forked workers share that pipe, and block each other for ever.
+# Disable oslo.log's pipe-based log lock. Forked workers would share the pipe and deadlock.
 oslo_log.log._fix_eventlet_logging = lambda: None
 
 application = init_app()

@@ -1,5 +1,5 @@
-"""Runs Nova's fetch_to_raw on local files. Reads a JSON list of {path, format}, and writes PATH.base for each image
-that Nova accepts. Only the requests to Glance are replaced."""
+"""Runs Nova's fetch_to_raw on local files. Reads a JSON list of {path, format} and writes PATH.base for each image
+that Nova accepts. Only the requests to Glance are stubbed."""
 import json
 import logging
 import shutil

@@ -1,13 +1,14 @@
-"""Nova's own image code, driven by JSON lines.
+"""Runs Nova's own image code, controlled by JSON lines.
 
-Reads one command a line from standard input and writes one answer a line to standard output:
+Reads one command per line from standard input and writes one response per line to standard output:
 
     {"id": 1, "do": "download", "endpoint": "http://127.0.0.1:9292", "identity": {...}, ...}
     {"id": 1, "result": {...}}    or    {"id": 1, "error": {"class": "ImageNotFound", "message": "..."}}
 
-Each command runs in a process of its own, forked after Nova was imported: commands run side by side, each with its own
-endpoint in its configuration, as on a compute host of its own. What goes over the wire is Nova's doing alone: this file
-calls what the conductor, the compute manager and the libvirt driver call, in their order.
+Each command runs in a separate process that is forked after Nova has been imported. Commands can therefore run
+concurrently, each configured with its own endpoint, as if they were on separate compute hosts. All network traffic
+comes from Nova's code: this file only makes the same calls as the conductor, the compute manager and the libvirt
+driver, in the same order.
 """
 import ctypes
 import gc
@@ -48,7 +49,7 @@ def show(context, command):
 
 
 def download(context, command):
-    """Rescue, and spawn without a cache: the bytes as they are."""
+    """Downloads an image without converting it, as Nova does for a rescue or an uncached spawn."""
     images.fetch(context, command['image'], command['path'])
 
 
@@ -69,7 +70,7 @@ def unshelve(context, command):
 
 
 def shelve(context, command):
-    # compute.api.shelve; the user's own instance, made from the image `base`
+    # compute.api.shelve; for the user's own instance, created from the image `base`
     instance = objects.Instance(
         uuid=command['instance'], project_id=context.project_id, user_id=context.user_id, os_type=None,
         system_metadata={'image_base_image_ref': command['base'], 'image_container_format': 'bare',
@@ -95,15 +96,15 @@ def delete(context, command):
 
 
 def unshelve_disk(context, command):
-    """The root disk of an unshelved instance: what libvirt.driver._create_and_inject_local_root does."""
+    """Creates the root disk of an unshelved instance, like libvirt.driver._create_and_inject_local_root."""
     import nova.privsep
     from nova.compute import vm_states
     from nova.virt.libvirt import driver, imagebackend, imagecache, utils as libvirt_utils
-    nova.privsep.sys_admin_pctxt.set_client_mode(False)  # this process has the rights that it needs
+    nova.privsep.sys_admin_pctxt.set_client_mode(False)  # this process already has the required privileges
     instance = objects.Instance(
         uuid=command['instance'], image_ref=command['snapshot'], vm_state=vm_states.SHELVED_OFFLOADED,
         trusted_certs=None, migration_context=None, system_metadata={'image_base_image_ref': command['base']})
-    libvirt = object.__new__(driver.LibvirtDriver)  # its constructor connects to libvirtd
+    libvirt = object.__new__(driver.LibvirtDriver)  # skip the constructor, which connects to libvirtd
     libvirt.image_cache_manager = imagecache.ImageCacheManager()
     os.makedirs(libvirt_utils.get_instance_path(instance), exist_ok=True)
     disk = imagebackend.Backend(CONF.use_cow_images).by_name(instance, 'disk')
@@ -116,7 +117,7 @@ def unshelve_disk(context, command):
 
 
 def spawn_disk(context, command):
-    """The root disk of a new instance, or its kernel: what libvirt.driver._create_image does."""
+    """Creates the root disk or the kernel of a new instance, like libvirt.driver._create_image."""
     import nova.privsep
     from nova.virt.libvirt import imagebackend, imagecache, utils as libvirt_utils
     nova.privsep.sys_admin_pctxt.set_client_mode(False)
@@ -132,7 +133,7 @@ def spawn_disk(context, command):
 
 
 def file_calls(names):
-    """A list that from now on receives what Nova does with these files: 'write snapshot.part', 'qemu-img info disk'."""
+    """Returns a list that records Nova's later operations on these files, such as 'write snapshot.part'."""
     calls = []
 
     def name_of(path):
@@ -144,8 +145,8 @@ def file_calls(names):
         elif event == 'os.rename':
             call = ['rename', name_of(args[0])]
         elif event == 'subprocess.Popen' and 'qemu-img' in args[1]:
-            words = args[1][args[1].index('qemu-img'):]
-            call = words[:2] + [next(filter(None, map(name_of, words[2:])), '')]
+            argv = args[1][args[1].index('qemu-img'):]
+            call = argv[:2] + [next(filter(None, map(name_of, argv[2:])), '')]
         else:
             return
         if call[-1] and calls[-1:] != [' '.join(call)]:
@@ -174,7 +175,7 @@ def configure(command):
         CONF([], default_config_files=[conf.name], default_config_dirs=[])
 
 
-def answer_of(command):
+def response_to(command):
     try:
         configure(command)
         result = COMMANDS[command['do']](context_of(command['identity']), command)
@@ -184,24 +185,24 @@ def answer_of(command):
 
 
 def serve(line):
-    """In the child: one write of a line that fits into a pipe's buffer never mixes with another's."""
-    ctypes.CDLL(None).prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG: no command outlives the driver
+    """Runs in the child. The response is a single write that fits in the pipe buffer, so lines never interleave."""
+    ctypes.CDLL(None).prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG: kill the command if the parent process exits
     code = 1
     try:
-        os.write(1, json.dumps(answer_of(json.loads(line))).encode() + b'\n')
+        os.write(1, json.dumps(response_to(json.loads(line))).encode() + b'\n')
         code = 0
     finally:
         os._exit(code)
 
 
 def main():
-    logging.disable(logging.CRITICAL)  # Nova logs each retry with a trace; the answers say what matters
-    monitors.MonitorHandler(None)  # as nova-compute starts: it loads plug-ins
+    logging.disable(logging.CRITICAL)  # Nova logs a traceback for every retry; the responses report errors anyway
+    monitors.MonitorHandler(None)  # loads plugins, as nova-compute does at startup
     os.write(1, b'{"ready": true}\n')
     for line in sys.stdin:
         if json.loads(line)['do'] in ('unshelve_disk', 'spawn_disk'):
-            import nova.virt.libvirt.driver  # once, and not in each child
-        gc.freeze()  # a collection in the child would copy all memory
+            import nova.virt.libvirt.driver  # import once instead of in every child
+        gc.freeze()  # garbage collection in the child would copy all shared memory pages
         pid = os.fork()
         if pid == 0:
             serve(line)

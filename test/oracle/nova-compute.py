@@ -1,13 +1,13 @@
-"""The disk code of Nova's libvirt driver, without libvirtd and without guests.
+"""Runs the disk code of Nova's libvirt driver without libvirtd or guests.
 
-Reads one JSON command a line from standard input, and runs it in a forked process. Writes these lines for it:
+Reads one JSON command per line from standard input and runs it in a forked process. Each command produces these lines:
 
     {"pid": 123}          the process has started
     {"error": "..."}      only if Nova raised an exception
-    {"status": 0}         the process and its children have ended; the status is that of waitpid(2)
+    {"status": 0}         the process and its children have exited, with this waitpid(2) status
 
-If a command has "pauseAtCall": n, the process writes {"paused": true} before its n-th call to the outside, and waits
-for SIGUSR1.
+If a command has "pauseAtCall": n, the process writes {"paused": true} before its nth external call and waits for
+SIGUSR1.
 """
 import ctypes
 import functools
@@ -21,7 +21,7 @@ import subprocess
 import sys
 import types
 
-import glanceclient.v2.client  # once, and not in each child
+import glanceclient.v2.client  # import once instead of in every child
 import nova.conf
 import nova.privsep.qemu
 from nova import context as nova_context
@@ -50,7 +50,7 @@ def instance_of(server):
 
 
 def spawn(libvirt, context, command):
-    """The root disk as `spawn` and `finish_migration` make it. The states of the instance select Nova's branches."""
+    """Creates the root disk like `spawn` and `finish_migration`. The instance's states select Nova's code path."""
     instance = instance_of(command['server'])
     os.makedirs(libvirt_utils.get_instance_path(instance), exist_ok=True)
     mapping = {'disk': {'bus': 'virtio', 'dev': 'vda', 'type': 'disk'}}
@@ -60,7 +60,7 @@ def spawn(libvirt, context, command):
 
 
 def receive(libvirt, context, command):
-    """What `pre_live_migration` does on the destination, with the facts that the source sends about its disk."""
+    """Emulates `pre_live_migration` on the destination, using the disk information that the source sends."""
     instance = instance_of(command['server'])
     source = os.path.join(command['sourceHost'], instance.uuid, 'disk')
     facts = {'type': 'qcow2', 'path': source, 'backing_file': libvirt_utils.get_disk_backing_file(source),
@@ -72,7 +72,7 @@ def receive(libvirt, context, command):
 
 
 def snapshot(libvirt, context, command):
-    """What `snapshot` does for a guest that is switched off."""
+    """Emulates the driver's `snapshot` for a guest that is powered off."""
     instance = instance_of(command['server'])
     name = IMAGE_API.get(context, command['image'])['name']
     metadata = libvirt._create_snapshot_metadata(instance.image_meta, instance, 'qcow2', name)
@@ -82,7 +82,7 @@ def snapshot(libvirt, context, command):
 
 
 def clean(libvirt, context, command):
-    """What `ImageCacheManager.update` does after it has read the instances of the host from the database."""
+    """Emulates `ImageCacheManager.update` after it has loaded the host's instances from the database."""
     manager = libvirt.image_cache_manager
     manager._scan_base_images(manager.cache_dir)
     manager.used_images = {server['image']: None for server in command['servers']}
@@ -93,16 +93,16 @@ def clean(libvirt, context, command):
 COMMANDS = {function.__name__: function for function in (spawn, receive, snapshot, clean)}
 
 
-def execute(*words, **_options):
-    """Replaces oslo's function, which copies this large process and starts another Python to set limits."""
-    done = subprocess.run([str(word) for word in words], stdin=subprocess.DEVNULL, capture_output=True, text=True)
+def execute(*args, **_options):
+    """Replaces oslo's `execute`, which forks this large process and starts another Python just to set limits."""
+    done = subprocess.run([str(arg) for arg in args], stdin=subprocess.DEVNULL, capture_output=True, text=True)
     if done.returncode != 0:
         raise processutils.ProcessExecutionError(done.stdout, done.stderr, done.returncode, ' '.join(done.args))
     return done.stdout, done.stderr
 
 
 def copy_image(src, dest, host, receive):
-    """Replaces scp. A host is named by its `instances_path`."""
+    """Replaces scp. Hosts are identified by their `instances_path`."""
     shutil.copyfile(os.path.join(host, os.path.relpath(src, CONF.instances_path)), dest + '.copy')
     os.rename(dest + '.copy', dest)
 
@@ -133,8 +133,8 @@ def run(command):
     identity = command['identity']
     context = nova_context.RequestContext(
         user_id=identity['userId'], project_id=identity['projectId'], auth_token=identity['token'], roles=['member'],
-        is_admin=False)  # without it, each process loads all policies of Nova
-    libvirt = object.__new__(driver.LibvirtDriver)  # its constructor connects to libvirtd
+        is_admin=False)  # if omitted, every process loads all of Nova's policies
+    libvirt = object.__new__(driver.LibvirtDriver)  # skip the constructor, which connects to libvirtd
     libvirt.image_cache_manager = imagecache.ImageCacheManager()
     libvirt.image_backend = imagebackend.Backend(True)
     if 'pauseAtCall' in command:
@@ -157,22 +157,22 @@ def main():
     logging.disable(logging.CRITICAL)
     CONF([], default_config_files=[], default_config_dirs=[])
     CONF.set_override('remove_unused_original_minimum_age_seconds', 0, 'image_cache')
-    CONF.set_override('num_retries', 0, 'glance')  # Nova sleeps between tries, and a killed daemon stays down
-    nova.privsep.sys_admin_pctxt.set_client_mode(False)  # this process has the rights that it needs
-    driver.units = types.SimpleNamespace(**{**vars(units), 'Gi': units.Mi})  # flavors are in MiB
-    # The inspector gives the same result with pieces of any size, and is slow with its default of 512 bytes.
+    CONF.set_override('num_retries', 0, 'glance')  # Nova sleeps between retries, and a killed daemon stays down
+    nova.privsep.sys_admin_pctxt.set_client_mode(False)  # this process already has the required privileges
+    driver.units = types.SimpleNamespace(**{**vars(units), 'Gi': units.Mi})  # test flavors are sized in MiB
+    # The format inspector returns the same result for any read size, but is slow with the default of 512 bytes.
     format_inspector.chunked_reader = functools.partial(format_inspector.chunked_reader, chunk_size=64 * units.Ki)
     processutils.execute = execute
     libvirt_utils.copy_image = copy_image
     prctl(PR_SET_CHILD_SUBREAPER, 1)
-    gc.freeze()  # a collection in the child would copy all memory
+    gc.freeze()  # garbage collection in the child would copy all shared memory pages
     for line in sys.stdin:
         pid = os.fork()
         if pid == 0:
             serve(json.loads(line))
         _, status = os.waitpid(pid, 0)
         try:
-            while True:  # a killed Nova leaves its qemu-img running
+            while True:  # wait for any qemu-img that a killed Nova left running
                 os.waitpid(-1, 0)
         except ChildProcessError:
             report(status=status)

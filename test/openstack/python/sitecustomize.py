@@ -1,5 +1,5 @@
-"""Python loads this before each OpenStack service of a test."""
+"""Loaded by Python at the startup of every OpenStack service that the tests run."""
 import gc
 
-# While a service imports its modules, the usual threshold of 700 objects causes hundreds of useless collections.
+# The default threshold of 700 objects triggers hundreds of needless garbage collections during module imports.
 gc.set_threshold(200_000)
