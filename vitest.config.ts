@@ -1,25 +1,26 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 
-// The packages export their sources under this condition: tests run without a build.
+// The packages export their TypeScript sources under the `source` condition, so tests need no build step.
 const conditions = ['source', 'node', 'import', 'module', 'default'];
 
 const common = {
-  // Files share one process for each worker: loading the product anew for each file would take a quarter of the time.
+  // Test files share one process per worker. Reloading the product code for each file would take a quarter of the run
+  // time.
   isolate: false,
   setupFiles: ['test/setup/leaked-handles.ts', 'test/setup/property-seed.ts'],
-  // The condition is for modules that are loaded outside of vite, such as worker threads.
-  // Both cores run tests: threads that collect garbage would take a tenth more CPU time.
+  // The `source` condition is needed for modules that are loaded outside Vite, such as worker threads. Garbage
+  // collection is single-threaded because tests already occupy both cores, and GC threads would add 10% CPU time.
   execArgv: ['--conditions=source', '--single-threaded-gc'],
-  // Tests wait for sockets, timers and processes much of the time. One more worker keeps the cores busy.
+  // Tests spend much of their time waiting for sockets, timers and processes, so an extra worker keeps the cores busy.
   maxWorkers: availableParallelism() + 1,
-  // Generous, since a busy machine must not fail a test. A test that waits for ever still ends.
+  // The timeouts are generous so that tests do not fail on a busy machine, but they still stop a test that hangs.
   testTimeout: 120_000,
   hookTimeout: 120_000,
   expect: { poll: { timeout: 60_000 } },
 };
 
-/** Tests that start processes use the bundle, as compute hosts do. */
+/** Options for tests that spawn processes. These tests run the bundle, as compute hosts do. */
 const withProcesses = {
   ...common,
   globalSetup: ['test/setup/daemon-bundle.ts'],
@@ -27,12 +28,15 @@ const withProcesses = {
   hookTimeout: 300_000,
 };
 
-/** One download, one crash and one attack with real daemons: the part of the integration tests that `npm test` runs. */
+/** The integration tests that `npm test` runs: one download, one crash and one attack, all with real daemons. */
 const essentials = ['test/integration/essentials.test.ts'];
-/** Integration tests inside packages: those with real network namespaces, or with large clusters. */
+/** Integration tests that live inside packages, and use real network namespaces or large clusters. */
 const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm/test/network/namespaces.test.ts'];
 
-/** Unit tests that `npm test` has no time for: those of the laboratory, and those with many processes or large files. */
+/**
+ * Unit tests that are too slow for `npm test`: the tests of the simulation and load test tools, and tests that use many
+ * processes or large files.
+ */
 const slow = [
   'packages/{scenario,simulator,storm}/test/**/*.test.ts',
   'packages/seeder/test/{signing/false-offers,signing/sign-image,raw-images/fair-raw-images,raw-images/hostile-qemu-img}.test.ts',
@@ -54,7 +58,7 @@ const slow = [
   'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',
 ];
 
-/** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */
+/** `npm test` runs the `unit` and `essentials` projects. `npm run test:all` runs all projects. */
 const projects = [
   {
     ...common,
@@ -77,7 +81,7 @@ const projects = [
 export default defineConfig({
   test: {
     coverage: {
-      // Sources that no test loads count too. The packages of the laboratory are not shipped.
+      // Include sources that no test loads. Exclude the simulation and load test tools, which are not shipped.
       include: ['packages/*/src/**/*.{ts,tsx}'],
       exclude: ['packages/{scenario,simulator,storm}/**', '**/*.d.ts'],
       autoAttachSubprocess: true,

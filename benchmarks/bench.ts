@@ -1,44 +1,44 @@
-// This file defines what a benchmark is, and creates its table. Runs take turns and the median counts, because other
-// work on the machine changes its speed.
+// Defines the benchmark interface and formats result tables. Because other work on the machine affects its speed, the
+// tools under test run in interleaved rounds, and the median is reported.
 
 export interface BenchOptions {
   readonly sizeBytes: number;
   readonly runs: number;
-  /** Everything is made and removed in here: one file system for all contestants. */
+  /** All temporary files are created here, so that every tool under test uses the same file system. */
   readonly directory: string;
-  /** Names of parts that are run alone; empty: all. */
+  /** The parts of the benchmark to run. If empty, all parts run. */
   readonly only: readonly string[];
-  /** Number of snapshots. Undefined: the default of the benchmark. */
+  /** Number of snapshots. If undefined, the benchmark uses its own default. */
   readonly count?: number | undefined;
   readonly signal: AbortSignal;
-  /** For a person to see that something happens; goes to standard error. */
+  /** Prints a progress message to standard error. */
   readonly notify: (line: string) => void;
 }
 
 export interface Bench {
   readonly about: string;
-  /** What `--only` may name; none where the benchmark looks after that itself. */
+  /** Valid values for `--only`. Omitted if the benchmark validates them itself. */
   readonly parts?: readonly string[];
-  /** Size of the image without `--size`, if it is not 1 GiB. */
+  /** The default for `--size`, if not 1 GiB. */
   readonly sizeBytes?: number;
-  /** Number of rounds without `--runs`, if it is not 5. */
+  /** The default for `--runs`, if not 5. */
   readonly runs?: number;
   run(options: BenchOptions): Promise<Report>;
 }
 
 export interface Report {
-  /** A table, for people. */
+  /** The human-readable report. */
   readonly text: string;
-  /** For the line of JSON. */
+  /** The results for the JSON output. */
   readonly stats: object;
-  /** False: what was looked for was found, and the command ends with exit code 1. */
+  /** If false, the benchmark has detected a problem, and the command exits with code 1. */
   readonly isGood?: boolean;
 }
 
-/** One run of one contestant. */
+/** Measurements from one run of one tool under test. */
 export interface Sample {
   readonly seconds: number;
-  /** CPU time of the receiver, or of the only process. */
+  /** CPU time of the receiver, or of the only process if there is no sender. */
   readonly cpuSeconds: number;
   readonly peakRssMiB?: number | undefined;
   readonly senderCpuSeconds?: number | undefined;
@@ -46,11 +46,11 @@ export interface Sample {
 
 export interface Result {
   readonly name: string;
-  /** 10^6 bytes of the image per second, also if fewer were sent. */
+  /** Throughput in 10^6 bytes per second, based on the image size even if fewer bytes were transferred. */
   readonly mbPerSecond: number;
   readonly senderCpuSecondsPerGb?: number | undefined;
   readonly receiverCpuSecondsPerGb: number;
-  /** The largest of all runs. */
+  /** The maximum across all runs. */
   readonly peakRssMiB?: number | undefined;
 }
 
@@ -61,11 +61,13 @@ export interface NotRun {
 
 export interface Measurements {
   readonly results: readonly Result[];
-  /** Median speed of ours over that of what it is measured against, both of this run, both in bytes of the image. */
+  /**
+   * Quarry's median throughput divided by the baseline's. Both are from the same run, and are based on the image size.
+   */
   readonly ratios: Readonly<Record<string, number>>;
-  /** What could have been measured here, and why it was not. */
+  /** Measurements that were skipped, with the reasons. */
   readonly notRun: readonly NotRun[];
-  /** Other figures. */
+  /** Additional results, by label. */
   readonly facts?: Readonly<Record<string, number>> | undefined;
 }
 
@@ -74,7 +76,7 @@ export interface Contestant {
   run(): Promise<Sample>;
 }
 
-/** Each contestant runs once per round, in an order that changes. Returns the samples by name. */
+/** Runs each tool under test once per round, rotating their order. Returns the samples by tool name. */
 export async function interleaved(
   contestants: readonly Contestant[],
   options: BenchOptions,
@@ -92,7 +94,7 @@ export async function interleaved(
   return samples;
 }
 
-/** Medians, and the largest memory. `bytes`: of the image. */
+/** Reduces the samples to medians, except for memory, which is the maximum. `bytes` is the image size. */
 export function resultsOf(samples: ReadonlyMap<string, readonly Sample[]>, bytes: number): readonly Result[] {
   const gb = bytes / 1e9;
   return [...samples].map(([name, runs]) => {
@@ -112,7 +114,7 @@ export function ratio(ours: Result | undefined, theirs: Result | undefined): num
   return rounded((ours?.mbPerSecond ?? Number.NaN) / (theirs?.mbPerSecond ?? Number.NaN));
 }
 
-/** Ours to theirs, of those pairs that were both run. */
+/** Computes the ratio of Quarry's throughput to the baseline's, for each pair in which both were run. */
 export function ratiosOf(
   pairs: readonly (readonly [name: string, ours: Result | undefined, theirs: Result | undefined])[],
 ): Record<string, number> {
@@ -128,12 +130,11 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? upper : ((sorted[middle - 1] ?? Number.NaN) + upper) / 2;
 }
 
-/** Figures of contestants as a report. */
 export function reportOf(measurements: Measurements): Report {
   return { text: tableOf(measurements), stats: measurements };
 }
 
-/** Of several parts as one. */
+/** Combines the measurements from several parts of a benchmark. */
 export function merged(parts: readonly Measurements[]): Measurements {
   return {
     results: parts.flatMap(({ results }) => results),
@@ -173,7 +174,7 @@ function tableOf({ results, ratios, notRun, facts = {} }: Measurements): string 
     .join('\n\n');
 }
 
-/** Returns the lines of a table. The first column is aligned left, and the others right. */
+/** Formats the rows as table lines, with the first column left-aligned and the others right-aligned. */
 export function alignColumns(rows: readonly (readonly string[])[]): string[] {
   const widths = rows[0]?.map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0))) ?? [];
   return rows.map((row) =>

@@ -1,4 +1,5 @@
-// How much memory does `quarry compact` need for a large store, and how much does it find? The digests are invented.
+// Measures how much memory `quarry compact` needs for a large Glance store, and how much duplicate data it finds. The
+// digests are synthetic.
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { formatBytes } from '@quarry/runtime';
@@ -10,7 +11,7 @@ import { inventStore } from '../packages/dedup/test/compact/invented-store.ts';
 import { alignColumns, type Bench } from './bench.ts';
 
 const BASES = 20;
-/** The command saves far more often. Here that would take longer than all other work. */
+/** The real command saves its state far more often, but doing so here would dominate the run time. */
 const SAVE_EVERY = 30;
 
 export const compact: Bench = {

@@ -4,15 +4,15 @@ import { systemRandom } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 
 const RUN_BYTES = 2 ** 20;
-/** One run in this number has data, the others have zeros. */
+/** One in this many 1 MiB runs contains data, and the rest are zeros. */
 const SPARSENESS = 16;
 
-/** A raw disk that nothing can compress. */
+/** Writes a raw disk image filled with incompressible data. */
 export async function writeRandomDisk(path: string, sizeBytes: number, signal: AbortSignal): Promise<void> {
   await writeDisk(path, sizeBytes, signal, () => true);
 }
 
-/** A raw disk with much free space, which is written as zeros. */
+/** Writes a raw disk image that is mostly free space, stored as explicit zeros. */
 export async function writeZeroHeavyDisk(path: string, sizeBytes: number, signal: AbortSignal): Promise<void> {
   await writeDisk(path, sizeBytes, signal, (run) => run % SPARSENESS === 0);
 }
@@ -30,42 +30,45 @@ async function writeDisk(
     const bytes = hasData(at / RUN_BYTES) ? systemRandom.bytes(length) : Buffer.alloc(length);
     await file.write(bytes, 0, length, at);
   }
-  await file.write(Uint8Array.of(0x55, 0xaa), 0, 2, 510); // a boot sector, by which Quarry recognizes a disk
+  await file.write(Uint8Array.of(0x55, 0xaa), 0, 2, 510); // boot signature, so that Quarry recognizes a disk image
 }
 
-/** @throws Error with the first difference between the files */
+/** @throws Error describing the first difference, if the files are not identical */
 export async function checkSame(expected: string, received: string, signal: AbortSignal): Promise<void> {
-  // cmp reports a file that ends early on standard error.
+  // If one file is shorter, cmp reports that on standard error instead of standard output.
   const { stdout, stderr } = await runToEnd(['cmp', '--', expected, received], { signal, fine: [0, 1] });
   const difference = (stdout + stderr).trim();
   if (difference !== '') throw new Error(`what was received is not what was sent: ${difference}`);
 }
 
 const BLOCK_BYTES = 1024 * 1024;
-/** A transfer needs memory for what it writes and reads, and the hypervisor takes some free memory away meanwhile. */
+/**
+ * Memory to free up, in multiples of the image size. A transfer needs memory for the data that it reads and writes, and
+ * the hypervisor reclaims some free memory in the meantime.
+ */
 const COPIES = 3;
 
 /**
- * Copies the image and removes the copies, so that the next run finds free memory (see runCp). The copies push other
- * files out of the page cache, so the files in the directory `read` are read again.
+ * Copies the image and then deletes the copies, so that the next run finds free memory. Copying evicts other files from
+ * the page cache, so the files in the directory `read` are loaded again.
  */
 export async function warmPages(image: string, directory: string, signal: AbortSignal, read?: string): Promise<void> {
   const copies = Array.from({ length: COPIES }, (_, i) => join(directory, `warm-up-${i}`));
-  // A clone, as on XFS, would use no memory.
+  // Disable reflinks, because a clone (as on XFS) would use no memory.
   for (const copy of copies) await runToEnd(['cp', '--reflink=never', image, copy], { signal });
   if (read !== undefined) await warmAll(read, signal);
   for (const copy of copies) await rm(copy);
   signal.throwIfAborted();
 }
 
-/** `warm` for every file of a directory. */
+/** Calls `warm` on every file under a directory. */
 export async function warmAll(directory: string, signal: AbortSignal): Promise<void> {
   for (const entry of await readdir(directory, { recursive: true, withFileTypes: true })) {
     if (entry.isFile()) await warm(join(entry.parentPath, entry.name), signal);
   }
 }
 
-/** Syncs a file and reads it into the page cache, so that the disk is not measured. */
+/** Syncs a file and loads it into the page cache, so that disk I/O does not affect the measurement. */
 export async function warm(path: string, signal: AbortSignal): Promise<void> {
   await using file = await open(path, 'r');
   await file.sync();

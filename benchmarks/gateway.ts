@@ -1,4 +1,4 @@
-// Downloads and uploads through the gateway of a node, compared with nginx and with Glance itself in the same rounds.
+// Measures downloads and uploads through a node's gateway, interleaved with nginx and Glance itself as baselines.
 import { mkdir, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createLifecycle, systemClock } from '@quarry/runtime';
@@ -25,9 +25,9 @@ const names = {
   uploadGlance: 'upload to Glance',
 } as const;
 
-/** Requests whose first byte is timed, per round. */
+/** Number of time-to-first-byte samples per round. */
 const FIRST_BYTES = 9;
-/** A node that uses less CPU than this part of a core has finished its work. */
+/** A server is considered idle once its CPU usage drops below this fraction of a core. */
 const IDLE_SHARE = 0.1;
 const IDLE_MS = 500;
 const SIGNATURE_POLL = { everyMs: 200, limitMs: 600_000 };
@@ -66,9 +66,9 @@ interface Setup {
   readonly image: string;
   readonly glance: Glance;
   readonly nginx: Gateway;
-  /** Starts a node with a gateway and without a seeder. `name` is that of its data directory. */
+  /** Starts a node that has a gateway but no seeder. `name` is the name of its data directory. */
   readonly startNode: (name: string) => Promise<Gateway>;
-  /** Has the image, because it was uploaded there and a seeder has signed it. */
+  /** A node that has the image cached, because the image was uploaded through it and a seeder has signed it. */
   readonly node: Gateway;
   readonly imageId: string;
 }
@@ -95,7 +95,6 @@ async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle
     const words = [`--data=${join(root, name)}`, `--gateway=${listen}`, `--glance=${glance.url}`];
     return { ...(await quarry.start(['node', ...words, ...joining])), url: `http://${listen}` };
   };
-  // Without Keystone an image has no owner, and a gateway gives it this domain.
   const origin = ['--origin=glance', `--origin-url=${glance.url}`];
   const seeder = await quarry.start(['seed', `--data=${join(root, 'seeder')}`, '--drain=0s', ...origin]);
   lifecycle.onClose('the seeder', () => seeder.stop());
@@ -139,7 +138,7 @@ async function measure(setup: Setup): ReturnType<Bench['run']> {
   return reportOf({ results, ratios, notRun: [], facts });
 }
 
-/** Times a command, and adds the CPU time that the server uses until it is idle again. */
+/** Times a command, and also measures the CPU time that the server uses until it is idle again. */
 async function timed(
   work: string,
   args: readonly string[],
@@ -170,7 +169,7 @@ async function download(
   return sample;
 }
 
-/** The node is new for each run and knows no seeder, so it reads Glance. */
+/** Each run starts a fresh node that has no seeder, so the node reads from Glance. */
 function firstDownload(setup: Setup): Contestant {
   const { root, image, imageId, startNode, glance, options } = setup;
   return {
@@ -219,7 +218,10 @@ function warmDownloads(setup: Setup): readonly Contestant[] {
   ];
 }
 
-/** Each upload is deleted again, outside the measured time, so the next one is new to the node and to Glance. */
+/**
+ * Each uploaded image is deleted afterward, outside the timed section, so that the next upload is new to both the node
+ * and Glance.
+ */
 async function uploads({ root, node, glance, options }: Setup): Promise<readonly Contestant[]> {
   const { directory, sizeBytes, signal } = options;
   const image = join(root, 'uploaded.raw');
@@ -239,7 +241,10 @@ async function uploads({ root, node, glance, options }: Setup): Promise<readonly
   return [to(names.upload, node.url, node), to(names.uploadGlance, glance.url, undefined)];
 }
 
-/** Median times in milliseconds: the first byte through the gateway, and Glance's two answers that allow a read. */
+/**
+ * Measures the median time to first byte in milliseconds, through the gateway and for the two Glance requests that
+ * authorize a read.
+ */
 async function firstBytes({ node, glance, imageId, image, options }: Setup): Promise<Readonly<Record<string, number>>> {
   const { signal, runs } = options;
   const { size } = await stat(image);
@@ -284,7 +289,7 @@ async function call(
   return stdout;
 }
 
-/** A queued image, of which `PUT …/file` may give the data. */
+/** Creates an image in the `queued` state, ready for `PUT .../file`, and returns its ID. */
 async function created(url: string, signal: AbortSignal): Promise<string> {
   const record = JSON.stringify({ name: 'bench', disk_format: 'raw', container_format: 'bare' });
   const answer = await call(url, 'POST', '', ['-H', 'Content-Type: application/json', '-d', record], signal);

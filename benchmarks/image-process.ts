@@ -1,4 +1,4 @@
-// Runs one ingest or rebuild, and prints a Sample. The first argument is an ImageOrder as JSON.
+// Runs one ingest or rebuild, and prints a Sample as JSON. The first argument is an ImageJob in JSON.
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { basename, dirname, join } from 'node:path';
 import { imageRef, publicScope } from '@quarry/content';
@@ -12,9 +12,9 @@ import { warm, warmAll } from './files.ts';
 
 export interface ImageOrder {
   readonly doing: 'ingest' | 'rebuild';
-  /** The cache's directory. */
+  /** The cache directory. */
   readonly cache: string;
-  /** The image to ingest, or where to rebuild it. */
+  /** The image file to ingest, or the output path for a rebuild. */
   readonly path: string;
 }
 
@@ -39,7 +39,7 @@ async function ingest({ packs: cache, images: catalog }: DiskCache, path: string
   await origin.close();
 }
 
-/** The one image that was ingested into this cache. */
+/** Rebuilds the only image in this cache. */
 async function rebuild({ packs: cache, images: catalog }: DiskCache, path: string): Promise<void> {
   for await (const record of catalog.listRecords()) {
     const manifest = await catalog.findManifest(record.manifest);

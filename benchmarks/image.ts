@@ -1,4 +1,4 @@
-// Cuts images into chunks (`ingest`) and puts them together (`rebuild`), compared with `cp` of the same file on the
+// Measures chunking an image (`ingest`) and reassembling it (`rebuild`), compared with `cp` of the same file on the
 // same file system.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -12,7 +12,7 @@ import { runTimed } from './processes.ts';
 const contents = { 'random-disk': writeRandomDisk, 'zero-heavy-disk': writeZeroHeavyDisk } as const;
 const parts = Object.keys(contents) as (keyof typeof contents)[];
 
-/** Into an empty cache. */
+/** Ingests an image into an empty cache. */
 export const ingest: Bench = {
   about: 'a file into an empty cache, compared with cp of the file',
   parts,
@@ -20,7 +20,7 @@ export const ingest: Bench = {
     againstCp('ingest', options, async (path) => (cache) => runOurs({ doing: 'ingest', cache, path }, options)),
 };
 
-/** From a cache whose packs are in the page cache. */
+/** Rebuilds an image from a cache whose packs are in the page cache. */
 export const rebuild: Bench = {
   about: 'an image out of a warm cache, compared with cp of the file',
   parts,
@@ -32,10 +32,12 @@ export const rebuild: Bench = {
     }),
 };
 
-/** Writes to `target`. */
+/** Performs one timed run that writes its output to `target`. */
 type Run = (target: string) => Promise<Sample>;
 
-/** Measures each content until it is synced to the disk. `prepare` is called once for each. */
+/**
+ * Times Quarry and `cp` on each kind of disk content, including the sync to disk. `prepare` is called once per kind.
+ */
 async function againstCp(
   doing: ImageOrder['doing'],
   options: BenchOptions,
@@ -66,7 +68,7 @@ async function againstCp(
   return reportOf(merged(measured));
 }
 
-/** In a process of its own, so that its peak memory is its own. */
+/** Runs the job in a separate process, so that its peak memory can be measured in isolation. */
 async function runOurs(order: ImageOrder, { signal }: BenchOptions): Promise<Sample> {
   const command = nodeCommand(join(import.meta.dirname, 'image-process.ts'), JSON.stringify(order));
   return JSON.parse((await runToEnd(command, { signal })).stdout) as Sample;

@@ -1,4 +1,4 @@
-// How long do 1,000 new hosts take to get their certificates from one seeder, and to become members of its cluster?
+// Measures how long 1,000 new hosts take to obtain their certificates from one seeder and join its cluster.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createIdentity, parseJoinToken } from '@quarry/network';
@@ -11,7 +11,7 @@ import { prepareQuarry } from './processes.ts';
 import { startScriptedHost } from './tracker/scripted-host.ts';
 
 const HOSTS = 1000;
-/** All hosts share one thread here. With more at once, they would miss their own timeouts. */
+/** All simulated hosts share one thread, so more concurrent joins would make them time out. */
 const JOINS_AT_ONCE = 50;
 const POLL = { everyMs: 250, limitMs: 60_000 };
 

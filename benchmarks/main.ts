@@ -1,4 +1,5 @@
-// `npm run bench -- NAME…`: runs benchmarks, prints a table, and with --json writes the figures.
+// Entry point of `npm run bench -- NAME...`: runs benchmarks, prints their results, and writes them to a file with
+// --json.
 import { execFileSync } from 'node:child_process';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -120,7 +121,7 @@ function commit(): string {
   try {
     return git('rev-parse', '--short', 'HEAD') + (git('status', '--porcelain', '-uno') === '' ? '' : '-dirty');
   } catch {
-    return 'unknown'; // not a checkout
+    return 'unknown'; // not a Git checkout
   }
 }
 

@@ -1,4 +1,4 @@
-// How much memory and CPU does an idle node take among others?
+// Measures the memory and CPU usage of an idle node in a cluster.
 import { createSemaphore, systemClock } from '@quarry/runtime';
 import { memoryOf, usageOfTree } from '@quarry/storm';
 import { createCluster } from '../test/integration/support/cluster.ts';
@@ -8,7 +8,7 @@ import { bundled } from './processes.ts';
 
 const NODES = 20;
 const STARTS_AT_ONCE = 4;
-/** Longer than the time after which unused connections are closed. */
+/** Longer than the timeout after which idle connections are closed. */
 const IDLE_MS = 75_000;
 const COUNTED_MS = 60_000;
 

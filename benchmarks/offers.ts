@@ -1,4 +1,5 @@
-// Hosts shelve while their seeder is down. When it starts, it finds all their offers waiting. What do they cost it?
+// Measures a seeder's resource usage while it signs a backlog of offers, from hosts that shelved instances while it was
+// down.
 import { randomUUID } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
@@ -23,7 +24,7 @@ import type { Glance } from './serve-glance.ts';
 
 const DEFAULT_OFFERS = 300;
 const HOSTS = 4;
-/** As in README.md. */
+/** The seeder's memory requirement, as documented in README.md. */
 const MAX_RSS_MIB = 400;
 const POLL = { everyMs: 250, limitMs: 1_800_000 };
 
@@ -39,7 +40,7 @@ export const offers: Bench = {
       lifecycle.onClose('the daemons', () => cluster.stop());
       const glance = await serveGlance(join(cluster.root, 'glance'), lifecycle);
       const flags = ['--watch', '1m'];
-      // The hosts must know the id of the seeder, so it runs once before them.
+      // Start the seeder once before the hosts, because they need to know its peer ID.
       const seeder = await startGlanceSeeder(cluster, glance.url, { token: glance.token, flags });
       await seeder.member().client.call(listNow);
       await seeder.kill('SIGTERM');
@@ -50,7 +51,7 @@ export const offers: Bench = {
       notify(`shelving ${offerCount} instances on ${hosts.length} hosts`);
       const shareOf = (index: number): number => Math.ceil((offerCount - index) / hosts.length);
       await Promise.all(hosts.map((host, index) => shelve(host, shareOf(index), glance, options)));
-      await runToEnd(['sync'], { signal }); // what the hosts and Glance have written
+      await runToEnd(['sync'], { signal }); // flush the writes of the hosts and Glance
       notify('starting the seeder');
       return reportOf(await measure(seeder, glance, options), options);
     } finally {
@@ -59,7 +60,7 @@ export const offers: Bench = {
   },
 };
 
-/** Uploads `count` snapshots that have no chunk in common. Resolves when the host has an offer for each. */
+/** Uploads `count` snapshots that share no chunks. Resolves once the host has created an offer for each. */
 async function shelve(
   host: GatewayNode,
   count: number,
@@ -80,10 +81,10 @@ async function shelve(
 interface Stats {
   readonly offered: number;
   readonly chunked: number;
-  /** The longest queue of the seeder. */
+  /** The maximum length of the seeder's queue. */
   readonly maxQueued: number;
   readonly glanceBytes: number;
-  /** From the first image in the queue to the last signature. */
+  /** Time from the first queued image to the last signature. */
   readonly seconds: number;
   readonly peakRssMiB: number;
   readonly cpuSecondsPerGb: number;

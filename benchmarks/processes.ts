@@ -1,4 +1,5 @@
-// The processes that benchmarks measure. Daemons run as on hosts: from the bundle, with the settings of the service.
+// Starts the processes that the benchmarks measure. Daemons run as they do in production: from the bundle, with the
+// same settings as the service.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
@@ -15,13 +16,16 @@ import type { RunningDaemon, RunningProcess } from '@quarry/storm';
 import type { Sample } from './bench.ts';
 
 export interface Quarry {
-  /** The command line: what a user types as `quarry`. */
+  /** The command that is equivalent to typing `quarry`. */
   readonly command: readonly string[];
-  /** Starts `quarry node` or `quarry seed`, and waits until the seeder has read its images. The caller stops it. */
+  /**
+   * Starts `quarry node` or `quarry seed`. For a seeder, waits until it has read its images. The caller must stop the
+   * daemon.
+   */
   readonly start: (words: readonly string[]) => Promise<RunningDaemon>;
 }
 
-/** Makes the bundle and a cluster key in `directory`. */
+/** Builds the daemon bundle and generates a cluster key in `directory`. */
 export async function prepareQuarry(directory: string, signal: AbortSignal): Promise<Quarry> {
   const script = await makeDaemonBundle(join(directory, 'dist'), { signal });
   const command = [process.execPath, script];
@@ -31,7 +35,7 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
   return {
     command,
     async start([role = 'node', ...words]) {
-      // A conversion in the background would disturb the measurements.
+      // Disable raw images, because a background conversion would skew the measurements.
       const all = [...common, '--raw-images=false', ...words];
       const daemonCommand = [process.execPath, ...daemonFlags, script, role, ...all];
       const daemon = await startDaemon(`quarry ${role}`, daemonCommand, { signal, env: daemonEnvironment });
@@ -42,7 +46,8 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
 }
 
 /**
- * Makes a bundle in `directory` and returns the arguments of a daemon. Sets its environment for all later processes.
+ * Builds the daemon bundle in `directory`, and returns the Node.js arguments that run it. Also sets the daemon's
+ * environment variables for all processes started afterward.
  */
 export async function bundled(directory: string, signal: AbortSignal): Promise<readonly string[]> {
   const script = await makeDaemonBundle(join(directory, 'dist'), { signal });
@@ -50,7 +55,10 @@ export async function bundled(directory: string, signal: AbortSignal): Promise<r
   return [...daemonFlags, script];
 }
 
-/** Runs a line of shell with arguments. The shell measures its time, and the CPU time of all that it started. */
+/**
+ * Runs a shell command with arguments, and uses Bash's `time` to measure its wall time and the CPU time of all its
+ * child processes.
+ */
 export async function runTimed(
   work: string,
   args: readonly string[],
@@ -64,13 +72,13 @@ export async function runTimed(
 }
 
 export interface NginxOptions {
-  /** Created for the files of nginx itself. */
+  /** A directory to create for nginx's configuration, logs and temporary files. */
   readonly directory: string;
-  /** Directory of the files that it serves. */
+  /** The directory of files to serve. */
   readonly root: string;
   readonly host: string;
   readonly port: number;
-  /** Lines of its configuration; none: plain HTTP. */
+  /** TLS configuration directives. If omitted, nginx serves plain HTTP. */
   readonly tls?: readonly string[];
   readonly signal: AbortSignal;
 }
@@ -78,8 +86,8 @@ export interface NginxOptions {
 const ANSWERS_WITHIN_MS = 10_000;
 
 /**
- * Starts nginx with one worker, as the file server to compare with. Resolves when it answers.
- * The caller stops it.
+ * Starts nginx with one worker, as a baseline file server. Resolves once it responds to requests. The caller must stop
+ * it.
  */
 export async function startNginx(nginx: string, options: NginxOptions): Promise<RunningProcess> {
   const { directory, root, host, port, tls = [], signal } = options;
@@ -87,7 +95,8 @@ export async function startNginx(nginx: string, options: NginxOptions): Promise<
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
     (kind) => `${kind}_temp_path ${directory}/${kind};`,
   );
-  // As root nginx would give its worker away to a user who may not read a private temporary directory.
+  // When started as root, nginx would otherwise run its worker as a user that cannot read a private temporary
+  // directory.
   const user = process.getuid?.() === 0 ? 'user root;' : '';
   const config = `${user}
 daemon off;
@@ -111,7 +120,7 @@ http {
   const command = [nginx, '-p', directory, '-e', `${directory}/error.log`, '-c', path];
   const server = startProcess('nginx', command, { signal });
   try {
-    // Any answer is good enough.
+    // Any HTTP response shows that nginx is up.
     const request = ['curl', '--silent', '--insecure', `${tls.length > 0 ? 'https' : 'http'}://${host}:${port}/`];
     await pollUntilSolved({ clock: systemClock, signal }, { everyMs: 50, limitMs: ANSWERS_WITHIN_MS }, () =>
       Promise.race([server.fails, runToEnd(request, { signal }).then(() => undefined, String)]),

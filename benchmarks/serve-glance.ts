@@ -9,11 +9,11 @@ import { createEmbeddedGlance } from '../packages/storm/src/glance/embedded-glan
 export interface Glance {
   readonly url: string;
   readonly token: string;
-  /** Bytes of all answers so far: headers, records and image data. */
+  /** Total bytes sent so far, including HTTP headers, image metadata and image data. */
   sentBytes(): number;
 }
 
-/** Runs a stand-in for Glance and the Nova API in this process, until `lifecycle` closes. Creates the directory. */
+/** Runs a fake Glance and Nova API in this process until `lifecycle` closes. Creates `storeDirectory`. */
 export async function serveGlance(storeDirectory: string, lifecycle: Lifecycle): Promise<Glance> {
   await mkdir(storeDirectory);
   const token = randomUUID();

@@ -1,9 +1,10 @@
-// How near to the bound T* do simulated storms come? Each row is one `npm run simulate -- --scenario …`.
+// Measures how close simulated scenarios come to T*, the lower bound on completion time. Each row is one run of `npm
+// run simulate -- --scenario ...`.
 import { fileURLToPath } from 'node:url';
 import { nodeCommand, runToEnd } from '@quarry/storm';
 import type { Bench, BenchOptions } from './bench.ts';
 
-/** Fields of `--json`. */
+/** Fields of the simulator's `--json` output. */
 interface Simulated {
   readonly nodes: number;
   readonly finished: number;
@@ -28,7 +29,7 @@ const rows = [
   ]),
   ...['warm-base', 'shelved-dead-hosts', 'staggered', 'mixed-speed', 'rack-aware'].map((scenario) => row(scenario)),
   ...['small-image', 'origin-down', 'liars', 'morning'].map((scenario) => row(scenario)),
-  // As `npm run storm` plays it with real daemons.
+  // The same parameters that `npm run storm` uses with real daemons.
   row('same-image', '--nodes', '20', '--link', '20Mbit/s', '--scale', '1/32'),
 ];
 

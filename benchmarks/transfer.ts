@@ -1,5 +1,6 @@
-// One image from a seeder to a file on another host, as a user waits for it: from the command to the finished file, the
-// first image after the start of both daemons. Beside it, the same file from nginx to curl over TLS.
+// Measures the transfer of one image from a seeder to a file on another host, as a user experiences it: from running
+// the command to the finished file, for the first image after both daemons start. The baseline is curl downloading the
+// same file from nginx over TLS.
 import { mkdir, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { createLifecycle } from '@quarry/runtime';
@@ -61,7 +62,9 @@ function comparedWithCurl([quarry, curl]: readonly Result[]): Record<string, num
   };
 }
 
-/** Both daemons are started for each run. The seeder keeps its data directory, and so knows the image. */
+/**
+ * Starts both daemons afresh for each run. The seeder keeps its data directory, so it has already ingested the image.
+ */
 async function quarry({ root, image, signal }: Setup): Promise<Contestant> {
   const { command, start } = await prepareQuarry(root, signal);
   const startSeeder = (): ReturnType<typeof start> => {
@@ -120,7 +123,7 @@ async function curl({ root, image, signal }: Setup, lifecycle: Lifecycle): Promi
   };
 }
 
-/** The time of the command, and the CPU time of all processes that have part in it. */
+/** Measures the command's wall time, and the CPU time of all processes involved in the transfer. */
 async function measured(
   { image, signal }: Pick<Setup, 'image' | 'signal'>,
   target: string,

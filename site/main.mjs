@@ -1,4 +1,4 @@
-// Builds the manual as a site, into site/dist/html. The generator is installed only here, and only by this command.
+// Builds the documentation site in site/dist/html. The site generator is installed on demand, and only under site/.
 import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { ensureInstalled, InstallError } from '../tools/install.mjs';
@@ -13,7 +13,7 @@ function fail(message) {
 const args = process.argv.slice(2);
 if (args.some((arg) => arg !== '--serve')) fail('Usage: npm run site [-- --serve]');
 
-// VitePress would link Vue into the node_modules of any other working directory.
+// VitePress links Vue into the working directory's node_modules, so it must run in site/.
 process.chdir(import.meta.dirname);
 const repository = openRepository('..');
 const errors = findLinkErrors(repository);
@@ -38,7 +38,7 @@ const { build } = await import('vitepress');
 await build(import.meta.dirname);
 
 if (args.includes('--serve')) {
-  // The preview server of VitePress always listens on all addresses.
+  // Use Vite's preview server, because the VitePress one always listens on all interfaces.
   const { preview } = await import('vite');
   const server = await preview({ appType: 'mpa', build: { outDir: 'dist/html' }, preview: { host: '127.0.0.1' } });
   console.log(`Read the manual at ${server.resolvedUrls.local[0]} (Ctrl-C stops the server).`);

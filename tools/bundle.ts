@@ -1,15 +1,17 @@
-// Bundles the daemon into a few files in dist/ (`npm run bundle`). From source a node loads about 900 files and keeps
-// the text of each; bundled, an idle node takes half the memory and starts in a third of the time.
+// Bundles the daemon into a few files in dist/ (`npm run bundle`). Run from source, a node loads about 900 files and
+// keeps their source text in memory. With the bundle, an idle node uses half the memory and starts in a third of the
+// time.
 //
-//   dist/quarry.mjs     the program
-//   dist/package.json   the version, and that these files are modules
-//   dist/lib/           the code; dynamic imports and worker threads have files of their own
-//   dist/page/          the console, as a browser gets it
+//   dist/quarry.mjs     the executable
+//   dist/package.json   declares the version and the module type
+//   dist/lib/           the code, with separate files for dynamic imports and worker threads
+//   dist/page/          the web console's static files
 //
-// Native add-ons stay where npm installed them, so dist/ must lie beside node_modules/.
+// Native add-ons stay where npm installed them, so dist/ must be next to node_modules/.
 //
-// For tests and measurements, `node tools/bundle.ts DIRECTORY [MODULE=REPLACEMENT …]` writes the bundle elsewhere and
-// replaces modules, named by paths from the root. A replacement may import the original as `replaced:MODULE`.
+// For tests and benchmarks, `node tools/bundle.ts DIRECTORY [MODULE=REPLACEMENT ...]` writes the bundle to another
+// directory and substitutes modules. Both paths are relative to the repository root. A replacement can import the
+// original module as `replaced:MODULE`.
 import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { build } from 'esbuild';
@@ -21,27 +23,33 @@ const root = join(import.meta.dirname, '..');
 
 const ENTRIES: Readonly<Record<string, string>> = {
   quarry: 'packages/daemon/src/main.ts',
-  // started by packages/image/src/threads/compute.ts, which looks for them beside itself
+  // Started by packages/image/src/threads/compute.ts, which expects these workers in its own directory.
   'compute-worker': 'packages/image/src/threads/compute-worker.ts',
   'hash-worker': 'packages/image/src/threads/hash-worker.ts',
-  // started by packages/transfer/src/transfer-thread.ts
+  // Started by packages/transfer/src/transfer-thread.ts.
   'transfer-worker': 'packages/transfer/src/transfer-worker.ts',
-  // started by packages/dedup/src/compact/sandboxed-files.ts
+  // Started by packages/dedup/src/compact/sandboxed-files.ts.
   'compact-worker': 'packages/dedup/src/compact/compact-worker.ts',
-  // started by packages/runtime/src/linux/sandbox/sandbox-command.ts
+  // Started by packages/runtime/src/linux/sandbox/sandbox-command.ts.
   'sandbox-launcher': 'packages/runtime/src/linux/sandbox/sandbox-launcher.ts',
 };
 
 const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];
 
-/** Replaces the call of `loadPage` in features/console/summaries.ts that builds the page from its sources. */
+/**
+ * Left out of the bundle: `loadPage` in features/console/summaries.ts needs this module only to build the console page
+ * from source, and the bundle ships a prebuilt page.
+ */
 const FROM_SOURCE_ONLY = ['@quarry/console/build-page'];
 
-/** An `import` of node:http reads all its exports, and `WebSocket` then loads Node's own undici: 70 ms for each start. */
+/**
+ * Avoids a 70 ms startup cost: a static `import` of node:http evaluates all of its exports, and the `WebSocket` export
+ * loads Node's built-in undici.
+ */
 const lazyHttp: Plugin = {
   name: 'lazy exports of node:http',
   setup(bundling) {
-    // `import()` of the replacement would have only a default export.
+    // Skip dynamic imports, because `import()` of the CommonJS shim would expose only a default export.
     bundling.onResolve({ filter: /^(node:)?http$/ }, ({ kind }) =>
       kind === 'dynamic-import' ? undefined : { path: 'http', namespace: 'builtin' },
     );
@@ -51,15 +59,16 @@ const lazyHttp: Plugin = {
   },
 };
 
-/** Both are paths from the root. */
+/** A module substitution. Both paths are relative to the repository root. */
 export interface Replacement {
   readonly module: string;
   readonly instead: string;
 }
 
 /**
- * Empties `directory` and writes the bundle there. More entry points can be added, by name below lib/ and path. Rejects
- * if a module that is to be replaced is not in the bundle. Returns its source files, as paths from the root.
+ * Empties `directory` and writes the bundle into it. `extraEntries` adds entry points, as a map from output name under
+ * lib/ to source path. Returns the bundled source files, relative to the repository root.
+ * @throws Error if a module listed in `replacements` is not part of the bundle
  */
 export async function makeBundle(
   directory: string,
@@ -81,15 +90,15 @@ export async function makeBundle(
     target: 'node24',
     conditions: ['source'],
     external: [...NATIVE, ...FROM_SOURCE_ONLY],
-    // Node keeps the text of what it runs. Names stay, so that a stack trace can be read as it is.
+    // Minify, because Node keeps source text in memory. Identifiers are preserved so that stack traces stay readable.
     minifyWhitespace: true,
     minifySyntax: true,
-    // With one character beyond Latin-1 in it, the text would take two bytes for each.
+    // A single character outside Latin-1 would make V8 store the whole source text at two bytes per character.
     charset: 'ascii',
     legalComments: 'none',
     sourcemap: 'linked',
     sourcesContent: false,
-    // for the CommonJS among the libraries, which asks for Node's modules with `require`
+    // Bundled CommonJS libraries need `require` to load Node's built-in modules.
     banner: {
       js: "import{createRequire as createRequireOfBundle}from'node:module';const require=createRequireOfBundle(import.meta.url);",
     },

@@ -1,5 +1,5 @@
-// Runs every static check, also after a failure, and prints a summary.
-// `npm run check -- types lint` runs only the named steps.
+// Runs all static checks, continuing after a failure, and prints a summary. `npm run check -- types lint` runs only the
+// listed steps.
 import { spawn } from 'node:child_process';
 
 interface Step {
@@ -27,7 +27,7 @@ const steps: Readonly<Record<string, Step>> = {
   },
 };
 
-/** The output is shown only if the step failed. */
+/** Runs a step and captures its output, which is printed only if the step fails. */
 function run({ script, args }: Step): Promise<{ isGood: boolean; output: string }> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, ['--conditions=source', script, ...args], {

@@ -8,7 +8,7 @@ interface Lines {
   readonly total: number;
 }
 
-/** Prints the line coverage of the last run by package. vitest.config.ts selects the files. */
+/** Prints per-package line coverage from the last test run. vitest.config.ts defines which files are included. */
 export function printCoverage(): void {
   const summary = readFileSync(join(root, 'coverage/coverage-summary.json'), 'utf8');
   const { total, ...files } = JSON.parse(summary) as Readonly<Record<string, { readonly lines: Lines }>>;

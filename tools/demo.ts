@@ -1,10 +1,11 @@
-// `npm run demo`: shows Quarry as compute hosts run it. The bundle starts in a third of the time that the sources take.
+// `npm run demo`: runs the demo from the bundle, which is how compute hosts run Quarry. The bundle also starts in a
+// third of the time needed to start from source.
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import type * as Demo from '../packages/storm/src/demo/demo-cli.ts';
 import { makeBundle } from './bundle.ts';
 
-// Below node_modules, so that it finds the native modules.
+// The bundle is written under node_modules so that it can resolve the native modules.
 const cache = join(import.meta.dirname, '../node_modules/.cache');
 mkdirSync(cache, { recursive: true });
 const directory = mkdtempSync(join(cache, 'quarry-demo-'));

@@ -1,7 +1,7 @@
-// Installs the dependencies if they are missing or differ from package-lock.json.
+// Installs the dependencies if they are missing or do not match package-lock.json.
 //
-// npm writes node_modules/.package-lock.json last. So a comparison of that file with package-lock.json finds a missing,
-// an interrupted and an outdated installation.
+// npm writes node_modules/.package-lock.json as its last step, so comparing that file with package-lock.json detects a
+// missing, interrupted or outdated installation.
 import { spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,22 +10,22 @@ import { setTimeout as sleep } from 'node:timers/promises';
 const LOCK_DIRECTORY = '.install.lock';
 const WAIT_FOR_OTHER_MS = 15 * 60_000;
 const POLL_MS = 200;
-// A lock without a pid has no owner after this time. An owner writes its pid at once.
+// The lock holder writes its PID immediately, so a lock that still has no PID after this long is considered abandoned.
 const NAMELESS_LOCK_MS = 10_000;
 
 const NPM_CI = [
   'ci',
-  // An option overrides every .npmrc and the environment.
+  // Passed on the command line so that it overrides any .npmrc file and the environment.
   '--ignore-scripts',
   '--no-audit',
   '--no-fund',
-  // Warnings about the version of Node do not matter, because tasks use the pinned one.
+  // Suppress warnings about the Node version. They are irrelevant because tasks run on the pinned version.
   '--loglevel=error',
-  // Without a network npm would retry silently for a minute.
+  // Without network access, npm would otherwise retry silently for a minute.
   '--fetch-retry-maxtimeout=10000',
 ];
 
-/** What went wrong, why, and what to do about it: three sentences for a person, never a stack trace. */
+/** A user-facing error that states the problem, its cause and the fix. Printed without a stack trace. */
 export class InstallError extends Error {
   constructor(what, why, whatToDo) {
     super(`${what}\n  why:  ${why}\n  do:   ${whatToDo}`);
@@ -37,17 +37,17 @@ function readJson(path) {
   try {
     return JSON.parse(readFileSync(path, 'utf8'));
   } catch {
-    return undefined; // absent or torn: either way it is not a finished installation
+    return undefined; // a missing or truncated file means an incomplete installation
   }
 }
 
-/** Whether node_modules is what package-lock.json names. */
+/** Returns whether the contents of node_modules match package-lock.json. */
 export function isInstalled(root) {
   const wanted = readJson(join(root, 'package-lock.json'))?.packages;
   const present = readJson(join(root, 'node_modules', '.package-lock.json'))?.packages;
   if (wanted === undefined || present === undefined) return false;
   return Object.entries(wanted).every(([path, { version, integrity, link, optional, peer }]) => {
-    if (!path.startsWith('node_modules/') && !path.includes('/node_modules/')) return true; // our own workspaces
+    if (!path.startsWith('node_modules/') && !path.includes('/node_modules/')) return true; // workspace
     const found = present[path];
     if (found === undefined) return optional === true || peer === true;
     return link === found.link && version === found.version && integrity === found.integrity;
@@ -68,13 +68,13 @@ function isAbandoned(lock) {
     const pid = Number(readFileSync(join(lock, 'pid'), 'utf8'));
     if (pid > 0) return !isAlive(pid);
   } catch {
-    // no pid yet: judged by age below
+    // The PID has not been written yet, so fall back to the lock's age.
   }
   const made = statSync(lock, { throwIfNoEntry: false });
   return made !== undefined && Date.now() - made.mtimeMs > NAMELESS_LOCK_MS;
 }
 
-/** Takes the lock, or waits until the other installation is done. Returns the function that gives it back. */
+/** Acquires the installation lock, waiting while another process holds it. Returns a function that releases it. */
 async function lockInstallation(root) {
   const lock = join(root, LOCK_DIRECTORY);
   const giveUpAtMs = Date.now() + WAIT_FOR_OTHER_MS;
@@ -87,7 +87,7 @@ async function lockInstallation(root) {
       if (error.code !== 'EEXIST') throw error;
     }
     if (isAbandoned(lock)) {
-      // Renaming decides who clears it away: of two processes that see the same dead lock only one succeeds.
+      // Rename before deleting: if two processes find the same stale lock, only one rename succeeds.
       const dead = `${lock}.${process.pid}`;
       try {
         renameSync(lock, dead);
@@ -142,7 +142,7 @@ function runNpmCi(root) {
   const npm = process.env.npm_execpath?.endsWith('npm-cli.js') ? [process.execPath, process.env.npm_execpath] : ['npm'];
   const [command, ...leading] = npm;
   return new Promise((resolve, reject) => {
-    // Standard output belongs to the task that follows: all of npm's talk goes to standard error.
+    // Redirect all npm output to stderr, so that stdout contains only the output of the task that runs next.
     const child = spawn(command, [...leading, ...NPM_CI], {
       cwd: root,
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -193,7 +193,7 @@ export async function ensureInstalled(root) {
   if (isInstalled(root)) return;
   const unlock = await lockInstallation(root);
   try {
-    if (isInstalled(root)) return; // the process we waited for did it
+    if (isInstalled(root)) return; // another process installed them while we waited
     console.error('Installing the dependencies into node_modules (npm ci) ...');
     await runNpmCi(root);
   } finally {

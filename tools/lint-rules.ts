@@ -1,4 +1,4 @@
-// Rules of the house style that the linter lacks. `.oxlintrc.json` loads them as the plug-in `quarry`.
+// Project style rules that oxlint does not provide. `.oxlintrc.json` loads them as the `quarry` plugin.
 import type { RuleTester } from 'oxlint/plugins-dev';
 
 type Rule = Extract<Parameters<RuleTester['run']>[1], { create: unknown }>;
@@ -13,7 +13,7 @@ function withoutCast(value: Expression): Expression {
   return value.type === 'TSAsExpression' ? withoutCast(value.expression) : value;
 }
 
-/** Refuses `[a, b] = [x, y]` and `a = b = x`. A swap and the first elements of a spread list are allowed. */
+/** Disallows `[a, b] = [x, y]` and `a = b = x`. Swaps and destructuring of an array with a spread are allowed. */
 const oneAssignment: Rule = {
   create(context) {
     const textOf = (node: Pattern | Expression): string => context.sourceCode.getText(node);
@@ -49,7 +49,7 @@ function isConstant(expression: Expression): boolean {
   return value.type === 'Literal' || value.type === 'Identifier';
 }
 
-/** Whether a handler at most returns a value that it already had. */
+/** Returns whether an error handler does no work: at most, it returns a constant or an existing variable. */
 function doesNothing(body: Body): boolean {
   if (body.type !== 'BlockStatement') return isConstant(body);
   return body.body.every((statement) => {
@@ -58,7 +58,7 @@ function doesNothing(body: Body): boolean {
   });
 }
 
-/** Whether a `//` comment is on one of these lines, or alone on the line before them. */
+/** Returns whether there is a `//` comment within the given lines, or on its own line directly above them. */
 function hasComment({ sourceCode }: Context, firstLine: number, lastLine: number): boolean {
   if (sourceCode.lines[firstLine - 2]?.trimStart().startsWith('//')) return true;
   return sourceCode
@@ -66,7 +66,7 @@ function hasComment({ sourceCode }: Context, firstLine: number, lastLine: number
     .some(({ type, loc }) => type === 'Line' && loc.start.line >= firstLine && loc.start.line <= lastLine);
 }
 
-/** The argument that handles the error in `.catch(…)`, `.then(…, …)` or `.on('error', …)`. */
+/** Returns the error handler argument of a `.catch()`, `.then()` or `.on('error')` call. */
 function errorHandlerOf({ callee, arguments: [first, second] }: NodeOf<'CallExpression'>): typeof first {
   if (callee.type !== 'MemberExpression' || callee.property.type !== 'Identifier') return undefined;
   const { name } = callee.property;
@@ -75,7 +75,7 @@ function errorHandlerOf({ callee, arguments: [first, second] }: NodeOf<'CallExpr
   return name === 'then' || isListener ? second : undefined;
 }
 
-/** Refuses a handler that drops an error, unless a comment or the handler's name gives the reason. */
+/** Disallows handlers that swallow an error, unless a comment or the handler's name explains why. */
 const noSilentError: Rule = {
   create(context) {
     const message = 'Handle, log or pass on this error. If it does not matter, write the reason in a comment.';
@@ -96,7 +96,7 @@ const noSilentError: Rule = {
   },
 };
 
-/** Refuses `void (a && act())` and `set[a ? 'add' : 'delete'](item)`. */
+/** Disallows conditionals disguised as expressions: `void (a && act())` and `set[a ? 'add' : 'delete'](item)`. */
 const noHiddenIf: Rule = {
   create(context) {
     const message = 'Write an if statement.';
@@ -112,7 +112,10 @@ const noHiddenIf: Rule = {
   },
 };
 
-/** Refuses `(act(), value)`, `(count += 1) > max` and `for (const end = …; …; …)`. */
+/**
+ * Disallows statements embedded in other constructs: `(act(), value)`, `(count += 1) > max` and `for (const end = ...;
+ * ...; ...)`.
+ */
 const noHiddenStatement: Rule = {
   create(context) {
     const message = 'Write this as a statement of its own.';
@@ -130,7 +133,10 @@ const noHiddenStatement: Rule = {
   },
 };
 
-/** Refuses `(endMs ?? Infinity) < nowMs` and `file?.isOpen !== false`. The reader must work out the missing case. */
+/**
+ * Disallows `(endMs ?? Infinity) < nowMs` and `file?.isOpen !== false`, which leave the reader to work out what happens
+ * when the value is undefined.
+ */
 const noHiddenCase: Rule = {
   create(context) {
     const message = 'Test for undefined, or give this value a name.';
@@ -147,7 +153,7 @@ const noHiddenCase: Rule = {
   },
 };
 
-/** Refuses a docstring that begins with a pronoun. An editor shows it without the code around it. */
+/** Disallows doc comments that start with a pronoun, because editors display them without the surrounding code. */
 const namedSubject: Rule = {
   create(context) {
     const message = 'Begin with the name of the thing.';

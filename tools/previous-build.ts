@@ -1,5 +1,5 @@
-// Builds the previous release, whose commit is in test/previous-build.txt, for the tests of an upgrade.
-// `node tools/previous-build.ts` prints the path of its .deb.
+// Builds the previous release for upgrade tests, from the commit in test/previous-build.txt. `node
+// tools/previous-build.ts` prints the path of the resulting .deb.
 import { execFile } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, rename, rm, symlink, writeFile } from 'node:fs/promises';
@@ -11,10 +11,10 @@ const root = resolve(import.meta.dirname, '..');
 const run = promisify(execFile);
 
 export const previousCommit: string = readFileSync(join(root, 'test/previous-build.txt'), 'utf8').trim();
-/** The previous build gets this version, because the checkout may still have the same one. */
+/** Version assigned to the previous build, whose real version may be the same as the current checkout's. */
 export const PREVIOUS_VERSION = '0.0.1';
 
-/** False in a shallow clone, and in a copy without git. */
+/** Returns false in a shallow clone, or in a source tree that is not a git repository. */
 export function hasPreviousCommit(): Promise<boolean> {
   return git('cat-file', '-e', `${previousCommit}^{commit}`).then(
     () => true,
@@ -22,7 +22,7 @@ export function hasPreviousCommit(): Promise<boolean> {
   );
 }
 
-/** Resolves to the path of quarry.mjs. It finds the native add-ons of this checkout. */
+/** Bundles the previous build and returns the path of its quarry.mjs, which uses this checkout's native add-ons. */
 export async function bundlePrevious(): Promise<string> {
   return join(await build('bundle', 'tools/bundle.ts'), 'quarry.mjs');
 }
@@ -32,12 +32,12 @@ async function packagePrevious(): Promise<string> {
   return join(directory, (await readdir(directory))[0] ?? '');
 }
 
-/** Runs a script of the previous build that writes a directory, unless the cache has that directory. */
+/** Runs one of the previous release's build scripts and returns its output directory, which is cached. */
 async function build(kind: string, script: string, before: string[] = [], after: string[] = []): Promise<string> {
   const cached = join(root, 'node_modules/.cache/quarry-previous', `${previousCommit}-${kind}`);
   if (existsSync(cached)) return cached;
   await mkdir(dirname(cached), { recursive: true });
-  // The sources are not below node_modules, because Node.js does not strip types there.
+  // Export the sources outside node_modules, because Node.js does not strip types from files under it.
   const [source, output] = [await mkdtemp(join(tmpdir(), 'quarry-previous-')), await mkdtemp(`${cached}-`)];
   try {
     await exportSources(source);
@@ -67,8 +67,8 @@ function manifestIn(directory: string): { version?: string; dependencies?: Recor
 }
 
 /**
- * Uses the workspace packages of the previous build, and the libraries of this checkout. If this checkout has changed
- * or dropped one that those packages name, npm installs the previous ones.
+ * Populates node_modules with the previous build's workspace packages and this checkout's libraries. Falls back to `npm
+ * ci` if this checkout has changed or dropped a library that those packages depend on.
  */
 async function addLibraries(source: string): Promise<void> {
   const [from, to] = [join(root, 'node_modules'), join(source, 'node_modules')];

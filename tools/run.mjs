@@ -1,9 +1,9 @@
 #!/usr/bin/env node
-// Every npm script goes through here: `node tools/run.mjs <task> [arguments]`.
+// Entry point for all npm scripts: `node tools/run.mjs <task> [arguments]`.
 //
-// It must work as the first thing typed after `git clone`, on Node 20, with nothing installed. So this file and
-// install.mjs are plain JavaScript without dependencies: they install what is missing, then hand over to the pinned
-// Node 24, which runs TypeScript by stripping its types.
+// This must work immediately after `git clone`, on Node 20 and with nothing installed, so this file and install.mjs are
+// plain JavaScript with no dependencies. They install any missing packages and then run the task on the pinned Node 24,
+// which executes TypeScript by stripping types.
 import { spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { constants } from 'node:os';
@@ -14,7 +14,10 @@ import { ensureInstalled, InstallError } from './install.mjs';
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const bin = (name) => `node_modules/.bin/${name}`;
 
-/** Task → script and leading arguments. `here: true` runs where the user stands, so that relative paths mean theirs. */
+/**
+ * Maps each task to its script and leading arguments. Tasks with `here: true` run in the user's current directory, so
+ * that relative paths resolve as the user expects.
+ */
 const TASKS = {
   test: { command: ['tools/test.ts'], about: 'run the quick tests; `-- <filter>` runs some' },
   'test:all': { command: ['tools/test.ts', '--all'], about: 'run all tests' },
@@ -53,7 +56,7 @@ const TASKS = {
 };
 
 const MINIMUM_NODE_MAJOR = 24;
-// npm passes Ctrl-C on although the terminal sends it too: what arrives twice within this time was pressed once.
+// Ctrl-C arrives twice, once from the terminal and once forwarded by npm. Repeats within this window are ignored.
 const SAME_SIGNAL_MS = 1_000;
 const LOOK_FOR_PARENT_MS = 500;
 
@@ -70,19 +73,21 @@ function findNode() {
   );
 }
 
-/** Ends what a task left behind in its process group: the Ctrl-C that would have reached it went only to the task. */
+/**
+ * Terminates any processes left in a task's process group. Ctrl-C is forwarded only to the task, not to its children.
+ */
 function endGroup(leader) {
   try {
     process.kill(-leader, 'SIGTERM');
   } catch {
-    // nothing was left
+    // The process group is already empty.
   }
 }
 
 /**
- * Runs a command to its end and returns its exit code. The child leads its own session: the terminal's Ctrl-C reaches
- * only us, and we pass each signal on exactly once. We never leave before the child, so that the prompt comes back when
- * all is over.
+ * Runs a command to completion and returns its exit code. The child runs in its own session, so the terminal's Ctrl-C
+ * reaches only this process, which forwards each signal exactly once. This process always waits for the child, so that
+ * the shell prompt returns only after the task has finished.
  */
 function handOver(command, args, options) {
   return new Promise((resolve, reject) => {
@@ -95,12 +100,12 @@ function handOver(command, args, options) {
       child.kill(signal);
     };
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGWINCH']) process.on(signal, forward);
-    // npm does not pass on a SIGTERM. When it has ended, this process has another parent.
+    // npm does not forward SIGTERM, so detect that npm has exited by polling for a change of parent PID.
     const parent = process.ppid;
     const isUnderNpm = process.env.npm_lifecycle_event !== undefined;
     const look = setInterval(() => {
       if (!isUnderNpm || process.ppid === parent) return;
-      clearInterval(look); // programs take a second signal as an order to end at once
+      clearInterval(look); // a second signal would force an immediate exit
       forward('SIGTERM');
     }, LOOK_FOR_PARENT_MS);
     child.on('error', reject);
@@ -122,13 +127,13 @@ async function main([name, ...args]) {
   }
   await ensureInstalled(root);
   const node = findNode();
-  // Under npm the working directory is the project's root; INIT_CWD is where the command was typed.
+  // npm changes the working directory to the project root. INIT_CWD is the directory where the user ran npm.
   const typedIn = process.env.npm_lifecycle_event === name ? process.env.INIT_CWD : undefined;
   const [script, ...leading] = task.command;
   const [interpreter, ...flags] = script.endsWith('.sh') ? ['bash'] : [node, '--conditions=source'];
   return await handOver(interpreter, [...flags, join(root, script), ...leading, ...args], {
     cwd: task.here ? (typedIn ?? process.cwd()) : root,
-    // What the task starts as plain `node` is the pinned one too.
+    // Put the pinned Node first in PATH, so that it is also used when the task spawns `node`.
     env: {
       ...process.env,
       PATH: [dirname(node), join(root, 'node_modules', '.bin'), process.env.PATH].join(delimiter),

@@ -1,10 +1,11 @@
-// Takes the pictures of the documentation from a real storm (`npm run screenshots -- [arguments of the storm]`):
+// Takes the documentation's screenshots during a real load test (`npm run screenshots -- [load test arguments]`):
 //
-//   docs/console.png   the live console of the seeder, when half of the unshelves are done
-//   docs/load-test.png     the report of the storm, which is also in load-test-report.html
+//   docs/console.png     the seeder's live console, once half of the unshelves have finished
+//   docs/load-test.png   the load test report, which is also saved as load-test-report.html
 //
-// Needs root and Chromium. The browser runs only for a picture, and is no child of the storm, so that the storm does
-// not count its processor time. If a picture fails, the old one stays, the storm continues, and the exit code is 1.
+// Requires root and Chromium. The browser runs only while it takes a screenshot, and is not a child of the load test,
+// so its CPU time is not included in the results. If a screenshot fails, the old file is kept, the load test continues,
+// and the exit code is 1.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
@@ -23,13 +24,13 @@ const NOTICE_MS = 30_000;
 
 async function takePicture(url: string, name: string): Promise<boolean> {
   try {
-    const args = [...CHROMIUM_LAUNCH.args, '--disable-lcd-text']; // grey edges of letters make smaller files
+    const args = [...CHROMIUM_LAUNCH.args, '--disable-lcd-text']; // grayscale antialiasing yields smaller files
     await using browser = await chromium.launch({ ...CHROMIUM_LAUNCH, args, timeout: TIMEOUT_MS });
     const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, colorScheme: 'light' });
     page.setDefaultTimeout(TIMEOUT_MS);
     await page.goto(url);
     await page.locator('.chart.tall canvas').waitFor();
-    // A busy daemon may miss a request. The page then has a notice until the next one succeeds.
+    // A busy daemon may miss a request, in which case the page displays a notice until the next request succeeds.
     await page
       .locator('.notice, header .failed')
       .first()
@@ -52,9 +53,9 @@ const words = [join(root, 'packages/storm/src/main.ts'), ...rush, ...process.arg
 const storm = spawn(process.execPath, [...process.execArgv, ...words], { stdio: ['ignore', 'inherit', 'pipe'] });
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => storm.kill(signal));
 try {
-  setPriority(-10); // The browser inherits this. Among a hundred busy daemons it would otherwise miss the storm.
+  setPriority(-10); // Inherited by the browser, which 100 busy daemons would otherwise starve until the test is over.
 } catch {
-  // without root the storm reports the problem
+  // Not running as root, which the load test itself reports.
 }
 let url: string | undefined;
 let watching: Promise<boolean> | undefined;

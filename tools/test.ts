@@ -1,24 +1,25 @@
-// Runs tests and ends with their count. `npm test` runs the quick ones, `npm run test:all` all of them. Further
-// arguments go to vitest, and a filter looks at all tests: `npm test -- packages/cache`, `npm test -- -t 'torn write'`.
+// Runs tests and prints the totals. `npm test` runs the fast tests and `npm run test:all` runs all of them. Additional
+// arguments are passed to vitest, and a filter selects from all tests: `npm test -- packages/cache`, `npm test -- -t
+// 'torn write'`.
 import { join } from 'node:path';
 import { parseCLI, startVitest, type Reporter, type Vitest } from 'vitest/node';
 import { printCoverage } from './coverage.ts';
 
 const QUICK_PROJECTS = ['unit', 'essentials'];
-/** Part of all files between two lines of progress. */
+/** Fraction of the test files that complete between two progress lines. */
 const PROGRESS_STEP = 0.1;
 
 interface Tally {
   readonly passed: number;
   readonly failed: number;
-  /** Number of skipped suites by what this machine lacks. */
+  /** Number of skipped suites per missing prerequisite. */
   readonly missing: ReadonlyMap<string, number>;
   readonly skippedForOtherReasons: readonly string[];
 }
 
 function tally(vitest: Vitest): Tally {
   let passed = 0;
-  // Errors outside of tests count as failures: a file that does not load, a hook, a leak, an unhandled rejection.
+  // Errors outside tests also count as failures: import errors, failed hooks, leaks and unhandled rejections.
   let failed = vitest.state.getUnhandledErrors().length;
   const missing = new Map<string, number>();
   const skippedForOtherReasons: string[] = [];
@@ -31,7 +32,7 @@ function tally(vitest: Vitest): Tally {
       if (state === 'passed') passed += 1;
       else if (state === 'failed') failed += 1;
       else if (failedSuites > 0)
-        continue; // the error of the suite says why its tests did not run
+        continue; // the suite's error explains why this test did not run
       else if (test.name.startsWith('needs ')) {
         for (const need of test.name.slice('needs '.length).split(', '))
           missing.set(need, (missing.get(need) ?? 0) + 1);
@@ -43,7 +44,7 @@ function tally(vitest: Vitest): Tally {
   return { passed, failed, missing, skippedForOtherReasons };
 }
 
-/** Prints how many files are done, ten times a run. */
+/** Creates a reporter that prints the number of completed files at every 10% of the run. */
 function createProgress(): Reporter {
   let files = 0;
   let done = 0;
@@ -67,14 +68,14 @@ const words = process.argv.slice(2);
 const isAll = words.includes('--all');
 const { filter, options } = parseCLI(['vitest', 'run', ...words.filter((word) => word !== '--all')]);
 const isChosen = filter.length > 0 || options.project !== undefined || options.testNamePattern !== undefined;
-// Costly property tests run fewer cases: test/setup/property-runs.ts.
+// In a fast run, expensive property tests use fewer cases. See test/setup/property-runs.ts.
 if (!isAll && !isChosen) process.env.QUARRY_QUICK_TESTS = '1';
 if (options.coverage?.enabled) {
-  // Coverage needs daemons that run the sources instead of the bundle. A compile cache would make it imprecise.
+  // For coverage, daemons must run from source instead of the bundle. A compile cache would make it imprecise.
   process.env.QUARRY_TEST_DAEMON = join(import.meta.dirname, '../packages/daemon/src/main.ts');
   process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --conditions=source`;
 } else {
-  // Hundreds of processes and threads load the same sources: with this cache they start in half the CPU time.
+  // Hundreds of processes and threads load the same sources, so the compile cache halves their startup CPU time.
   process.env.NODE_COMPILE_CACHE ??= join(import.meta.dirname, '../node_modules/.cache/compile');
 }
 const vitest = await startVitest(filter, {
@@ -99,5 +100,5 @@ if (passed + failed === 0) {
   console.log('\nNo test ran.');
   exitCode = 1;
 }
-// Exit only after the output is written: a pipe may be slow.
+// Exit only after the output has been flushed, because stdout may be a slow pipe.
 process.stdout.write(`\n${passed} passed, ${failed} failed\n`, () => process.exit(exitCode));

@@ -1,4 +1,5 @@
-// How much memory do the lists of chunks of one large image take? The digests are invented, and no data is written.
+// Measures the memory used by the chunk lists of one large image. The digests are synthetic, and no image data is
+// written.
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';

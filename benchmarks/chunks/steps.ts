@@ -1,4 +1,4 @@
-// The process of the benchmark `chunks`. Its arguments are a directory and the number of chunks. It prints JSON.
+// The child process of the `chunks` benchmark. It takes a directory and a chunk count as arguments, and prints JSON.
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,14 +14,16 @@ import { reorderChunks } from '../../packages/seeder/src/raw-images/reorder-chun
 export interface StepStats {
   readonly name: string;
   readonly cpuSeconds: number;
-  /** Anonymous memory of the process. Mapped files of the index do not count, because the kernel can drop them. */
+  /**
+   * Peak anonymous memory of the process. Memory-mapped index files are excluded, because the kernel can reclaim them.
+   */
   readonly peakBytes: number;
-  /** Heap and buffers at the end of the step, after a garbage collection. */
+  /** Heap and buffer memory at the end of the step, after garbage collection. */
   readonly liveBytes: number;
 }
 
 const CHUNK_BYTES = limits.fixedChunkBytes;
-/** A chunk of zeros follows each run of this many chunks, so the manifest has about one extent for each 2 MiB. */
+/** Each run of this many chunks is followed by a zero chunk, so the manifest has about one extent per 2 MiB. */
 const RUN_CHUNKS = 64;
 const TABLE_ENTRIES = CHUNK_BYTES / 8;
 const SAMPLE_MS = 20;
@@ -40,13 +42,13 @@ async function measure<T>(name: string, work: () => Promise<T>): Promise<T> {
   const { user, system } = process.cpuUsage(before);
   sample();
   await globalThis.gc?.({ type: 'major', execution: 'async' });
-  globalThis.gc?.(); // buffers are freed one collection later
+  globalThis.gc?.(); // buffers are only freed by the second collection
   const { heapUsed, arrayBuffers } = process.memoryUsage();
   steps.push({ name, cpuSeconds: (user + system) / 1e6, peakBytes, liveBytes: heapUsed + arrayBuffers });
   return result;
 }
 
-/** The cache gets only the descriptors and the index, because the chunks would not fit on the disk. */
+/** Writes only the pack descriptors and the index to the cache, because the chunk data would not fit on the disk. */
 async function ingest(packs: PackCache, chunkCount: number): Promise<Manifest> {
   const stage: PackStage = { async append() {}, finish: (pack) => packs.addPack(pack), async discard() {} };
   const cache = { ...packs, stagePack: async () => stage };
@@ -58,7 +60,7 @@ async function ingest(packs: PackCache, chunkCount: number): Promise<Manifest> {
     for (let added = 0; added < chunkCount; added += RUN_CHUNKS) {
       packer.add(run);
       await packer.endBatch(() => {}, CHUNK_BYTES);
-      // An upload yields while it waits for data. Without that, the cache could not keep up.
+      // Yield as a real upload does while it waits for data. Otherwise, the cache could not keep up.
       await new Promise((resolve) => setImmediate(resolve));
     }
   });
@@ -69,7 +71,10 @@ async function ingest(packs: PackCache, chunkCount: number): Promise<Manifest> {
   });
 }
 
-/** A cluster of a qcow2 file that has the header, the L1 table, all L2 tables, and then the guest's data in order. */
+/**
+ * Generates one cluster of a qcow2 file that is laid out as header, L1 table, all L2 tables, and then the guest data in
+ * order.
+ */
 function qcow2Cluster(index: number, fileBytes: number): Buffer {
   const tables = Math.ceil(fileBytes / CHUNK_BYTES / TABLE_ENTRIES);
   const firstData = 2 + tables;
@@ -80,7 +85,8 @@ function qcow2Cluster(index: number, fileBytes: number): Buffer {
       bytes.writeBigUInt64BE(BigInt((first + entry) * CHUNK_BYTES), 8 * entry);
   };
   if (index === 0) {
-    // By offset: magic, version, cluster bits, L1 size and place, refcount place, size and order, header length.
+    // Header fields by offset: magic, version, cluster bits, L1 table size and offset, refcount table offset and size,
+    // refcount order, and header length.
     const words = { 0: 0x514649fb, 4: 3, 20: 16, 36: tables, 44: CHUNK_BYTES, 52: CHUNK_BYTES, 56: 1, 96: 4, 100: 104 };
     for (const [at, word] of Object.entries(words)) bytes.writeUInt32BE(word, Number(at));
     bytes.writeBigUInt64BE(BigInt(dataClusters * CHUNK_BYTES), 24);

@@ -1,11 +1,12 @@
-// Disks that are computed instead of stored, so that a night needs room only for Quarry's own copies.
+// Disk contents are generated on the fly instead of stored, so the benchmark needs disk space only for the data that
+// Quarry itself writes.
 import { createCipheriv } from 'node:crypto';
 import { open } from 'node:fs/promises';
 import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
 import { createSeededRandom, type Abortable } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 
-/** One byte for each cluster: `HOLE`, `OF_BASE` or `CHANGED`. */
+/** One byte per cluster: `HOLE`, `OF_BASE` or `CHANGED`. */
 export type Disk = Uint8Array;
 const [HOLE, OF_BASE, CHANGED] = [0, 1, 2];
 
@@ -19,19 +20,25 @@ const NOISE_BYTES = 8 * 2 ** 20;
 const SECTOR_BYTES = 512;
 const zeroKey = Buffer.alloc(16);
 const noise = createCipheriv('aes-128-ctr', zeroKey, zeroKey).update(Buffer.alloc(NOISE_BYTES + CLUSTER_BYTES));
-/** Lengths in clusters, and their part of all runs. Most runs are short, and most bytes lie in long ones. */
+/**
+ * Distribution of the lengths of changed runs, in clusters. `part` is the fraction of all runs. Most runs are short,
+ * but most bytes are in long runs.
+ */
 const RUNS = [
   { part: 0.5, least: 1, most: 1 },
   { part: 0.3, least: 2, most: 4 },
   { part: 0.15, least: 5, most: 32 },
   { part: 0.05, least: 33, most: 256 },
 ] as const;
-/** This part of the changes overwrites the base image. */
+/** The fraction of the changed blocks that overwrite data from the base image. */
 const OVERWRITING_PART = 0.05;
-/** A disk is this many times as large as its data. */
+/** The ratio of a disk's virtual size to the amount of data on it. */
 const SPARSENESS = 16;
 
-/** No two clusters are equal, and none can be compressed. A seeder would refuse a random partition table. */
+/**
+ * Fills a cluster with unique, incompressible data. Its first sector is mostly zeros, because a seeder would reject a
+ * random partition table.
+ */
 function fillCluster(target: Buffer, index: number, kind: number): Buffer {
   const from = (Math.imul(index, 0x9e3779b1) >>> 0) % NOISE_BYTES;
   noise.copy(target, 0, from, from + CLUSTER_BYTES);
@@ -43,7 +50,7 @@ export function baseDisk(bytes: number): Disk {
   return new Uint8Array(Math.ceil(bytes / CLUSTER_BYTES)).fill(OF_BASE);
 }
 
-/** The disk after its guest has written `bytes` at random places. The result is the same in each run. */
+/** Returns the disk after its guest has written `bytes` at random offsets. The result is deterministic. */
 export function changedDisk(base: Disk, bytes: number): Disk {
   const count = Math.ceil(bytes / CLUSTER_BYTES);
   const disk = new Uint8Array(SPARSENESS * (base.length + count));
@@ -68,7 +75,7 @@ export function countRuns(disk: Disk): number {
   return disk.reduce((sum, kind, i) => sum + Number(kind === CHANGED && disk[i - 1] !== CHANGED), 0);
 }
 
-/** The clusters with data, one after another. That is the raw file of a disk without holes. */
+/** Yields the allocated clusters in order. For a disk without holes, this is its raw image file. */
 export function* dataOf(disk: Disk, clusters = clustersOf(disk)): Generator<Uint8Array> {
   for (let at = 0; at < clusters.length; at += BLOCK_CLUSTERS) {
     const inBlock = clusters.subarray(at, at + BLOCK_CLUSTERS);
@@ -95,7 +102,7 @@ export function qcow2Of(disk: Disk): Content {
   };
 }
 
-/** A line of `qemu-img map`. `depth` is 1 for the backing file. */
+/** An entry in the output of `qemu-img map`. `depth` is 1 for data in the backing file. */
 interface Extent {
   readonly start: number;
   readonly length: number;
@@ -104,7 +111,7 @@ interface Extent {
   readonly offset?: number;
 }
 
-/** Compares a prepared disk and its backing file with what the guest had. Rejects if a cluster differs. */
+/** Compares a prepared disk and its backing file with the guest's original disk. Rejects if any cluster differs. */
 export async function checkDisk(paths: readonly [string, string], disk: Disk, { signal }: Abortable): Promise<void> {
   const [path, backingPath] = paths;
   await runToEnd(['qemu-img', 'check', '-q', path], { signal });

@@ -1,4 +1,4 @@
-// A stand-in for Glance and the Nova API. It hashes an upload, and keeps no bytes, because the disks are computed.
+// A fake Glance and Nova API. It hashes uploads but does not store them, because disk contents can be regenerated.
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
@@ -20,9 +20,9 @@ export interface Image {
 
 export interface Glance {
   readonly url: string;
-  /** Bytes of images that have left the store. */
+  /** Total bytes of image data read from the Glance store. */
   sentBytes(): number;
-  /** The image waits for its upload. */
+  /** Creates an image in the `queued` state, ready for an upload. */
   create(content: Content, fields: Fields): Image;
   add(content: Content, fields: Fields): Promise<Image>;
 }
@@ -44,7 +44,7 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
     images.set(id, image);
     return image;
   };
-  /** Like Ceph, the store has no ranges. */
+  /** Like Glance with a Ceph store, this does not support range requests. */
   const send = async ({ headers }: IncomingMessage, response: ServerResponse, { content }: Image) => {
     const first = /^bytes=(\d+)/.exec(headers.range ?? '')?.[1];
     if (first !== undefined) return [Number(first) >= content.sizeBytes ? 416 : 400, {}] as const;
@@ -84,7 +84,7 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
       void response.writeHead(status, { 'content-type': 'application/json' }).end(body && JSON.stringify(body));
     answer(request, response).then(
       (result) => result && finish(result),
-      () => response.destroy(), // the client has left
+      () => response.destroy(), // the client has disconnected
     );
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');

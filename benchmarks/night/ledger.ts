@@ -1,4 +1,5 @@
-// Counts what the processes of one machine do in a step. Only `seconds` depends on the load of the machine.
+// Measures the resource usage of one machine's processes during a benchmark step. Only `seconds` depends on machine
+// load.
 import { readFile, writeFile } from 'node:fs/promises';
 import { usageOfThreads, usageOfTree } from '@quarry/storm';
 import { alignColumns, rounded } from '../bench.ts';
@@ -9,10 +10,12 @@ export interface Step {
   readonly title: string;
   readonly seconds: number;
   readonly cpuSeconds: number;
-  /** Of the node or seeder alone. */
+  /** CPU time of the main thread of the node or seeder. */
   readonly mainSeconds: number;
   readonly peakBytes: number;
-  /** By calls on files and sockets. All that is hashed was read this way. A clone does not count. */
+  /**
+   * Bytes read by system calls on files and sockets. This includes all data that was hashed, but not reflink clones.
+   */
   readonly readBytes: number;
   readonly diskReadBytes: number;
   readonly diskWrittenBytes: number;
@@ -39,10 +42,10 @@ async function count(pids: readonly number[], storeBytes: number): Promise<Sums>
   };
 }
 
-/** Starts to count. The first process is the daemon. The result ends the step. */
+/** Starts measuring a step, and returns a function that ends it. The first PID must be the daemon's. */
 export async function beginStep(title: string, pids: readonly number[], storeBytes: () => number) {
   const [daemon = 0] = pids;
-  await writeFile(`/proc/${daemon}/clear_refs`, '5'); // begins a new peak: see proc_pid_clear_refs(5)
+  await writeFile(`/proc/${daemon}/clear_refs`, '5'); // resets peak RSS; see proc_pid_clear_refs(5)
   const before = await count(pids, storeBytes());
   return async (): Promise<Step> => {
     const after = await count(pids, storeBytes());

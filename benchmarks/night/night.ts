@@ -1,5 +1,6 @@
-// One snapshot through one night. Host A shelves it, the seeder signs it, and B gets the second copy. Then it is
-// unshelved on each of them, and on C, which has no copy. Each disk is compared with what the guest had.
+// Measures one shelve/unshelve cycle of a single snapshot. Host A shelves it, the seeder signs it, and host B receives
+// the second replica. The snapshot is then unshelved on both hosts, and on host C, which has no replica. Each resulting
+// disk is compared with the guest's original disk.
 import { existsSync } from 'node:fs';
 import { utimes } from 'node:fs/promises';
 import { createLifecycle, formatBytes, type Abortable } from '@quarry/runtime';
@@ -12,7 +13,7 @@ import { beginStep, tableOf, type Step } from './ledger.ts';
 import { destroy, diskPathOf, shelve, unshelve } from './nova.ts';
 import { MKFS, startSite, waitFor, type Host, type Site } from './site.ts';
 
-/** The size of the base image, as a part of the changes. */
+/** The size of the base image, as a fraction of the size of the changed blocks. */
 const BASE_PART = 0.2;
 const fileSystems = Object.keys(MKFS) as readonly (keyof typeof MKFS)[];
 
@@ -70,7 +71,7 @@ async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): P
   for (const end of evening) await end();
 
   const morning = async (title: string, host: Host): Promise<void> => {
-    // Nova's cache manager touches the base files, and a night empties the page cache.
+    // Model an overnight pause: Nova's image cache manager touches the base files, and the page cache goes cold.
     if (existsSync(host.baseFile)) await utimes(host.baseFile, new Date(), new Date());
     await emptyPageCache(site.root, { signal });
     const end = await begin(title, host.pids());
@@ -85,7 +86,7 @@ async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): P
   await waitForCopy(a, { signal });
   await morning('on A after a restart of its node', a);
   await morning('on A once more', a);
-  await a.remove(); // only to save room
+  await a.remove(); // only to free disk space
   await morning('unshelve on C, without a copy', await site.startHost('c', { hasBaseFile: true }));
   return steps;
 }
@@ -99,7 +100,7 @@ function waitForCopy(host: Host, { signal }: Abortable): Promise<void> {
   return waitFor(findProblem, { signal });
 }
 
-/** Leaves the pages of other file systems alone. */
+/** Evicts the files under `root` from the page cache, without affecting other file systems. */
 async function emptyPageCache(root: string, options: Abortable): Promise<void> {
   await runToEnd(['sync', '--file-system', root], options);
   const drop = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];

@@ -1,4 +1,4 @@
-// Nova's part of a shelve and an unshelve. Each rejects if Quarry takes another way than the fast one.
+// Imitates Nova's side of a shelve and an unshelve. These functions reject if Quarry does not take the fast path.
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
@@ -12,7 +12,7 @@ import { qcow2Of, type Disk } from './disks.ts';
 import { TOKEN, type Image } from './glance.ts';
 import { waitFor, type Host, type Site } from './site.ts';
 
-/** One action of Nova has one connection and one request id. */
+/** Each Nova action uses one connection and one request ID. */
 function beginAction(host: Host, { signal }: Abortable) {
   const headers = { 'x-auth-token': TOKEN, 'x-openstack-request-id': `req-${randomUUID()}` };
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -43,7 +43,7 @@ export function diskPathOf({ instances }: Host, { record }: Image): string {
   return join(instances, String(record.instance_uuid), 'disk');
 }
 
-/** Nova's steps until the guest could start. */
+/** Performs Nova's steps of an unshelve, up to the point where the guest could start. */
 export async function unshelve({ prefix }: Site, host: Host, image: Image, { signal }: Abortable): Promise<void> {
   const disk = diskPathOf(host, image);
   const snapshotFile = basePathOf(host.instances, image.id);
@@ -62,10 +62,11 @@ export async function unshelve({ prefix }: Site, host: Host, image: Image, { sig
   await runToEnd(['qemu-img', 'rebase', '-F', 'raw', '-b', host.baseFile, disk], { prefix, signal });
 }
 
-/** Removes what an unshelve has left in Nova's directory, except the file of the base image. */
+/** Deletes the files that an unshelve created in Nova's instances directory, except the base image's base file. */
 export async function destroy(host: Host, image: Image, options: Abortable): Promise<void> {
   const directory = dirname(diskPathOf(host, image));
-  // The writer would take files that vanish before it has removed its marks for a failure of Nova.
+  // Wait for the disk writer to remove its marker files. If the files disappeared earlier, it would assume that Nova
+  // had failed.
   await waitFor(async () => {
     const names = [...(await readdir(directory)), ...(await readdir(dirname(host.baseFile)))];
     return names.find((name) => name.includes('.quarry'));

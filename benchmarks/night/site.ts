@@ -1,4 +1,4 @@
-// A small cloud on one file system: Glance, a seeder, and hosts with fast unshelves.
+// A small cloud on one file system: Glance, a seeder, and compute hosts with prepared disks enabled.
 import { existsSync } from 'node:fs';
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -17,13 +17,13 @@ import { startGlance, TOKEN, type Glance } from './glance.ts';
 
 export interface Host {
   node(): GatewayNode;
-  /** The node comes first. */
+  /** The host's process IDs, starting with the node daemon. */
   pids(): readonly number[];
-  /** Nova's `instances_path`, and its file of the base image. */
+  /** Nova's `instances_path`, and the base image's base file in it. */
   readonly instances: string;
   readonly baseFile: string;
   restart(): Promise<void>;
-  /** Ends the host, and frees its room. */
+  /** Stops the host's processes and frees its disk space. */
   remove(): Promise<void>;
 }
 
@@ -32,18 +32,20 @@ export interface Site {
   readonly glance: Glance;
   readonly seeder: Seeder;
   readonly baseImage: string;
-  /** Words before a command that must see the lazy files. */
+  /** Arguments to prepend to a command that needs to see the lazy files. */
   readonly prefix: readonly string[];
-  /** `hasBaseFile`: Nova has made that file before Quarry came. */
+  /**
+   * Starts a host. If `hasBaseFile` is true, Nova has already created the base file, as if before Quarry was installed.
+   */
   startHost(name: string, options: { readonly hasBaseFile: boolean }): Promise<Host>;
 }
 
 interface SiteOptions extends Abortable {
-  /** Arguments of Node.js that run Quarry. */
+  /** The Node.js arguments that run Quarry. */
   readonly command: readonly string[];
   readonly directory: string;
   readonly fileSystem: keyof typeof MKFS;
-  /** Stops the processes, and removes their files. */
+  /** Closing it stops the processes and deletes their files. */
   readonly lifecycle: Lifecycle;
 }
 
@@ -52,15 +54,18 @@ export const MKFS = {
   ext4: ['mkfs.ext4', '-q', '-T', 'largefile4', '-J', 'size=64', '-E', 'nodiscard,lazy_journal_init=1'],
 } as const;
 
-/** No cache evicts anything. The link decides how fast the second copy may be. */
+/**
+ * The cache is large enough that nothing is evicted. The link rate determines how fast the second replica can be
+ * transferred.
+ */
 const FLAGS = ['--cache-size=1TiB', '--min-free=0', '--link-rate=25Gbit/s'];
 
-/** Resolves when `findProblem` resolves to undefined. Rejects after an hour. */
+/** Polls until `findProblem` resolves to undefined. Rejects after an hour. */
 export function waitFor(findProblem: () => Promise<string | undefined>, { signal }: Abortable): Promise<void> {
   return pollUntilSolved({ clock: systemClock, signal }, { everyMs: 250, limitMs: 3_600_000 }, findProblem);
 }
 
-/** The file of the volume is sparse, and gives freed blocks back. */
+/** Creates and mounts a loop device on a sparse file, with discard enabled so that freed blocks are released. */
 async function mountVolume({ directory, fileSystem, lifecycle, signal }: SiteOptions): Promise<string> {
   const [root, volume] = [join(directory, fileSystem), join(directory, 'volume')];
   await mkdir(root);
@@ -69,12 +74,15 @@ async function mountVolume({ directory, fileSystem, lifecycle, signal }: SiteOpt
   await runToEnd(['mount', '-o', 'loop,discard', volume, root]);
   lifecycle.onClose('the volume', async () => void (await runToEnd(['umount', '--lazy', root])));
   const { stdout: device } = await runToEnd(['findmnt', '-no', 'SOURCE', root]);
-  await runToEnd(['losetup', '--direct-io=on', device.trim()]).catch(() => {}); // the data is then cached twice
+  await runToEnd(['losetup', '--direct-io=on', device.trim()]).catch(() => {}); // data is just cached twice
   await rm(volume);
   return root;
 }
 
-/** Needs root. Resolves when the seeder has the base image. Rejects if a process does not start. */
+/**
+ * Starts the cloud, which requires root. Resolves once the seeder has the base image, and rejects if a process fails to
+ * start.
+ */
 export async function startSite(base: Disk, options: SiteOptions): Promise<Site> {
   const { command, lifecycle, signal } = options;
   const cluster = await createCluster({ command, directory: await mountVolume(options) });
@@ -85,7 +93,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, '--watch', '1m'] });
   await waitFor(async () => ((await seeder.hasRawImage(baseImage)) ? undefined : 'no raw image'), { signal });
 
-  // The mounts of `quarry fuse` end with this namespace.
+  // Use a private mount namespace, so that the `quarry fuse` mounts disappear with it.
   const namespace = startProcess('unshare', ['unshare', '--mount', 'sh', '-c', 'echo ready; exec cat'], { signal });
   lifecycle.onClose('the mounts', () => namespace.stop());
   await namespace.findLine((line) => line === 'ready', { signal });

@@ -1,4 +1,5 @@
-// `npm run results`: measures the figures of the pages, and writes their tables after each part.
+// Entry point of `npm run results`: runs the benchmarks quoted in the READMEs, and updates their tables after each
+// part.
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
@@ -13,7 +14,7 @@ import type { PartResult, Results, Setup } from './results.ts';
 import { fillTables, pages } from './tables.ts';
 
 const RESULTS_FILE = 'benchmarks/results/results.json';
-/** The files that can change a figure, for git. */
+/** Git pathspec for the files that can affect a benchmark result. */
 const CODE = ['--', '.', ':!*.md', ':!*.test.ts', ':!vitest.config.ts', ':!docs', ':!benchmarks/results'];
 const EXIT = { ok: 0, failed: 1, usage: 2, interrupted: 130 };
 
@@ -28,7 +29,10 @@ All parts together need root, deploy/install-test-packages.sh, 60 GiB of disk sp
 
 const git = (...args: readonly string[]): string => execFileSync('git', args, { encoding: 'utf8' }).trim();
 
-/** @throws Error if the code differs from its last commit */
+/**
+ * Identifies the current commit and machine.
+ * @throws Error if the code has uncommitted changes
+ */
 function readSetup(): Setup {
   const changed = git('status', '--porcelain', '--untracked-files=no', ...CODE);
   if (changed !== '') throw new Error(`Each figure names its commit. Commit these changes first:\n${changed}`);
@@ -39,7 +43,7 @@ function readSetup(): Setup {
   };
 }
 
-/** If the signal aborts, it waits until the command has removed its processes and files. */
+/** Runs one part. If the signal aborts, waits for the command to clean up its processes and files. */
 async function measure(name: PartName, { signal }: { readonly signal: AbortSignal }): Promise<PartResult> {
   const setup = readSetup();
   await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-figures-'));
@@ -60,14 +64,17 @@ async function load(): Promise<Results> {
   return JSON.parse(await readFile(RESULTS_FILE, 'utf8')) as Results;
 }
 
-/** Writes nothing if a table lacks a value. */
+/** Saves the results and regenerates the tables. Writes nothing if a table is missing a value. */
 async function save(results: Results): Promise<void> {
   const files = new Map([[RESULTS_FILE, `${JSON.stringify(results, undefined, 2)}\n`]]);
   for (const page of pages) files.set(page, fillTables(await readFile(page, 'utf8'), results));
   for (const [path, text] of files) await writeFile(path, text);
 }
 
-/** A part that fails keeps its earlier result, and does not stop the others. Resolves to the exit code. */
+/**
+ * Runs the parts and resolves to the exit code. A part that fails keeps its previous result, and does not stop the
+ * others.
+ */
 async function measureAll(names: readonly PartName[]): Promise<number> {
   const stop = new AbortController();
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => stop.abort());

@@ -1,7 +1,8 @@
-// What `npm run results` measures. Each part is a command that users can run too, and that has the option --json FILE.
+// The benchmarks that `npm run results` runs. Each part is a command that supports --json FILE, and that users can also
+// run directly.
 
 export interface Part {
-  /** An npm script. */
+  /** The name of an npm script. */
   readonly script: string;
   readonly args: string;
 }
@@ -9,7 +10,7 @@ export interface Part {
 const storm = (args: string): Part => ({ script: 'storm', args: `--scenario ${args}` });
 const simulation = (args: string): Part => ({ script: 'simulate', args: `--scenario ${args}` });
 
-/** In the order of their runs. */
+/** The parts run in this order. */
 export const parts = {
   mission: { script: 'pictures', args: '' },
   month: { script: 'storm', args: 'month --seed 3' },

@@ -1,9 +1,9 @@
-// The content of results.json. Pure.
+// The structure of results.json.
 import type { PartName } from './parts.ts';
 
-/** What a figure depends on, besides its command. */
+/** The conditions under which a result was measured, apart from its command. */
 export interface Setup {
-  /** The last commit that has changed more than pages and results. */
+  /** The last commit that changed anything other than documentation and results. */
   readonly commit: string;
   readonly machine: string;
 }
@@ -17,7 +17,10 @@ export type Results = Readonly<Partial<Record<PartName, PartResult>>>;
 
 const SIGNIFICANT_DIGITS = 5;
 
-/** The numbers in the JSON of a command. Those of a storm's contestants get names such as `aria2.originBytes`. */
+/**
+ * Extracts the numeric fields from a command's JSON output. For a load test, each tool's fields are prefixed with its
+ * name, as in `aria2.originBytes`.
+ */
 export function valuesOf(json: object): PartResult['values'] {
   const { contestants = [] } = json as { readonly contestants?: readonly { readonly name: string }[] };
   const numbersOf = (object: object, prefix: string) =>

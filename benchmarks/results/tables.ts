@@ -1,11 +1,11 @@
-// Turns results into the tables of the pages. Pure.
+// Renders the saved benchmark results as the Markdown tables in the READMEs.
 import { formatBytes } from '@quarry/runtime';
 import { partNames } from './parts.ts';
 import type { PartName } from './parts.ts';
 import type { Results } from './results.ts';
 
 export const pages: readonly string[] = ['README.md', 'benchmarks/README.md'];
-/** A page has each table between `<!-- results: NAME -->` and `<!-- end -->`. */
+/** Matches a generated table, which is enclosed in `<!-- results: NAME -->` and `<!-- end -->`. */
 export const TABLE_PATTERN = /<!-- results: (\S+) -->\n.*?<!-- end -->/gs;
 
 type Cells = readonly string[];
@@ -17,7 +17,7 @@ const seconds = (value: number): string => `${value.toFixed(value < 20 ? 1 : 0)}
 const mebibytes = (value: number): string => `${value.toFixed(0)} MiB`;
 const ratio = (value: number): string => value.toFixed(2);
 
-/** Two cells of a storm: that of the other contestant, and that of Quarry. */
+/** Formats one load test metric as two cells: the baseline tool's value, then Quarry's. */
 const versus = (other: string, key: string, format: (value: number) => string) => (value: ValueOf) =>
   [other, 'quarry'].map((name) => format(value(`${name}.${key}`)));
 const times =
@@ -161,8 +161,8 @@ const tables = new Map(
 );
 
 /**
- * Returns the page with new tables.
- * @throws Error if the page names an unknown table, or a result lacks a value
+ * Returns the page with its result tables regenerated.
+ * @throws Error if the page refers to an unknown table, or a result is missing a value
  */
 export function fillTables(page: string, results: Results): string {
   return page.replaceAll(TABLE_PATTERN, (_, name: string) => {
@@ -189,7 +189,7 @@ function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
   };
 }
 
-/** One line for each machine that has measured some of the rows, with its commits. */
+/** Returns one line for each machine on which some of the rows were measured, listing the commits. */
 function setupsOf(rows: readonly Row[], results: Results): readonly string[] {
   const measured = rows.flatMap(([, parts]) => parts).flatMap((name) => results[name] ?? []);
   return [...Map.groupBy(measured, ({ machine }) => machine)].map(([machine, ofMachine]) => {

@@ -1,4 +1,5 @@
-// One seeder and one host. The benchmark follows their logs, because a question would cost the seeder CPU time.
+// A cluster of one seeder and one host. The benchmark watches their logs, because querying the seeder would add to its
+// CPU time.
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { generateClusterKey } from '@quarry/network';
@@ -14,7 +15,7 @@ export interface Site {
   readonly gatewayUrl: string;
   seeder(): RunningDaemon;
   restartSeeder(): Promise<void>;
-  /** Resolves when the daemon has logged this message for each of these images. */
+  /** Resolves once the daemon has logged this message for each of the images. */
   logged(daemon: 'seeder' | 'host', message: string, images: readonly string[]): Promise<void>;
 }
 
@@ -26,7 +27,7 @@ names = ["*-shelved"]
 name = "others"
 action = "on-request"
 `;
-/** The pause between two reads of a log is 50 ms, plus 1 ms for each awaited image. */
+/** The interval between reads of a log is 50 ms, plus 1 ms for each image being waited for. */
 const POLL = { everyMs: 50, limitMs: 3_600_000 };
 
 export async function startSite(

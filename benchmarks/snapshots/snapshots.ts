@@ -1,4 +1,4 @@
-// Does one snapshot cost a seeder more when it knows thousands of others?
+// Measures whether a seeder's CPU time per snapshot grows when it tracks thousands of other snapshots.
 import { createLifecycle } from '@quarry/runtime';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
@@ -11,11 +11,11 @@ import type { TinyImages } from './tiny-images.ts';
 
 const FEW_SNAPSHOTS = 100;
 const MANY = { snapshots: 3000, records: 20_000 };
-/** Linux counts CPU time in steps of 10 ms, so each round has several snapshots. */
+/** Linux accounts CPU time in 10 ms ticks, so each round covers several snapshots. */
 const ROUND_SNAPSHOTS = 8;
 const LIMITS = { ratio: 2, rssMiB: 500, restartSeconds: 30 };
 
-/** CPU milliseconds of the seeder for one snapshot. */
+/** The seeder's CPU time per snapshot, in milliseconds. */
 interface Costs {
   readonly signMs: number;
   readonly deleteMs: number;
@@ -27,7 +27,7 @@ interface Stats {
   readonly few: Costs;
   readonly many: Costs;
   readonly peakRssMiB: number;
-  /** CPU seconds from the start until the seeder has listed Glance, and has signed a new snapshot. */
+  /** CPU seconds from startup until the seeder has listed Glance's images and signed a new snapshot. */
   readonly restartSeconds: number;
 }
 
@@ -75,7 +75,7 @@ async function shelveOne(site: Site, glance: TinyImages): Promise<string> {
   return id;
 }
 
-/** Works on one snapshot at a time, so that the seeder cannot spread a cost over several. */
+/** Processes one snapshot at a time, so that the seeder cannot amortize work across several. */
 async function measureCosts(site: Site, glance: TinyImages, { runs }: BenchOptions): Promise<Costs> {
   const cpuMs = async (): Promise<number> => 1000 * (await site.seeder().usage()).cpuSeconds;
   const signing: number[] = [];

@@ -1,4 +1,5 @@
-// A Glance with tiny qcow2 snapshots. All belong to one project and have the same tables, which is the costly case.
+// A fake Glance with tiny qcow2 snapshots. They all belong to one project and have identical qcow2 tables, which is the
+// most expensive case for a seeder.
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
@@ -17,9 +18,9 @@ import { snapshotProperties } from '../../packages/storm/src/glance/nova-request
 export interface TinyImages {
   readonly url: string;
   readonly token: string;
-  /** Uploads a new snapshot to a gateway, or to Glance itself. Resolves to its id. */
+  /** Uploads a new snapshot through a gateway or directly to Glance, and resolves to its ID. */
   shelve(uploadUrl: string): Promise<string>;
-  /** Adds the record of a private image that no host uses. */
+  /** Adds Glance metadata for a private image that no host uses. */
   addRecord(): Promise<void>;
   remove(gatewayUrl: string, id: string): Promise<void>;
 }
@@ -44,7 +45,7 @@ export async function startTinyImages(
   lifecycle.onClose('Glance', () => server.close().closeAllConnections());
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 
-  // Like Nova, it reads the record and uploads the data over one connection.
+  // Like Nova, read the image metadata and upload the data over the same connection.
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
   const headers = {
     'X-Auth-Token': token,
@@ -75,7 +76,7 @@ export async function startTinyImages(
   };
 }
 
-/** Returns a qcow2 file that ends with the only cluster of its disk. */
+/** Returns a qcow2 file whose disk has a single cluster, located at the end of the file. */
 async function makeTemplate(directory: string, options: Abortable): Promise<Buffer> {
   const raw = join(directory, 'template.raw');
   const qcow2 = join(directory, 'template.qcow2');

@@ -1,4 +1,5 @@
-// A host that speaks the tracker's protocol over libp2p, and pretends that its streams run at the speed of its link.
+// A fake host that speaks the tracker protocol over libp2p, and reports its streams as running at link speed without
+// transferring any data.
 import { packId } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { certify, createIdentity, createLibp2pNetwork, parseClusterKey } from '@quarry/network';
@@ -17,7 +18,7 @@ import {
 export const LINK_BYTES_PER_SECOND = 125e6;
 export const SEGMENT_BYTES = 2 ** 24;
 export const SEGMENTS = Array.from({ length: 16 }, (_, segment) => segment);
-/** Each of four streams gets a quarter of the link. */
+/** Time to receive one segment, assuming four concurrent streams that each use a quarter of the link. */
 const STREAM_MS = (4000 * SEGMENT_BYTES) / LINK_BYTES_PER_SECOND;
 const MAX_ATTEMPTS = 20;
 const MAX_PAUSE_MS = 3000;
@@ -42,7 +43,9 @@ export async function credentialsOf(role: Member['role'], clusterKey: string): P
   return await certify(await createIdentity(systemRandom), { role, name: role, zone: '' }, parseClusterKey(clusterKey));
 }
 
-/** Tries again if the tracker is busy, as a daemon does. Closes the network if all attempts fail. */
+/**
+ * Opens a tracker session, retrying like a real daemon if the tracker is busy. Closes the network if all attempts fail.
+ */
 async function openSession(network: Awaited<ReturnType<typeof createLibp2pNetwork>>, address: string) {
   for (let attempt = 1; ; attempt += 1) {
     try {

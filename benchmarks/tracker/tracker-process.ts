@@ -1,4 +1,5 @@
-// A seeder's tracker without a cache. The first message starts it, and each later one asks for its CPU time.
+// Runs a seeder's tracker without a cache. The first IPC message starts it, and each later message requests its CPU and
+// memory usage.
 import { once } from 'node:events';
 import { createLibp2pNetwork } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';

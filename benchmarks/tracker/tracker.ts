@@ -1,4 +1,4 @@
-// Can one tracker on one core serve 1,000 hosts that each receive at 1 Gbit/s?
+// Measures whether one tracker on one core can serve 1,000 hosts that each download at 1 Gbit/s.
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';

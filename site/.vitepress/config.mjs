@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { contentsOf, slugify } from '../../tools/site/links.ts';
 
-/** The search ranks the manual above other pages, such as the formats. */
+/** Ranks the manual above other pages, such as the format specifications, in search results. */
 const boostDocument = (id) => (id.startsWith('/docs/') ? 1 : 0.3);
 
-/** Vue would evaluate `{{ … }}` in a page. */
+/** Escapes `{{ ... }}`, which Vue would otherwise evaluate as a template expression. */
 function escapeBraces({ renderer: { rules } }) {
   for (const name of ['text', 'code_inline', 'code_block']) {
     const render = rules[name];
@@ -21,9 +21,9 @@ export default {
   head: [['link', { rel: 'icon', href: 'data:,' }]],
   metaChunk: true,
   ignoreDeadLinks: 'localhostLinks',
-  // The pictures follow the colour scheme of the system, so the site does too.
+  // The diagrams follow the system color scheme, so the site must follow it too.
   appearance: 'force-auto',
-  // `<peer id>` and `{host}` are text, not an element and its attributes.
+  // Treat `<peer id>` and `{host}` as text instead of as an HTML element and Markdown attributes.
   markdown: { html: false, attrs: { disable: true }, anchor: { slugify }, config: escapeBraces },
   themeConfig: {
     sidebar: contentsOf(readFileSync('dist/pages/index.md', 'utf8')),

@@ -1,7 +1,7 @@
-/** Debian's. */
+/** Path of Debian's Chromium binary. */
 const CHROMIUM = '/usr/bin/chromium';
 
-/** Options that start Chromium for tests: without a window, and without requests to its makers. */
+/** Launch options for running Chromium in tests: headless, and without background requests to its vendor. */
 export const CHROMIUM_LAUNCH: {
   readonly executablePath: string;
   readonly headless: boolean;

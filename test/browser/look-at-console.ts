@@ -1,10 +1,10 @@
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
 
-/** As the addresses of the console's sections name them. */
+/** The console's sections, as they appear in its URLs. */
 export const SECTIONS = ['overview', 'hosts', 'images', 'shelved', 'downloads', 'limits', 'audit'] as const;
 
-/** How a page is looked at. */
+/** The color scheme and viewport width used to render a page. */
 export interface Screen {
   readonly scheme: 'light' | 'dark';
   readonly widthPx: number;
@@ -15,18 +15,18 @@ export const SCREENS: readonly Screen[] = [
   { scheme: 'dark', widthPx: 360 },
 ];
 
-/** Resolves when the section has something to show. */
+/** Navigates to a section of the console and waits until it has loaded. */
 export async function showSection(page: Page, section: (typeof SECTIONS)[number]): Promise<void> {
   await page.evaluate(`location.hash = '#/${section}'`);
   await page.locator(`nav a[aria-current][href="#/${section}"]`).waitFor();
-  // there may be several: the first is gone when none is left
+  // There may be several loading notices. `first()` is detached only when none remain.
   await page.locator('.notice.loading').first().waitFor({ state: 'detached' });
 }
 
-/** Milliseconds from the beginning of the request to the first content on the screen. */
+/** Returns the time in milliseconds from the start of navigation to the first contentful paint. */
 export async function firstPaintMs(page: Page): Promise<number> {
   await page.locator('.tile-value').first().waitFor();
-  // what is in the document has not been painted yet
+  // The element can be in the DOM before it has been painted, so wait for the paint entry.
   const painted = await page.waitForFunction<number>(
     "performance.getEntriesByName('first-contentful-paint')[0]?.startTime",
   );
@@ -39,7 +39,7 @@ export interface Violation {
   readonly nodes: readonly { readonly html: string }[];
 }
 
-/** The violations that axe reports for the page in its current state, with all rules. */
+/** Runs all axe rules on the page in its current state and returns the accessibility violations. */
 export async function axeViolations(page: Page): Promise<readonly Violation[]> {
   return await page.evaluate<readonly Violation[]>(
     `${axe.source};axe.run({preload:false}).then(({violations})=>violations)`,

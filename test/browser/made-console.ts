@@ -19,14 +19,14 @@ import { serveConsole } from './serve-console.ts';
 import type { ServedConsole } from './serve-console.ts';
 
 export interface MadeConsole extends ServedConsole {
-  /** Changes that were asked for: path and body. */
+  /** The path and body of each change request received. */
   readonly changes: readonly string[];
 }
 
-/** A console that shows an invented cluster. */
+/** Serves a console that displays a sample cluster. */
 export async function serveMadeConsole(of: {
   readonly members: number;
-  /** Hosts in the storm. Default: the members, up to 300. */
+  /** Number of hosts taking part in the unshelve storm. Defaults to `members`, capped at 300. */
   readonly hosts?: number;
   readonly images: number;
   readonly transfers: number;

@@ -6,7 +6,7 @@ const GIB = 2 ** 30;
 const HOUR_MS = 3_600_000;
 const EVERY_MS = 600_000;
 
-/** The shelved snapshots of a cloud whose hosts are full. */
+/** Returns a sample summary of shelved snapshots for a cloud whose hosts are out of capacity. */
 export function madeShelved(): ShelvedSummary {
   const forecasts = [
     ...Array.from({ length: 340 }, () => forecastOf()),
@@ -17,7 +17,10 @@ export function madeShelved(): ShelvedSummary {
   return summarizeReadiness({ ...readinessOf(forecasts), backgroundReads: { bytes: 310 * GIB, bytesPerSecond: 5e7 } });
 }
 
-/** Four nights. The hosts are full in the last one, and the seeder was down for three hours in the first. */
+/**
+ * Returns a sample history of four nightly shelve/unshelve cycles. The seeder is down for three hours in the first
+ * cycle, and the hosts are out of capacity in the last.
+ */
 export function madeShelvedHistory(now: ShelvedSummary, nowMs: number): ShelvedHistory {
   const samples = [];
   for (let agoMs = 84 * HOUR_MS; agoMs > 0; agoMs -= EVERY_MS) {

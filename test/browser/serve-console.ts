@@ -11,7 +11,7 @@ export interface ServedConsole {
   close(): Promise<void>;
 }
 
-/** Serves the real page with sample data on loopback. It sends the real headers, but needs no token. */
+/** Serves the real console page with sample data on loopback, using the real security headers but no authentication. */
 export async function serveConsole(routes: readonly ControlRoute[], port = 0): Promise<ServedConsole> {
   const table = createRouteTable([...pageRoutes(loadPage), ...routes]);
   const closing = new AbortController();

@@ -1,6 +1,6 @@
-// A real ext4 file system in a file, written with e2fsprogs only: no root, no mount. Everything that mke2fs or debugfs
-// would take from the machine (time, UUID, configuration, features) is given, so that the same calls make the same
-// bytes.
+// Builds a real ext4 file system in a file using only e2fsprogs, so neither root nor a mount is needed. Everything that
+// mke2fs or debugfs would otherwise take from the machine (time, UUID, configuration, features) is set explicitly, so
+// the same calls always produce the same bytes.
 import { execFile } from 'node:child_process';
 import { open, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -11,18 +11,18 @@ const run = promisify(execFile);
 const blockBytes = 4096;
 
 export interface Ext4Image {
-  /** Runs debugfs commands in order. Rejects if one of them complains. */
+  /** Runs debugfs commands in order. Rejects if any of them reports an error. */
   edit(commands: readonly string[]): Promise<void>;
-  /** The disk's blocks that hold a file (a path or `<inode>`), in the file's order. */
+  /** Returns the disk blocks that store a file (a path or `<inode>`), in file order. */
   blocksOf(file: string): Promise<number[]>;
-  /** Overwrites blocks without a change to the file system, as a guest does when it rewrites a file. */
+  /** Overwrites blocks without touching file system metadata, like a guest that rewrites a file in place. */
   change(blocks: readonly number[], change: (bytes: Buffer) => void): Promise<void>;
-  /** Rejects if e2fsck finds anything to repair. */
+  /** Rejects if e2fsck finds any errors. */
   check(): Promise<void>;
 }
 
 export interface Ext4Options {
-  /** An empty directory for scripts. */
+  /** An empty directory for temporary scripts. */
   readonly workDir: string;
   readonly signal: AbortSignal;
 }
@@ -44,7 +44,7 @@ const features = [
   'metadata_csum',
 ];
 
-/** Makes an empty file system. `bornAt`: seconds since 1970. */
+/** Creates an empty file system. `createdAt` is in seconds since the Unix epoch. */
 export async function formatExt4(
   path: string,
   { diskBytes, uuid, bornAt }: { readonly diskBytes: number; readonly uuid: string; readonly bornAt: number },
@@ -66,7 +66,7 @@ export async function formatExt4(
   );
 }
 
-/** The file system that is already in the file at `path`. */
+/** Opens the existing file system in the file at `path`. */
 export function openExt4(path: string, { workDir, signal }: Ext4Options): Ext4Image {
   const debugfs = async (...args: string[]): Promise<string> => {
     const { stdout, stderr } = await run('debugfs', [...args, path], {
@@ -74,7 +74,7 @@ export function openExt4(path: string, { workDir, signal }: Ext4Options): Ext4Im
       signal,
       maxBuffer: 1 << 30,
     });
-    // debugfs goes on after an error and ends with 0. Its first line is its version, all others are complaints.
+    // debugfs continues after an error and exits with 0, so treat any stderr line but the version banner as an error.
     const complaints = stderr.split('\n').filter((line) => line !== '' && !/^debugfs \d/.test(line));
     if (complaints.length > 0) throw new Error(`debugfs on ${path}: ${complaints.slice(0, 5).join('; ')}`);
     return stdout;
@@ -108,7 +108,7 @@ export function openExt4(path: string, { workDir, signal }: Ext4Options): Ext4Im
   };
 }
 
-/** Debian keeps the file system tools where only root's PATH leads. */
+/** Adds the sbin directories to PATH, because Debian installs the file system tools there and only root has them. */
 export function toolEnvironment(more: Record<string, string>): NodeJS.ProcessEnv {
   return { ...process.env, PATH: `${process.env['PATH']}:/usr/sbin:/sbin`, LC_ALL: 'C', TZ: 'UTC', ...more };
 }

@@ -1,9 +1,9 @@
 import type { Draws } from './draws.ts';
 
-/** Short byte strings in one buffer. Repeating them makes generated data as compressible as real data. */
+/** A pool of short byte strings. Repeating them makes generated data about as compressible as real data. */
 export interface Fragments {
   readonly count: number;
-  /** Copies fragment `which` to `target` at `at`, cut off at `to`; returns where it ended. */
+  /** Copies fragment `which` into `target` at offset `at`, truncating it at `to`. Returns the end offset. */
   copy(which: number, target: Buffer, at: number, to: number): number;
 }
 

@@ -1,35 +1,35 @@
-// Simulates the writes of a guest that is installed, booted and used. The data depends only on the seed and on names,
-// so a package has the same files on every guest.
+// Simulates the disk writes of a guest as it is installed, booted and used. File contents depend only on the seed and
+// on names, so a package has identical files on every guest.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDraws, type Draws } from './draws.ts';
 import { type ContentKind, createImageContent, type ImageContent } from './image-content.ts';
 
 export interface Guest {
-  /** Sets the clock; seconds since 1970. */
+  /** Sets the guest's clock, in seconds since the Unix epoch. */
   at(time: number): void;
   mkdir(path: string): void;
-  /** Writes a file of generated content, in place of an earlier one of this name. */
+  /** Writes a file with generated content, replacing any existing file at `path`. */
   write(path: string, kind: ContentKind, bytes: number): Promise<void>;
   remove(path: string): void;
-  /** Writes about `bytes` to /usr/lib/`name`. A `version` above 1 differs from version 1 in every seventh file. */
+  /** Writes about `bytes` bytes under /usr/lib/`name`. Versions above 1 differ from version 1 in every seventh file. */
   install(name: string, bytes: number, version?: number): Promise<void>;
-  /** A table of 8 KiB pages, each partly empty. */
+  /** Writes a database table made of partly filled 8 KiB pages. */
   createDatabase(path: string, pages: number): Promise<void>;
-  /** Reading `name` moves the access times of some of its files. */
+  /** Simulates reading the package `name` by updating the access times of some of its files. */
   use(name: string): void;
   boot(number: number): Promise<void>;
-  /** What was done so far, in order, as debugfs commands. */
+  /** Returns all operations so far as debugfs commands, in order. */
   commands(): readonly string[];
-  /** A guest with this one's disk, which goes its own way from here on and has done nothing yet. */
+  /** Returns an independent guest that starts from this guest's disk state, with an empty command list. */
   fork(stagingDir: string): Guest;
 }
 
 export interface GuestOptions {
   readonly seed: number;
-  /** An empty directory for the files' contents, until debugfs has copied them. */
+  /** An empty directory that holds file contents until debugfs has copied them into the image. */
   readonly stagingDir: string;
-  /** Multiplies the sizes of logs. */
+  /** Scale factor for log file sizes. */
   readonly scale: number;
 }
 
@@ -139,7 +139,10 @@ function continueGuest({ seed, stagingDir, scale }: GuestOptions, content: Image
   return guest;
 }
 
-/** Most files are small, most bytes are in large ones: 512 bytes to 32 KiB, one in fifteen up to 2 MiB. */
+/**
+ * Picks a file size so that most files are small but most bytes are in large files: 512 bytes to 32 KiB, with one file
+ * in 15 up to 2 MiB.
+ */
 function drawFileBytes(draws: Draws): number {
   const scale = draws.below(15) === 0 ? (32 * KiB) << draws.below(6) : 512 << draws.below(6);
   return scale + draws.below(scale);
@@ -151,7 +154,7 @@ function drawKind(draws: Draws): ContentKind {
   return tenth < 9 ? 'binary' : 'packed';
 }
 
-/** FNV-1a: a name as a stream of content. */
+/** Hashes a name with FNV-1a to select its content stream. */
 function nameNumber(name: string): number {
   let hash = 0x811c9dc5;
   for (const byte of Buffer.from(name)) hash = Math.imul(hash ^ byte, 0x01000193) >>> 0;

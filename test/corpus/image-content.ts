@@ -3,14 +3,14 @@ import { createFragments, type Fragments } from './fragments.ts';
 import { createDraws, type Draws } from './draws.ts';
 
 /**
- * The kind of content. zstd level 1 compresses pieces of 1 MiB of it by these factors: text about 5, binary about 2.6,
- * packed 1.
+ * The kind of content to generate. Approximate compression ratios with zstd level 1 on 1 MiB blocks: text 5, binary
+ * 2.6, packed 1.
  */
 export type ContentKind = 'text' | 'binary' | 'packed';
 
 /**
- * Generates data from seed, kind, stream and index. So an image can be written in one pass from a plan, and two images
- * share what their plans share.
+ * Generates data as a function of seed, kind, stream and index. An image can therefore be written sequentially from a
+ * plan, and two images share data wherever their plans match.
  */
 export interface ImageContent {
   fill(target: Buffer, kind: ContentKind, stream: number, index: number): void;
@@ -25,7 +25,7 @@ export function createImageContent(seed: number): ImageContent {
   const keyDraws = createDraws(seed, 3);
   for (let at = 0; at < key.length; at += 4) key.writeUInt32BE(keyDraws.next32(), at);
 
-  /** The key stream of AES-CTR is incompressible, fast, and the same on every machine. */
+  /** The AES-CTR keystream is incompressible, fast to generate, and identical on every machine. */
   const fillPacked = (target: Buffer, stream: number, index: number): void => {
     const counter = Buffer.alloc(16);
     counter.writeUInt32BE(stream >>> 0, 0);
@@ -45,7 +45,7 @@ export function createImageContent(seed: number): ImageContent {
   };
 }
 
-/** Text like that of logs and scripts: repeated phrases with random numbers between them. */
+/** Generates text that resembles logs and scripts: recurring phrases separated by random numbers. */
 function fillText(
   target: Buffer,
   from: number,
@@ -65,13 +65,13 @@ function fillText(
   }
 }
 
-/** Sections of 1 to 8 KiB, as in programs: code, strings, tables, zeros and compressed data. */
+/** Generates 1 to 8 KiB sections that resemble an executable: code, strings, tables, zeros and compressed data. */
 function fillBinary(target: Buffer, draws: Draws, phrases: Fragments, blocks: Fragments): void {
   const codeWindow = draws.below(blocks.count);
   const stringWindow = draws.below(phrases.count);
   let at = 0;
   while (at < target.length) {
-    // Code first: a target is never all zeros, however short.
+    // Always start with code, so that even a very short target is never all zeros.
     const section = at === 0 ? 0 : draws.below(16);
     const end = Math.min(target.length, at + 1024 + draws.below(7 * 1024));
     if (section < 9) fillCode(target, at, end, draws, blocks, codeWindow);
@@ -83,7 +83,7 @@ function fillBinary(target: Buffer, draws: Draws, phrases: Fragments, blocks: Fr
   }
 }
 
-/** Basic blocks that come back, each with an address that does not. */
+/** Imitates machine code: recurring basic blocks, each followed by a random address. */
 function fillCode(target: Buffer, from: number, to: number, draws: Draws, blocks: Fragments, window: number): void {
   let at = from;
   while (at < to) {
@@ -94,7 +94,7 @@ function fillCode(target: Buffer, from: number, to: number, draws: Draws, blocks
   }
 }
 
-/** Little-endian records whose first word counts up: symbol tables, relocations, indexes. */
+/** Imitates symbol tables, relocations and indexes: little-endian records with an increasing first word. */
 function fillTable(target: Buffer, from: number, to: number, draws: Draws): void {
   let value = draws.next32() & 0xffffff;
   for (let at = from; at + 8 <= to; at += 8) {
@@ -106,7 +106,7 @@ function fillTable(target: Buffer, from: number, to: number, draws: Draws): void
   target.fill(0, to - ((to - from) % 8), to);
 }
 
-/** Incompressible bytes, few at a time. Stays within the target. */
+/** Writes a short run of incompressible bytes, stopping at the end of `target`. */
 function fillWords(target: Buffer, from: number, count: number, draws: Draws): void {
   const to = Math.min(target.length, from + count);
   for (let at = from; at < to; at += 4) {
@@ -125,7 +125,7 @@ function textFragment(draws: Draws): number[] {
   return bytes;
 }
 
-/** A few opcodes are most of all code, so their first byte comes from a short list. */
+/** Real code is dominated by a few opcodes, so each instruction's first byte is picked from a small set. */
 function codeFragment(draws: Draws): number[] {
   const bytes: number[] = [];
   for (let instructions = 8 + draws.below(24); instructions > 0; instructions -= 1) {

@@ -1,14 +1,15 @@
-// A few related disk images with real file systems, for tests of deduplication, manifests and transfers.
+// Generates a family of related disk images with real file systems, for testing deduplication, manifests and transfers.
 //
-//     [SCALE=n] [SEED=n] node test/corpus/make-corpus.ts DIR      SCALE 1, the default: about 0.3 GB on disk
+//     [SCALE=n] [SEED=n] node test/corpus/make-corpus.ts DIR      SCALE=1 (default) uses about 0.3 GB of disk space
 //
-//   base    an installed system (ext4, no partition table), most of the disk free
-//   light   base, booted and a little used
-//   app     base, booted, with packages, an access log and a database
-//   app2    app, shelved again later: a log rotated, uploads, rows of the database changed in place, a package upgraded
+//   base    an installed system (ext4, no partition table) with most of the disk free
+//   light   base after a boot and light use
+//   app     base after a boot, with added packages, an access log and a database
+//   app2    app at a later shelve: a rotated log, uploads, database rows updated in place, and an upgraded package
 //
-// Each as NAME.raw and NAME.qcow2 (`qemu-img convert`, as Nova makes snapshots); base and app as NAME.c.qcow2 too
-// (`convert -c`). Generated from the seed alone: the same on every machine with the same e2fsprogs and qemu-img.
+// Each image is written as NAME.raw and NAME.qcow2 (with `qemu-img convert`, which is how Nova creates snapshots). base
+// and app are also written as NAME.c.qcow2 (`convert -c`). The output depends only on the seed, so it is identical on
+// every machine with the same e2fsprogs and qemu-img.
 import { execFile } from 'node:child_process';
 import { mkdir, mkdtemp, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -19,11 +20,11 @@ import { createGuest, type Guest } from './guest.ts';
 import { bornAt, type Stage, stages } from './stages.ts';
 
 export interface MakeCorpusOptions {
-  /** Created if it is missing; images of the same names in it are replaced. */
+  /** Output directory, created if missing. Existing images with the same names are replaced. */
   readonly dir: string;
-  /** 1: files of 24 MiB in the base, on a disk of 128 MiB. At least 0.25. */
+  /** Size factor, at least 0.25. At scale 1, the base image has 24 MiB of files on a 128 MiB disk. */
   readonly scale: number;
-  /** Another seed, another family. */
+  /** Each seed produces a different family of images. */
   readonly seed: number;
   readonly signal?: AbortSignal;
 }
@@ -38,8 +39,8 @@ export interface CorpusImage {
 const run = promisify(execFile);
 
 /**
- * Needs mke2fs, debugfs, e2fsck, cp and qemu-img, and rejects if one is missing or fails. Images get their final names
- * when all are complete.
+ * Generates the images. Requires mke2fs, debugfs, e2fsck, cp and qemu-img, and rejects if any of them is missing or
+ * fails. The images are renamed into place only after all of them are complete.
  */
 export async function makeCorpus(options: MakeCorpusOptions): Promise<CorpusImage[]> {
   const { dir, scale, seed, signal = new AbortController().signal } = options;
@@ -78,7 +79,7 @@ interface DiskOptions {
   readonly signal: AbortSignal;
 }
 
-/** Writes what the guest did onto a copy of the disk it goes on from, or onto a new one. */
+/** Applies the guest's writes to a copy of the parent stage's disk, or to a new disk if the stage has no parent. */
 async function makeDisk(
   stage: Stage,
   guest: Guest,

@@ -2,7 +2,7 @@ import type { Draws } from './draws.ts';
 import type { Ext4Image } from './ext4-image.ts';
 import type { Guest } from './guest.ts';
 
-/** One image of the family: what the guest did since the image that it goes on from. */
+/** One image in the family, defined by the guest's activity since its parent image (`from`). */
 export interface Stage {
   readonly name: string;
   readonly from?: string;
@@ -13,7 +13,7 @@ export interface Stage {
 
 const MiB = 1024 * 1024;
 const day = 86_400;
-/** Seconds since 1970 at which the base was installed. */
+/** Installation time of the base image, in seconds since the Unix epoch. */
 export const bornAt = 1_750_000_000;
 
 export const stages: readonly Stage[] = [
@@ -73,7 +73,7 @@ export const stages: readonly Stage[] = [
   },
 ];
 
-/** The journal is inode 8; its blocks are written round and round. Its first block describes it and stays. */
+/** Simulates writes to the circular ext4 journal (inode 8), skipping its first block, the journal superblock. */
 async function writeJournal(disk: Ext4Image, draws: Draws, count: number): Promise<void> {
   const blocks = (await disk.blocksOf('<8>')).slice(1);
   await disk.change(drawBlocks(blocks, count, draws), (bytes) =>

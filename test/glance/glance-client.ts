@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs';
 import { Readable } from 'node:stream';
 
-/** What of an image's record the tests look at; Glance's own names. */
+/** The image metadata fields that tests use, with Glance's field names. */
 export interface GlanceImage {
   readonly id: string;
   readonly name: string;
@@ -15,16 +15,16 @@ export interface GlanceImage {
 export interface NewGlanceImage {
   readonly name: string;
   readonly diskFormat: 'raw' | 'qcow2';
-  /** The data; with neither this nor `path` the image stays queued. */
+  /** The image data. If neither `bytes` nor `path` is set, the image stays queued. */
   readonly bytes?: Uint8Array;
   readonly path?: string;
   readonly id?: string;
-  /** Further attributes and properties of the record, in Glance's own names. */
+  /** Additional image attributes and properties, with Glance's field names. */
   readonly more?: Readonly<Record<string, string>>;
 }
 
 export interface GlanceClient {
-  /** Creates an image, uploads its data if there is any, and returns the record as it then is. */
+  /** Creates an image, uploads its data if provided, and returns the resulting metadata. */
   createImage(image: NewGlanceImage): Promise<GlanceImage>;
   getImage(id: string): Promise<GlanceImage>;
   deactivate(id: string): Promise<void>;
@@ -32,14 +32,14 @@ export interface GlanceClient {
   delete(id: string): Promise<void>;
 }
 
-/** uWSGI refuses a chunk of more than 1 MiB. */
+/** uWSGI rejects HTTP chunks larger than 1 MiB. */
 const CHUNK_BYTES = 64 * 1024;
 
 export function* chunksOf(bytes: Uint8Array): Generator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += CHUNK_BYTES) yield bytes.subarray(at, at + CHUNK_BYTES);
 }
 
-/** Creates and changes images in Glance for tests. Throws at an unexpected answer, and never retries. */
+/** A test client that creates and modifies Glance images. Throws on an unexpected response and never retries. */
 export function createGlanceClient(url: string, token?: string): GlanceClient {
   const call = async (
     method: string,
@@ -66,7 +66,7 @@ export function createGlanceClient(url: string, token?: string): GlanceClient {
       const image = (await created.json()) as GlanceImage;
       const source = path === undefined ? bytes && Readable.from(chunksOf(bytes)) : createReadStream(path);
       if (source === undefined) return image;
-      // In chunks without a length, as Nova sends it.
+      // Use chunked transfer encoding without a Content-Length, as Nova does.
       const data = Readable.toWeb(source) as ReadableStream<Uint8Array>;
       await call('PUT', `/${image.id}/file`, { 'content-type': 'application/octet-stream' }, data);
       return await getImage(image.id);

@@ -4,16 +4,16 @@ import { dirname, join, resolve } from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { promisify } from 'node:util';
 
-/** Files of one Glance. It reads no configuration of this machine, and writes nothing elsewhere. */
+/** The files of one Glance instance. Glance reads no system-wide configuration and writes nowhere else. */
 export interface GlanceLayout {
   readonly database: string;
   readonly imagesDir: string;
   readonly logFile: string;
-  /** Has `glance-api.conf`. */
+  /** The directory that contains `glance-api.conf`. */
   readonly configDir: string;
 }
 
-/** Environment of an OpenStack service. Variables of the caller, such as OS_* and proxies, must not change it. */
+/** Returns a clean environment for an OpenStack service, without inherited variables such as OS_* and proxies. */
 export function serviceEnvironment(dir: string): Record<string, string> {
   return {
     PATH: '/usr/bin:/bin',
@@ -21,15 +21,15 @@ export function serviceEnvironment(dir: string): Record<string, string> {
     LANG: 'C.UTF-8',
     PYTHONPATH: resolve(import.meta.dirname, '../openstack/python'),
     PYTHONDONTWRITEBYTECODE: '1',
-    // Each service would search all Python packages for plug-ins again.
+    // Without a shared cache, each service would scan all Python packages for plugins again.
     XDG_CACHE_HOME: cacheDir,
   };
 }
 
 /**
- * Writes the configuration of a Glance with SQLite, a file store and no authentication. `extraConfig` is oslo.config
- * text that wins over it. For example, `[paste_deploy]\nflavor = keystone` and a section `[keystone_authtoken]` add
- * Keystone.
+ * Writes a Glance configuration that uses SQLite, the file store and no authentication. `extraConfig` is oslo.config
+ * text that overrides these defaults. For example, `[paste_deploy]\nflavor = keystone` together with a
+ * `[keystone_authtoken]` section enables Keystone.
  */
 export async function writeGlanceConfig(dir: string, extraConfig: string): Promise<GlanceLayout> {
   const at = (...names: string[]): string => join(dir, ...names);
@@ -39,12 +39,12 @@ export async function writeGlanceConfig(dir: string, extraConfig: string): Promi
   const sections: Record<string, Record<string, string | number>> = {
     DEFAULT: {
       node_staging_uri: `file://${at('staging')}`,
-      enabled_import_methods: '[]', // the default ones need a second process
+      enabled_import_methods: '[]', // the default methods require a second process
     },
     database: { connection: `sqlite:///${at('glance.sqlite')}` },
     glance_store: { stores: 'file', default_store: 'file', filesystem_store_datadir: at('images') },
     paste_deploy: { config_file: at('etc', 'glance-api-paste.ini') },
-    // Without these empty files Glance reads those in /etc/glance.
+    // Point to an empty policy file and directory, or Glance would read the ones in /etc/glance.
     oslo_policy: { policy_file: at('etc', 'policy.yaml'), policy_dirs: at('etc', 'policy.d') },
     oslo_concurrency: { lock_path: at('lock') },
     task: { work_dir: at('tasks') },
@@ -68,8 +68,8 @@ const run = promisify(execFile);
 const cacheDir = resolve(import.meta.dirname, '../../node_modules/.cache/quarry-glance');
 
 /**
- * Copies an empty database with the tables of Glance, unless there is one. Creating the tables takes seconds, so the
- * first database is the template for later Glances of the same version.
+ * Creates an empty Glance database unless one already exists. Creating the schema takes seconds, so the first database
+ * is cached as a template for later instances of the same Glance version.
  */
 export async function placeGlanceDatabase(dir: string, layout: GlanceLayout, signal?: AbortSignal): Promise<void> {
   if (await exists(layout.database)) return;
@@ -77,18 +77,18 @@ export async function placeGlanceDatabase(dir: string, layout: GlanceLayout, sig
   const template = join(cacheDir, `${version.replaceAll(/[^\w.+~-]/g, '_')}.sqlite`);
   if (!(await exists(template))) {
     const file = join(layout.configDir, 'glance-api.conf');
-    // The empty directory replaces /etc/glance/glance-api.conf.d.
+    // Pass an empty directory so that /etc/glance/glance-api.conf.d is not read.
     const configArguments = ['--config-file', file, '--config-dir', join(layout.configDir, 'conf.d')];
     await run('/usr/bin/glance-manage', [...configArguments, 'db_sync'], {
       env: serviceEnvironment(dir),
       signal,
     });
-    // Without a write-ahead log, readers get "database is locked" while Glance writes. The mode is stored in the file.
+    // Without WAL mode, readers fail with "database is locked" while Glance writes. The mode persists in the file.
     const database = new DatabaseSync(layout.database);
     database.exec('PRAGMA journal_mode=WAL');
     database.close();
     await mkdir(dirname(template), { recursive: true });
-    // Two processes may do this at the same time: each renames a complete template, and the last one stays.
+    // Safe if two processes race: each renames a complete template into place, and the last rename wins.
     const unfinished = `${template}.${process.pid}`;
     await copyFile(layout.database, unfinished);
     await rename(unfinished, template);

@@ -1,6 +1,6 @@
 /**
- * A real Glance for tests: Debian's, under uWSGI on a free loopback port, with SQLite and a file store in a scratch
- * directory, without Keystone (every caller is an administrator) unless it is configured. Nothing here imitates Glance.
+ * A real Glance for tests, from Debian's packages. It runs under uWSGI on a free loopback port, with SQLite and a file
+ * store in a scratch directory. Unless Keystone is configured, every caller is treated as an administrator.
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,29 +13,29 @@ import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 export interface Glance extends GlanceClient, ServiceProcess {
   /** `http://127.0.0.1:<port>`, without a path. */
   readonly url: string;
-  /** The file store: the data of image `id` is `<imagesDir>/<id>`. */
+  /** Directory of the file store. The data of image `id` is stored in `<imagesDir>/<id>`. */
   readonly imagesDir: string;
   readonly logFile: string;
   readonly workers: number;
 }
 
 export interface StartGlanceOptions {
-  /** Made if missing; removing it afterwards is the caller's. Two Glances never share one. */
+  /** Created if missing. The caller must delete it afterwards. Each Glance instance needs its own directory. */
   readonly dir: string;
-  /** oslo.config text, read last. */
+  /** oslo.config text that overrides the default configuration. */
   readonly extraConfig?: string;
-  /** A free one is taken otherwise. */
+  /** Defaults to a free port. */
   readonly port?: number;
-  /** Number of requests that Glance serves at the same time. A transfer holds its worker until it ends. */
+  /** Number of requests that Glance can serve concurrently. A transfer occupies a worker until it finishes. */
   readonly workers?: number;
-  /** Time in seconds after which a worker closes a connection that neither sends nor reads. */
+  /** Seconds after which a worker closes a connection whose client is neither sending nor reading. */
   readonly socketTimeoutS?: number;
   readonly signal?: AbortSignal;
 }
 
 /**
- * The options from "Running Glance in HTTPD" in Glance's documentation, without those for uWSGI's own HTTP router, which
- * `http-socket` does not use. `lazy-apps` is missing too: with it, each worker would load Glance again for seconds.
+ * The options from "Running Glance in HTTPD" in the Glance documentation, except those for uWSGI's HTTP router, which
+ * `http-socket` does not use. `lazy-apps` is also omitted, because it makes each worker spend seconds loading Glance.
  */
 const UWSGI_OPTIONS = [
   ['--plugins', 'python3', '--wsgi-file', join(import.meta.dirname, 'glance-wsgi.py'), '--need-app'],
@@ -53,7 +53,7 @@ export async function startGlance(options: StartGlanceOptions): Promise<Glance> 
   const layout = await writeGlanceConfig(dir, extraConfig);
   const { imagesDir, logFile } = layout;
   await placeGlanceDatabase(dir, layout, signal).catch((error: unknown) => {
-    signal?.throwIfAborted(); // the reason given, not the child process' word for it
+    signal?.throwIfAborted(); // prefer the abort reason to the child process error
     throw error;
   });
   const limits = ['--processes', `${workers}`, '--socket-timeout', `${socketTimeoutS}`];

@@ -8,25 +8,26 @@ interface LoggingGlance {
   readonly workers: number;
 }
 
-/** A request as Glance's own log tells of it. */
+/** A request recorded in Glance's access log. */
 export interface LoggedRequest {
   readonly method: string;
   readonly path: string;
   readonly status: number;
-  /** With its head: a few hundred more than the body's. */
+  /** Response size including headers, so a few hundred bytes more than the body. */
   readonly answerBytes: number;
 }
 
-/** A worker of uWSGI writes one such line when it has answered. */
+/** A uWSGI worker logs one line in this format after each response. */
 export const LOG_FORMAT = 'worker %(wid) "%(method) %(uri) %(proto)" %(status) %(size) bytes';
 const LINE = /worker (\d+) "(\S+) (\S+) HTTP\/1\.\d" (\d{3}) (\d+) bytes/g;
 const MARK_PATH = '/healthcheck?mark=';
 const WITHIN_MS = 60_000;
 const POLL_MS = 10;
 
-/** All requests that Glance has answered since it was first started. Waits for the end of running transfers. */
+/** Returns all requests that Glance has served since it was first started. Waits for active transfers to finish. */
 export async function readAccessLog({ url, logFile, workers }: LoggingGlance): Promise<LoggedRequest[]> {
-  // The log is written after the answer. A worker's line for a later request shows that its earlier ones are in it.
+  // A request is logged only after its response, so send marker requests until every worker has logged one. All earlier
+  // requests of those workers are then in the log too.
   const mark = MARK_PATH + randomUUID();
   const signal = AbortSignal.timeout(WITHIN_MS);
   for (;;) {
@@ -43,7 +44,7 @@ export async function readAccessLog({ url, logFile, workers }: LoggingGlance): P
   }
 }
 
-/** Those of the requests that were given bytes of an image: 206 also when it was one byte only. */
+/** Returns the requests that downloaded image data, including 206 responses of just one byte. */
 export function readsOfImageData(requests: readonly LoggedRequest[], id = '[^/]+'): LoggedRequest[] {
   const path = new RegExp(`^/v2/images/${id}/file(\\?|$)`);
   return requests.filter((it) => it.method === 'GET' && path.test(it.path) && [200, 206].includes(it.status));

@@ -1,7 +1,7 @@
 import { Agent, request, type IncomingHttpHeaders } from 'node:http';
 import { chunksOf } from '../glance/glance-client.ts';
 
-/** HTTP as it is typed: nothing is retried, followed, unpacked or refused. */
+/** A raw HTTP client that does not retry, follow redirects, decompress responses or reject error statuses. */
 export interface HttpCaller {
   call(method: string, path: string, what?: HttpRequest): Promise<HttpAnswer>;
   close(): void;
@@ -9,7 +9,7 @@ export interface HttpCaller {
 
 export interface HttpRequest {
   readonly headers?: Readonly<Record<string, string>>;
-  /** Sent with its length; an array is sent in chunks without one. */
+  /** Sent with a Content-Length, except that an array is sent with chunked transfer encoding. */
   readonly body?: string | Buffer | readonly Buffer[];
 }
 
@@ -19,15 +19,16 @@ export interface HttpAnswer {
   readonly body: Buffer;
 }
 
-/** uWSGI never sends `100 Continue`, so a client sends its body after this time. */
+/** uWSGI never sends `100 Continue`, so the client sends the body anyway after this delay. */
 const CONTINUE_MS = 200;
 
-/** Calls without a body go over one connection, as long as the server keeps it. */
+/** Requests without a body share one connection for as long as the server keeps it open. */
 export function createHttpCaller(url: string): HttpCaller {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
   return {
     async call(method, path, { headers = {}, body } = {}) {
-      // If Glance did not read a body, it closes the connection, sometimes after the next request was sent.
+      // Requests with a body use their own connection. Glance closes the connection if it has not read the body,
+      // sometimes only after the next request has been sent.
       const own = body === undefined ? undefined : new Agent({ keepAlive: true, maxSockets: 1 });
       const answer = await new Promise<HttpAnswer>((resolve, reject) => {
         const { hostname, port } = new URL(url);

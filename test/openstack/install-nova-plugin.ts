@@ -6,7 +6,10 @@ import { makeWheel } from '../../tools/package/wheel.ts';
 
 const tests = join(import.meta.dirname, '../../deploy/nova-plugin/tests');
 
-/** Installs the released package for Nova, and its tests, in `directory`. Returns the environment in which Nova loads it. */
+/**
+ * Installs the release wheel of the Nova plugin, along with its tests, in `directory`. Returns the environment
+ * variables that make Nova load the plugin.
+ */
 export async function installNovaPlugin(directory: string): Promise<Readonly<Record<string, string>>> {
   const words = ['-m', 'pip', 'install', '--quiet', '--no-index', '--target', directory, makeWheel(directory)];
   await promisify(execFile)('/usr/bin/python3', words);

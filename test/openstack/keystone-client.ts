@@ -1,16 +1,16 @@
-/** The caller as Keystone knows it. */
+/** A user authenticated with Keystone. */
 export interface Identity {
   readonly userId: string;
   readonly projectId: string;
   readonly token: string;
-  /** Only for `NovaClient`: Nova sends it beside the user's token. */
+  /** Used only by `NovaClient`: Nova sends this token along with the user's token. */
   readonly serviceToken?: string | undefined;
 }
 
 export interface KeystoneClient {
-  /** A new token of a user in a project. All passwords are `secret`, the domain is Keystone's default one. */
+  /** Issues a new project-scoped token for a user in Keystone's default domain. All passwords are `secret`. */
   logIn(user: string, project: string): Promise<Identity>;
-  /** Any call of the API, as `identity`; an answer of an error throws. */
+  /** Sends a Keystone API request as `identity`. Throws on an error response. */
   call(identity: Identity, method: string, path: string, body?: unknown): Promise<unknown>;
 }
 

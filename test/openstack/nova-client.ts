@@ -4,50 +4,50 @@ import { fileURLToPath } from 'node:url';
 import { serviceEnvironment } from '../glance/glance-config.ts';
 import type { Identity } from './keystone-client.ts';
 
-/** Nova's own image code as a client. Each call runs in a process of its own, so calls run side by side. */
+/** A client that runs Nova's own image code. Each call runs in a separate process, so calls can run concurrently. */
 export interface NovaClient {
-  /** `[glance] endpoint_override = <endpoint>`, and whose token Nova has. */
+  /** Returns Nova's image operations with `[glance] endpoint_override = <endpoint>`, using the token of `identity`. */
   at(endpoint: string, identity: Identity, config?: NovaConfig): NovaImages;
   stop(): Promise<void>;
 }
 
-/** Further options of Nova's, by group and name. */
+/** Additional Nova configuration options, keyed by group and name. */
 export type NovaConfig = Readonly<Record<string, Readonly<Record<string, string | number | boolean>>>>;
 
-/** What rejects does so with a NovaError. */
+/** Nova's image operations. Failed operations reject with a NovaError. */
 export interface NovaImages {
   show(image: string): Promise<Record<string, unknown>>;
   download(image: string, path: string): Promise<void>;
   /**
-   * Does what conductor and compute do to get the image as a raw file at `path`, and then deletes it, unless `how` says
-   * otherwise.
+   * Runs the conductor and compute steps that download the image to a raw file at `path`. Then deletes the image,
+   * unless `how.delete` is false.
    */
   unshelve(image: string, path: string, how?: { readonly delete?: boolean }): Promise<void>;
-  /** What API and compute do with an instance of the image `base`; resolves with the snapshot's id. */
+  /** Runs the API and compute steps that shelve an instance created from the image `base`. Returns the snapshot ID. */
   shelve(snapshot: Snapshot): Promise<string>;
   delete(image: string): Promise<void>;
   /**
-   * What the libvirt driver does to make the root disk of an unshelved instance. `config` must have an
+   * Runs the libvirt driver steps that create the root disk of an unshelved instance. `config` must set
    * `instances_path`.
    */
   unshelveDisk(instance: ShelvedInstance): Promise<UnshelvedDisk>;
-  /** The same for a new instance, or for its kernel. Resolves to the path of that file. */
+  /** Runs the libvirt driver steps that create a new instance's root disk or kernel. Returns the path of that file. */
   spawnDisk(disk: { readonly instance: string; readonly image: string; readonly isKernel?: boolean }): Promise<string>;
 }
 
 export interface ShelvedInstance {
   readonly instance: string;
-  /** The image that the instance was shelved to. */
+  /** ID of the snapshot created when the instance was shelved. */
   readonly snapshot: string;
-  /** The image that the instance was created from. */
+  /** ID of the image that the instance was created from. */
   readonly base: string;
-  /** Size of the root disk in the flavor. */
+  /** Root disk size of the instance's flavor. */
   readonly diskBytes: number;
 }
 
 export interface UnshelvedDisk {
   readonly path: string;
-  /** The operations on the snapshot in `_base` and on the disk, in order, such as `qemu-img rebase disk`. */
+  /** Nova's operations on the snapshot's base file and on the disk, in order. Example: `qemu-img rebase disk`. */
   readonly calls: readonly string[];
 }
 
@@ -57,11 +57,11 @@ export interface Snapshot {
   readonly name: string;
   readonly instance: string;
   readonly format: 'raw' | 'qcow2';
-  /** A file that will hold the image's id before the data is sent. */
+  /** Path of a file to which the new image's ID is written before the upload starts. */
   readonly created?: string;
 }
 
-/** What Nova raised: the name of its exception class, and what it says. */
+/** An exception raised by Nova, with its Python class name and message. */
 export class NovaError extends Error {
   readonly exception: string;
   constructor(exception: string, message: string) {
@@ -80,8 +80,8 @@ interface Answer {
 const script = fileURLToPath(new URL('nova-client.py', import.meta.url));
 
 /**
- * Importing Nova takes two seconds: one for each test file. `dir` is its home directory. `environment` can add
- * plug-ins. `prefix` is a command that runs it, such as `nsenter`.
+ * Starts the client. Importing Nova takes two seconds, so use one client per test file. `dir` is Nova's home directory,
+ * `environment` can add plugins, and `prefix` is a wrapper command such as `nsenter`.
  */
 export async function startNovaClient(
   dir: string,
@@ -97,7 +97,7 @@ export async function startNovaClient(
   const waiting = new Map<number | 'ready', { resolve(answer: Answer): void; reject(error: Error): void }>();
   let lastWords = '';
   child.stderr.on('data', (text: Buffer) => (lastWords = (lastWords + text.toString()).slice(-4000)));
-  child.stdin.on('error', () => {}); // it ended, which 'close' says
+  child.stdin.on('error', () => {}); // the process has exited, which the 'close' handler reports
   const exited = new Promise<void>((resolve) => {
     child.once('close', () => {
       for (const call of waiting.values()) call.reject(new Error(`the Nova client ended: ${lastWords}`));

@@ -7,7 +7,7 @@ const GRANTS = [
   { user: 'bob', project: 'beta', roles: ['member'] },
 ];
 
-/** Makes the projects and users of the tests, as the administrator that `keystone-manage bootstrap` made. */
+/** Creates the test projects and users, acting as the administrator created by `keystone-manage bootstrap`. */
 export async function populateKeystone(keystone: KeystoneClient): Promise<void> {
   const admin = await keystone.logIn('admin', 'admin');
   const { roles } = (await keystone.call(admin, 'GET', '/roles')) as { roles: { id: string; name: string }[] };

@@ -3,13 +3,13 @@ import { createWriteStream, readFileSync } from 'node:fs';
 import { setImmediate } from 'node:timers/promises';
 import { serviceEnvironment } from '../glance/glance-config.ts';
 
-/** One of OpenStack's services as a process of its own, with its workers. */
+/** An OpenStack service running as a separate process, including its workers. */
 export interface ServiceProcess {
   readonly pid: number;
-  /** Sends SIGSTOP. The kernel still accepts connections, but they get no answer. */
+  /** Sends SIGSTOP. The kernel still accepts connections, but the service does not respond. */
   pause(): Promise<void>;
   resume(): void;
-  /** Ends it at once (SIGKILL), also while paused. */
+  /** Kills the service immediately with SIGKILL, even while it is paused. */
   stop(): Promise<void>;
 }
 
@@ -19,7 +19,7 @@ export interface Service {
   /** Working and home directory. */
   readonly dir: string;
   readonly environment?: Readonly<Record<string, string>>;
-  /** Text that the service logs as soon as it accepts connections. */
+  /** Text that the service logs once it is accepting connections. */
   readonly readyWords: string;
   readonly logFile: string;
   readonly signal?: AbortSignal | undefined;
@@ -29,12 +29,12 @@ export interface Service {
 export async function spawnService(service: Service): Promise<ServiceProcess> {
   const { command, args, dir, environment, readyWords, logFile, signal } = service;
   signal?.throwIfAborted();
-  // setpriv: if this process is killed, the service is too.
+  // setpriv makes the kernel kill the service if this process dies.
   const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', command, ...args], {
     cwd: dir,
     env: { ...serviceEnvironment(dir), ...environment },
     stdio: ['ignore', 'pipe', 'pipe'],
-    detached: true, // so its workers are in a process group of their own
+    detached: true, // puts the service and its workers in their own process group
   });
   const signalAll = (name: NodeJS.Signals): void => {
     const isRunning = child.exitCode === null && child.signalCode === null;
@@ -42,7 +42,7 @@ export async function spawnService(service: Service): Promise<ServiceProcess> {
   };
   const exited = new Promise<void>((resolve) => child.once('close', () => resolve()));
   const stop = async (): Promise<void> => {
-    // A clean end takes seconds and its log is not read. SIGKILL also ends a paused process.
+    // A graceful shutdown takes seconds, and nothing reads its log output. SIGKILL also works on a paused process.
     signalAll('SIGKILL');
     await exited;
   };
@@ -76,7 +76,7 @@ export async function spawnService(service: Service): Promise<ServiceProcess> {
     stop,
     async pause() {
       signalAll('SIGSTOP');
-      // The signal is on its way only; without this the service can answer one more request.
+      // Signal delivery is asynchronous, so wait until all processes have stopped, or one could serve another request.
       while ([pid, ...childrenOf(pid)].some((each) => stateOf(each) !== 'T')) await setImmediate();
     },
     resume: () => signalAll('SIGCONT'),
@@ -87,7 +87,7 @@ function childrenOf(pid: number): number[] {
   return (readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []).map(Number);
 }
 
-/** The letter after the command's name in parentheses: proc(5), /proc/[pid]/stat. */
+/** Returns the process state: the letter after the parenthesized command name in /proc/[pid]/stat. See proc(5). */
 function stateOf(pid: number): string | undefined {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
   return stat.slice(stat.lastIndexOf(')') + 2)[0];

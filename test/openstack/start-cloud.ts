@@ -6,33 +6,33 @@ import type { Glance } from '../glance/start-glance.ts';
 import { createKeystoneClient } from './keystone-client.ts';
 import type { Identity, KeystoneClient } from './keystone-client.ts';
 
-/** A real Glance that asks a real Keystone about every token. */
+/** A real Glance that validates every token with a real Keystone. */
 export interface Cloud {
-  /** Other test files use it at the same time: do not change its users, projects and roles. */
+  /** Shared with test files that run concurrently. Do not modify its users, projects or roles. */
   readonly keystone: KeystoneClient & { readonly url: string };
   readonly glance: Glance;
   /** Member of project alpha. */
   readonly alice: Identity;
   /** Member of project beta. */
   readonly bob: Identity;
-  /** Nova's own user, an administrator. */
+  /** Nova's service user, which has the admin role. */
   readonly nova: Identity;
-  /** Glance itself, without Quarry, as one of them. */
+  /** Returns a client that connects directly to Glance as `identity`, bypassing Quarry. */
   as(identity: Identity): GlanceClient;
-  /** Starts Glance again where it was, after `glance.stop()`: same port, same images. */
+  /** Starts Glance again after `glance.stop()`, with the same port and images. */
   restartGlance(): Promise<void>;
   stop(): Promise<void>;
 }
 
 export interface StartCloudOptions {
-  /** Made if missing; removing it afterwards is the caller's. */
+  /** Created if missing. The caller must delete it afterwards. */
   readonly dir: string;
-  /** oslo.config text for Glance, read last. */
+  /** oslo.config text that overrides Glance's default configuration. */
   readonly glanceConfig?: string;
 }
 
 export async function startCloud({ dir, glanceConfig = '' }: StartCloudOptions): Promise<Cloud> {
-  const answer = await fetch(process.env.QUARRY_TEST_KEYSTONE ?? ''); // test/setup/shared-keystone.ts
+  const answer = await fetch(process.env.QUARRY_TEST_KEYSTONE ?? ''); // see test/setup/shared-keystone.ts
   const url = await answer.text();
   if (!answer.ok) throw new Error(`Keystone did not start: ${url}`);
   const keystone = { url, ...createKeystoneClient(url) };
@@ -60,7 +60,7 @@ export async function startCloud({ dir, glanceConfig = '' }: StartCloudOptions):
   };
 }
 
-/** What Glance needs to know of its Keystone. */
+/** Returns the Glance configuration for authenticating with the Keystone at `url`. */
 function withKeystone(url: string): string {
   return `[paste_deploy]
 flavor = keystone

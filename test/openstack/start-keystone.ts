@@ -1,6 +1,7 @@
 /**
- * A real Keystone for tests: Debian's, under uwsgi on a free loopback port, with SQLite in a scratch directory. It has
- * the projects alpha and beta and one member of each, alice and bob, and the service users glance and nova.
+ * A real Keystone for tests, from Debian's packages. It runs under uWSGI on a free loopback port, with SQLite in a
+ * scratch directory. It contains the projects alpha (member: alice) and beta (member: bob), and the service users
+ * glance and nova.
  */
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
@@ -23,12 +24,12 @@ export interface Keystone extends KeystoneClient, ServiceProcess {
   readonly logFile: string;
 }
 
-/** The caller stops it, and removes `dir`. */
+/** Starts Keystone. The caller must stop it and delete `dir`. */
 export async function startKeystone(dir: string): Promise<Keystone> {
   const layout = await writeKeystoneConfig(dir, await findFreePort());
   const manage = (...words: string[]): Promise<unknown> =>
     run('/usr/bin/keystone-manage', [...layout.configArguments, ...words], { env: serviceEnvironment(dir) });
-  // Keystone commits on one connection while it reads on another. SQLite needs a write-ahead log for that.
+  // Keystone commits on one connection while reading on another, which SQLite supports only in WAL mode.
   const database = new DatabaseSync(layout.database);
   database.exec('PRAGMA journal_mode=WAL');
   database.close();
@@ -45,9 +46,10 @@ async function spawnKeystone(dir: string): Promise<Keystone> {
     const layout = await writeKeystoneConfig(dir, port);
     const logFile = join(dir, 'keystone.log');
     const server = ['--plugins', 'python3', '--http-socket', `127.0.0.1:${port}`, '--buffer-size', '65535'];
-    // This server closes each connection. Without this header Glance may reuse one, and then answers 401.
+    // uWSGI closes the connection after each response. Without this header, Glance may try to reuse the connection and
+    // then respond with 401.
     const close = ['--add-header', 'Connection: close'];
-    // One process and one thread, because SQLite objects cannot move between threads.
+    // Use one process and one thread, because SQLite objects cannot be shared between threads.
     const application = ['--wsgi-file', '/usr/bin/keystone-wsgi-public', '--need-app', '--enable-threads'];
     try {
       const service = await spawnService({

@@ -2,19 +2,19 @@ import { once } from 'node:events';
 import { createServer, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
-/** A test can change these while the API runs. */
+/** Overrides that a test can change while the fake Nova API is running. */
 export interface NovaApiChanges {
-  /** Of the answers about instances. */
+  /** HTTP status of responses to instance queries. */
   status?: number | undefined;
-  /** Replaces `status` for each request. The answer waits for the result. */
+  /** Computes the HTTP status per request, overriding `status`. The response is delayed until the result is ready. */
   findStatus?: ((headers: IncomingHttpHeaders) => number | Promise<number>) | undefined;
-  /** Further fields of each instance. */
+  /** Additional fields to include in each instance. */
   server?: object | undefined;
 }
 
 /**
- * Answers as Nova's API does for `GET /servers/{id}` while instances are unshelved. Nova itself would need a database,
- * a message queue and cells.
+ * Starts a fake Nova API that responds to `GET /servers/{id}` as if the instance were being unshelved. The real API
+ * would require a database, a message queue and cells.
  */
 export async function startNovaApi(
   imageOf: (instance: string) => string | undefined,

@@ -1,4 +1,4 @@
-// Reads, writes and compares the files in Nova's `instances_path`. Only QEMU's tools interpret the data of a disk.
+// Reads, writes and compares files in Nova's `instances_path`. Disk contents are interpreted only by QEMU's tools.
 import { createHash } from 'node:crypto';
 import { lstat, open, readdir, readFile, rm, writeFile, copyFile, mkdir } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
@@ -11,7 +11,7 @@ export function pathInBase(instancesPath: string, image: string): string {
   return join(instancesPath, '_base', createHash('sha1').update(image).digest('hex'));
 }
 
-/** Reads the name of the backing file from the header of a qcow2 file. Returns '' if it has none. */
+/** Reads the backing file name from a qcow2 header. Returns '' if the file has no backing file. */
 export async function readBackingFile(path: string): Promise<string> {
   await using file = await open(path);
   const { buffer } = await file.read(Buffer.alloc(65_536), { position: 0 });
@@ -19,11 +19,11 @@ export async function readBackingFile(path: string): Promise<string> {
   return offset === 0 ? '' : buffer.toString('utf8', offset, offset + buffer.readUInt32BE(16));
 }
 
-/** The mount namespace in which Nova and QEMU see lazy files. */
+/** The mount namespace in which Nova and QEMU can access lazy files. */
 export interface Mounts {
-  /** Words before a command that runs there. */
+  /** Command prefix that runs a command inside the namespace. */
   readonly prefix: readonly string[];
-  /** The path under which this process sees a path of the namespace. */
+  /** Translates a path inside the namespace to a path that this process can access. */
   path(inside: string): string;
 }
 
@@ -33,7 +33,7 @@ interface Workplace {
   readonly scratch: string;
 }
 
-/** Whether this name is a symbolic link, a regular file, or missing. Does not follow the link. */
+/** Returns whether `path` is a symlink or a regular file, or undefined if it is missing. Does not follow symlinks. */
 export async function kindOf(path: string): Promise<'link' | 'file' | undefined> {
   const found = await lstat(path).catch(ignoreMissing);
   return found && (found.isSymbolicLink() ? 'link' : 'file');
@@ -43,10 +43,10 @@ function ignoreMissing(error: unknown): undefined {
   if (errorCode(error) !== 'ENOENT') throw error;
 }
 
-/** Reports whether a comparison can be left out, because the same files had this content before and are unchanged. */
+/** Returns whether a comparison can be skipped because the files are unchanged since they last matched `content`. */
 export type IsChecked = (paths: readonly string[], content: Content) => Promise<boolean>;
 
-/** A comparison that reads through a link is never left out. */
+/** Creates a cache of completed comparisons. Comparisons that read through a symlink are never skipped. */
 export function rememberChecks(): IsChecked {
   const checked = new Map<string, Content>();
   return async (paths, content) => {
@@ -58,15 +58,15 @@ export function rememberChecks(): IsChecked {
   };
 }
 
-/** The `disk_format` that the user declares. */
+/** Returns the `disk_format` that the user declares for an image, which may differ from its actual format. */
 export function diskFormatOf(format: Format): string {
   return format === 'raw' || format === 'qcow2-as-raw' ? 'raw' : 'qcow2';
 }
 
-/** Returns the bytes of an image file with this content. `scratch` is a path for temporary files. */
+/** Encodes `content` as an image file in the given format. `scratch` is a path for temporary files. */
 export async function encodeImage(content: Content, format: Format, scratch: string): Promise<Buffer> {
   if (format === 'raw' || format === 'raw-as-qcow2') return bytesOf(content);
-  // The guest of a nested image would see a qcow2 file.
+  // A nested image is a qcow2 file whose guest-visible contents are another qcow2 file.
   await writeFile(
     `${scratch}.raw`,
     format === 'nested' ? await encodeImage(content, 'qcow2', scratch) : bytesOf(content),
@@ -76,11 +76,11 @@ export async function encodeImage(content: Content, format: Format, scratch: str
   if (format === 'backed')
     await runToEnd(['qemu-img', 'rebase', '-u', '-f', 'qcow2', '-F', 'raw', '-b', '/etc/passwd', scratch]);
   const bytes = await readFile(scratch);
-  if (format === 'data-file') bytes[79] = 0b100; // the incompatible feature "external data file"
+  if (format === 'data-file') bytes[79] = 0b100; // sets the "external data file" incompatible feature bit
   return bytes;
 }
 
-/** Writes to a disk as its guest does. */
+/** Writes an extent to a disk the way a guest would. */
 export async function writeAsGuest(disk: string, extent: Extent, { scratch, mounts }: Workplace): Promise<void> {
   await writeFile(scratch, bytesOfExtent(extent));
   const source = extent.pattern === 0 ? '-z' : `-s ${scratch}`;
@@ -88,7 +88,10 @@ export async function writeAsGuest(disk: string, extent: Extent, { scratch, moun
   await runToEnd([...mounts.prefix, 'qemu-io', '-f', 'qcow2', '-t', 'unsafe', '-c', write, disk]);
 }
 
-/** Changes a byte of a base file until the result is disposed. Undefined if the file is missing or lazy. */
+/**
+ * Corrupts one byte of a base file, and restores it when the result is disposed. Returns undefined if the file is
+ * missing or lazy.
+ */
 export async function damageFile(path: string): Promise<AsyncDisposable | undefined> {
   if ((await kindOf(path)) !== 'file') return undefined;
   const flip = async (): Promise<void> => {
@@ -100,12 +103,12 @@ export async function damageFile(path: string): Promise<AsyncDisposable | undefi
   return { [Symbol.asyncDispose]: flip };
 }
 
-/** Each image has data there, and no format has a signature. */
+/** An offset at which every image has data and no format has a signature. */
 const DAMAGED_AT = 1_500_000;
 
 /**
- * Copies a disk to another host without its backing file. Real hosts have the same `instances_path`. These hosts do
- * not, so the copy gets the same name in the `_base` of its new host.
+ * Copies a disk to another host without its backing file. Unlike real hosts, the test hosts each have a different
+ * `instances_path`, so the copy is rebased onto the file with the same name in the new host's `_base`.
  */
 export async function copyDisk(source: string, target: string): Promise<void> {
   await mkdir(dirname(target), { recursive: true });
@@ -117,21 +120,21 @@ export async function copyDisk(source: string, target: string): Promise<void> {
   await runToEnd(['qemu-img', 'rebase', '-u', '-f', 'qcow2', '-F', 'raw', '-b', moved, target]);
 }
 
-/** Throws unless a guest reads this content from the qcow2 file. */
+/** Throws unless the guest-visible data of the qcow2 file equals `content`. */
 export async function checkQcow2(
   what: string,
   path: string,
   content: Content,
   { scratch, mounts }: Workplace,
 ): Promise<void> {
-  await rm(scratch, { force: true }); // ext4 syncs a file that is truncated and written again
+  await rm(scratch, { force: true }); // avoids the sync that ext4 performs when a file is truncated and rewritten
   await runToEnd([...mounts.prefix, 'qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', path, scratch]);
   checkBytes(what, await readFile(scratch), content);
 }
 
 /**
- * Throws unless each file in `_base` that Nova would use has the content of the image that its name stands for. Returns
- * the number of links that it has read through.
+ * Throws unless every file in `_base` that Nova would use contains the image that its name refers to. Returns the
+ * number of files that were read through a symlink.
  */
 export async function checkBase(
   instancesPath: string,
@@ -153,7 +156,7 @@ export async function checkBase(
     if (image.isRefused) throw new Error(`there is ${what}, although Nova refuses it`);
     const isLink = (await kindOf(path)) === 'link';
     if ((isLink && staysLazy) || (await isChecked([path], image.content))) continue;
-    // Quarry may remove the unused link of a deleted snapshot at any time, also during a read.
+    // Quarry can remove the unused symlink of a deleted snapshot at any time, even during this read.
     const bytes = await readFile(mounts.path(path)).catch(async (error: unknown) => {
       if ((await kindOf(path)) !== undefined) throw new Error(`${what} cannot be read: ${messageOf(error)}`);
       if (errorCode(error) !== 'ENOENT' && !image.isDeleted) throw error;

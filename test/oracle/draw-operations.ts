@@ -1,9 +1,10 @@
-// Puts the operator's actions between the steps of the users. They have draws of their own, and leave the model as it is.
+// Inserts operator actions between the user steps. These actions use a separate random generator and do not change the
+// model.
 import type { Draws } from '../corpus/draws.ts';
 import { itemOf, OPERATIONS } from './model.ts';
 import type { Outage, Step } from './model.ts';
 
-/** One in this number of such steps gets an operation. Most new lazy files come from `create`. */
+/** One in N steps of each kind is followed by an operator action. `create` produces most of the new lazy files. */
 const ONE_IN: Partial<Record<Step['do'], number>> = {
   create: 2,
   migrate: 3,
@@ -13,7 +14,7 @@ const ONE_IN: Partial<Record<Step['do'], number>> = {
   shelve: 12,
 };
 
-/** An operation follows a step that ran at a low download rate, so that it finds incomplete files. */
+/** Inserts operator actions. The step before each action is throttled, so that the action finds incomplete files. */
 export function addOperations(steps: readonly Step[], draws: Draws): Step[] {
   const result: Step[] = [];
   let due: Step | undefined;
@@ -33,7 +34,10 @@ export function addOperations(steps: readonly Step[], draws: Draws): Step[] {
   return result;
 }
 
-/** Lets one action of Nova begin in each outage, as far as there are actions without a fault. */
+/**
+ * Assigns each outage to one Nova action, which then starts during that outage. Only actions without an injected fault
+ * are used, so some outages may remain unassigned.
+ */
 export function addOutages(steps: readonly Step[], outages: readonly Outage[], draws: Draws): Step[] {
   const result = [...steps];
   const actions = [...steps.entries()].filter(

@@ -1,13 +1,16 @@
-// Draws the sequence of a seed. It depends only on the seed and the model, never on what happens during a run.
+// Generates the step sequence for a seed. It depends only on the seed and the model, never on events during a run.
 import { createDraws } from '../corpus/draws.ts';
 import type { Draws } from '../corpus/draws.ts';
 import { addOperations } from './draw-operations.ts';
 import { applyStep, emptyModel, itemOf, MIB, REFUSED_FORMATS, USUAL_FORMATS } from './model.ts';
 import type { Claims, Content, Extent, Fault, HostIndex, Instance, Model, Project, Step } from './model.ts';
 
-/** A sequence ends with the first action that reaches this number of steps. Shelved instances are then unshelved. */
+/** No more actions are added once a sequence has this many steps. Any shelved instances are then unshelved. */
 const STEPS = 17;
-/** Operations restart daemons, which takes seconds. So most seeds of a run without variables have none. */
+/**
+ * Seeds without operator actions. Those actions restart daemons, which takes seconds, so most of the default seeds are
+ * listed here.
+ */
 const WITHOUT_OPERATIONS = [1, 4, 11, 15, 22];
 const MAX_INSTANCES = 3;
 const FLAVORS_MIB = [6, 8, 10];
@@ -15,7 +18,7 @@ const CLUSTER_BYTES = 65_536;
 const NAMES = ['x-shelved', 'backup-shelved', 'web-shelved', '-shelved', 'backup', '../a b/ü-shelved'];
 const HOSTS: readonly HostIndex[] = [0, 1];
 
-/** Returns the same steps for a seed on every machine. */
+/** Returns the steps for a seed. The result is identical on every machine. */
 export function drawSteps(seed: number): readonly Step[] {
   const sequence = new Sequence(createDraws(seed));
   sequence.publish();
@@ -34,7 +37,7 @@ class Sequence {
     this.#draws = draws;
   }
 
-  /** Adds the steps of one action, if the state allows that action. */
+  /** Picks a random action and adds its steps, if the current state allows that action. */
   act(): void {
     const instance = this.#pick(this.#instances(() => true));
     const { state, owner, mayBeFlat, flavorMib } = itemOf(this.#model.instances, instance);
@@ -49,7 +52,7 @@ class Sequence {
     const unshelve = (): void => this.#unshelve(instance);
     const shelve = (): void => this.#shelve(instance);
     const resize = (): void => {
-      // Nova alone cannot resize a flattened disk: the destination finds its image nowhere.
+      // Even stock Nova cannot resize a flattened disk, because the destination host cannot find its image.
       const larger = this.#pick(FLAVORS_MIB.filter((size) => size >= flavorMib));
       if (!mayBeFlat) this.#addRisky({ do: 'resize', instance, flavorMib: larger });
     };
@@ -66,7 +69,7 @@ class Sequence {
 
   publish(): void {
     const [host, format] = [this.#pick(HOSTS), this.#pick(['compressed', ...USUAL_FORMATS] as const)];
-    // One of the sizes ends within a cluster.
+    // One of the sizes is not a multiple of the qcow2 cluster size.
     const content = this.#content(this.#pick([3, 3 + 3 / 2048, 4, 6]));
     this.#add({ do: 'upload', owner: 'operator', host, format, content, claims: { name: 'linux' } });
     if (!this.#isOneIn(6)) this.#seedLatest();
@@ -78,7 +81,7 @@ class Sequence {
     const image = this.#pick(this.#usableImages(owner));
     const step = { do: 'create', owner, image, flavorMib: this.#pick(FLAVORS_MIB), host: this.#pick(HOSTS) } as const;
     if (!this.#isOneIn(6)) return this.#addRisky(step, 3);
-    // The image is deleted while its base file may still be lazy.
+    // Delete the image while its base file may still be lazy.
     this.#addRisky({ ...step, staysLazy: true }, 3);
     this.#delete(image);
   }
@@ -93,7 +96,7 @@ class Sequence {
   #write(instance: number): void {
     const unit = this.#pick([512, CLUSTER_BYTES]);
     const bytes = unit * (1 + this.#draws.below((4 * CLUSTER_BYTES) / unit));
-    // Half of the writes change data of the image.
+    // Half of the writes target the first 2 MiB, so that they overwrite data from the image.
     const endBytes = this.#pick([2, itemOf(this.#model.instances, instance).flavorMib]) * MIB;
     const offset = unit * this.#draws.below((endBytes - bytes) / unit + 1);
     this.#add({ do: 'write', instance, extent: { offset, bytes, pattern: this.#pick([0, 1, this.#pattern()]) } });
@@ -118,11 +121,11 @@ class Sequence {
     const [host, retryHost] = [this.#pick(HOSTS), this.#pick(HOSTS)];
     const step = { do: 'unshelve', instance, host, retryHost } as const;
     if (this.#isOneIn(3)) return this.#add(step);
-    // Few other faults leave a finished disk on the host.
+    // Favor killing Nova at the end of the step, because few other faults leave a finished disk on the host.
     const fault = this.#isOneIn(4) ? ({ victim: 'nova', event: 'end', n: 1 } as const) : this.#fault(step);
     this.#add({ ...step, fault });
     if (host === retryHost || this.#isOneIn(3)) return;
-    // The instance returns with newer data to the host on which its unshelve may have failed.
+    // Bring the instance back, with newer data, to the host where its earlier unshelve may have failed.
     this.#write(instance);
     this.#add({ do: 'shelve', instance });
     if (this.#isOneIn(3)) this.#editSnapshot(instance);
@@ -139,7 +142,7 @@ class Sequence {
     this.#add({ do: 'seed', image: this.#model.images.length - 1 });
   }
 
-  /** A user uploads an image that Nova refuses, and tries to start it. */
+  /** A user uploads an image that Nova rejects, and tries to rebuild an instance from it. */
   #offerRefused(owner: Project, instance: number): void {
     const [host, format, content] = [this.#pick(HOSTS), this.#pick(REFUSED_FORMATS), this.#content(3)];
     this.#add({ do: 'upload', owner, host, format, content, claims: { name: 'odd' } });
@@ -148,7 +151,7 @@ class Sequence {
     if (!isShelved) this.#rebuild(instance, this.#model.images.length - 1);
   }
 
-  /** A user uploads an image that looks like the snapshot of a shelve. It may be larger than every flavor. */
+  /** A user uploads an image that imitates a shelved instance's snapshot. It may be larger than every flavor. */
   #forge(owner: Project, instance: number): void {
     const content = this.#content(this.#pick([4, 6, 16]));
     const claims = this.#claims(instance);
@@ -167,7 +170,7 @@ class Sequence {
     if (snapshot !== undefined) this.#add({ do: 'edit', image: snapshot, claims: this.#claims(instance) });
   }
 
-  /** Keeps the snapshots of shelved instances. Publishes a new image if the last public one is deleted. */
+  /** Deletes an image, unless a shelved instance needs it. Publishes a new image if no public image remains. */
   #delete(image = this.#draws.below(this.#model.images.length)): void {
     const { images, instances } = this.#model;
     const isNeeded = instances.some(({ state, snapshot }) => state === 'shelved' && snapshot === image);
@@ -176,7 +179,7 @@ class Sequence {
     if (!this.#model.images.some(({ owner, isDeleted }) => owner === 'operator' && !isDeleted)) this.publish();
   }
 
-  /** The claims may name a deleted image, and an image or instance of another project. */
+  /** Generates image properties, which can refer to a deleted image or to another project's image or instance. */
   #claims(instance: number): Claims {
     const { images, instances } = this.#model;
     return {
@@ -186,7 +189,10 @@ class Sequence {
     };
   }
 
-  /** More data than the gateway's `minImageBytes`, a hole, and data in the last sector. Some images share data. */
+  /**
+   * Generates content with more data than the gateway's `minImageBytes`, a hole, and data in the last sector. Some
+   * images share data.
+   */
   #content(sizeMib: number): Content {
     const extents: Extent[] = [
       { offset: 0, bytes: 2 * MIB, pattern: this.#pick([1, this.#pattern(), this.#pattern()]) },
@@ -197,7 +203,7 @@ class Sequence {
 
   #fault(step: Step): Fault {
     const isUpload = step.do === 'snapshot' || step.do === 'shelve';
-    // An upload has about 6 calls before its data, and 150 in all. The other steps have up to 23.
+    // An upload makes about 6 external calls before it sends data, and about 150 in total. Other steps make up to 23.
     const n = 1 + this.#draws.below(isUpload ? this.#pick([6, 160, 160]) : 23);
     const call = { event: 'call', n, isBackAtOnce: this.#isOneIn(2) } as const;
     if (isUpload) return { victim: this.#pick(['daemon', 'daemon', 'nova', 'fuse', 'seeder']), ...call };

@@ -1,4 +1,4 @@
-// What Nova alone makes of a sequence of steps. The test compares this model with Nova's own code, too.
+// A model of how stock Nova responds to a sequence of steps. The test also checks this model against Nova's own code.
 import { createCipheriv } from 'node:crypto';
 
 export const MIB = 2 ** 20;
@@ -6,48 +6,53 @@ export const MIB = 2 ** 20;
 export type Project = 'alice' | 'bob';
 export type HostIndex = 0 | 1;
 
-/** Pseudo-random bytes that can be compressed by a quarter. Equal patterns give equal bytes, and pattern 0 gives zeros. */
+/**
+ * A range of pseudo-random bytes that compress by 25%. The same pattern always produces the same bytes, and pattern 0
+ * produces zeros.
+ */
 export interface Extent {
   readonly offset: number;
   readonly bytes: number;
   readonly pattern: number;
 }
 
-/** What a guest reads: zeros, overwritten by the extents in their order. */
+/** Guest-visible disk contents: zeros, overwritten by the extents in order. */
 export interface Content {
   readonly sizeMib: number;
   readonly extents: readonly Extent[];
 }
 
 /**
- * Kills a process at the n-th event of a step. If the step has fewer events, no process is killed.
- * - `call`: Nova is about to send a request, to open or rename a file, or to run `qemu-img`.
- * - `file`: a file appears, changes or disappears in `_base`, in `_base/quarry` or in the directory of the instance.
- * - `request`: the API of Nova receives a request.
- * - `end`: Nova has made the disk or uploaded the snapshot, and has not recorded that yet.
+ * Kills a process at the nth event of a step. If the step has fewer events, no process is killed. The events are:
+ * - `call`: Nova is about to send a request, open or rename a file, or run `qemu-img`.
+ * - `file`: a file is created, modified or deleted in `_base`, `_base/quarry` or the instance directory.
+ * - `request`: the Nova API receives a request.
+ * - `end`: Nova has created the disk or uploaded the snapshot, but has not recorded the result yet.
  */
 export interface Fault {
-  /** `fuse` is `quarry fuse`. On a host without that service, the writer is killed instead. */
+  /** `fuse` is the FUSE server. On a host that does not run one, the disk writer is killed instead. */
   readonly victim: 'daemon' | 'writer' | 'fuse' | 'seeder' | 'nova';
-  /** Whether Nova waits at a `call` until the victim runs again. Otherwise the victim restarts while Nova continues. */
+  /**
+   * If true, Nova pauses at a `call` event until the victim has restarted. Otherwise Nova continues during the restart.
+   */
   readonly isBackAtOnce?: boolean;
   readonly event: 'call' | 'file' | 'request' | 'end';
   readonly n: number;
 }
 
-/** Properties of an image that its owner can write. The numbers are those of an image and of an instance. */
+/** Image properties that the image's owner can set. `base` and `instance` are indexes into the model. */
 export interface Claims {
   readonly name: string;
   readonly base?: number;
   readonly instance?: number;
 }
 
-/** Images and instances are numbered in the order of their creation. An image of the operator is public. */
+/** One step of a sequence. Images and instances are numbered in creation order. The operator's images are public. */
 export type Step = {
   readonly fault?: Fault | undefined;
-  /** The state of the node in which Nova begins this step. */
+  /** The node outage that is in effect when Nova starts this step. */
   readonly outage?: Outage | undefined;
-  /** The comparison after this step does not read lazy files, which would complete them. */
+  /** If true, the comparison after this step skips lazy files, because reading them would complete them. */
   readonly staysLazy?: boolean;
 } & (
   | { do: 'upload'; owner: Project | 'operator'; host: HostIndex; format: Format; content: Content; claims: Claims }
@@ -68,7 +73,7 @@ export type Step = {
 );
 export type StepOf<Name extends Step['do']> = Extract<Step, { do: Name }>;
 
-/** See `operate.ts`. */
+/** Operator actions, implemented in `operate.ts`. */
 export const OPERATIONS = [
   'wipe-host',
   'unmount-host',
@@ -81,7 +86,7 @@ export const OPERATIONS = [
 ] as const;
 export type Operation = (typeof OPERATIONS)[number];
 
-/** See `run-in-outage.ts`. */
+/** Kinds of node outage, implemented in `run-in-outage.ts`. */
 export const OUTAGES = [
   'stopped',
   'bad-settings',
@@ -93,9 +98,9 @@ export const OUTAGES = [
 ] as const;
 export type Outage = (typeof OUTAGES)[number];
 
-/** `compressed` is qcow2 as distributions ship it. */
+/** `compressed` is compressed qcow2, the format in which distributions ship their images. */
 export const USUAL_FORMATS = ['raw', 'qcow2', 'compressed'] as const;
-/** Nova refuses these images: see `encodeImage`. */
+/** Formats that Nova rejects. See `encodeImage`. */
 export const REFUSED_FORMATS = ['backed', 'data-file', 'qcow2-as-raw', 'raw-as-qcow2', 'nested'] as const;
 export type Format = (typeof USUAL_FORMATS)[number] | (typeof REFUSED_FORMATS)[number];
 
@@ -103,7 +108,7 @@ export interface Image {
   readonly owner: Project | 'operator';
   readonly content: Content;
   readonly isDeleted: boolean;
-  /** Nova refuses its format. */
+  /** Whether Nova rejects the image's format. */
   readonly isRefused?: boolean;
 }
 
@@ -111,12 +116,15 @@ export interface Instance {
   readonly owner: Project;
   readonly image: number;
   readonly flavorMib: number;
-  /** `refused`: the image is larger than the flavor or Nova refuses its format, so the instance has no disk. */
+  /** `refused`: the instance has no disk, because its image is larger than the flavor or Nova rejects the format. */
   readonly state: 'active' | 'shelved' | 'refused';
   readonly content: Content;
-  /** The image that a shelved instance is stored in. */
+  /** Index of the snapshot image of a shelved instance. */
   readonly snapshot?: number;
-  /** The image was deleted before an unshelve. Nova then flattens the disk, unless the image is still in `_base`. */
+  /**
+   * Set if the base image was deleted before an unshelve. Nova then flattens the disk, unless the image is still in
+   * `_base`.
+   */
   readonly mayBeFlat?: boolean;
 }
 
@@ -127,14 +135,14 @@ export interface Model {
 
 export const emptyModel: Model = { images: [], instances: [] };
 
-/** Like `list[index]`, but throws if there is no such item. */
+/** Like `list[index]`, but throws if the item does not exist. */
 export function itemOf<Item>(list: readonly Item[], index: number | undefined): Item {
   const item = list[index ?? -1];
   if (item === undefined) throw new Error(`a list of ${list.length} items has no item ${index}`);
   return item;
 }
 
-/** Returns the state after a step. Faults do not change it, because a step that fails is repeated. */
+/** Returns the model after a step. Faults do not affect the result, because a failed step is retried. */
 export function applyStep(model: Model, step: Step): Model {
   const { images, instances } = model;
   const without = (image: number | undefined): Image[] =>

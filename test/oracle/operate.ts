@@ -1,4 +1,4 @@
-// What an operator does on an ordinary day. With Nova alone, none of it changes a disk.
+// Routine operator actions. With stock Nova, none of them affects the contents of a disk.
 import { rename, rm } from 'node:fs/promises';
 import { runToEnd } from '@quarry/storm';
 import * as api from '../../packages/daemon/src/control/control-api.ts';
@@ -14,16 +14,16 @@ interface Scene {
   readonly world: World;
   readonly host: Host;
   readonly seeder: Seeder;
-  /** Ends the limit on downloads, and reads all disks as their guests would. */
+  /** Removes the download rate limit and verifies all disks by reading them as their guests would. */
   readonly compare: () => Promise<unknown>;
 }
 
-/** At this rate, the lazy file of an image stays incomplete for more than a second. */
+/** At this rate, an image's lazy file stays incomplete for more than a second. */
 const THROTTLED_BYTES_PER_SECOND = MIB;
-/** The user of Nova in Kolla's containers. */
+/** UID and GID of the Nova user in Kolla containers. */
 const OTHER_OWNER = '42436:42436';
 
-/** Resolves to whether the host had an incomplete lazy file when the operation began. */
+/** Runs an operator action. Returns whether the host had an incomplete lazy file when the action started. */
 export async function operate(world: World, { operation, host: index }: StepOf<'operate'>): Promise<boolean> {
   const { seeder, hosts } = world.site;
   if (!seeder) return false;
@@ -37,7 +37,7 @@ export async function operate(world: World, { operation, host: index }: StepOf<'
   return wasLazy;
 }
 
-/** Limits the downloads of hosts with lazy base files until the next operation. */
+/** Limits the download rate of hosts that use lazy base files, until the next operator action. */
 export async function throttle({ site }: World): Promise<void> {
   await limitDownloads(
     site.hosts.filter(({ isLazy }) => isLazy),
@@ -50,7 +50,7 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
     await restartAfter(host, wipeData);
     await compare();
   },
-  /** The host runs without its data and its identity. Then the disk returns, with an outdated cache. */
+  /** The node restarts without its data and identity. Its data disk then comes back with an outdated cache. */
   async 'unmount-host'({ host, compare }) {
     await restartAfter(host, (directory) => rename(directory, `${directory}.away`));
     await withCleanUp(compare, () =>
@@ -63,7 +63,7 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
   'wipe-seeder': (scene) => wipeSeeder(scene, []),
   'wipe-all': (scene) => wipeSeeder(scene, scene.world.site.hosts),
   async chown({ host, compare }) {
-    // A file that Quarry renames meanwhile makes the command fail.
+    // Retry, because chown fails if Quarry renames a file while the command is running.
     const chown = (owner: string) => until(() => runToEnd(['chown', '-R', owner, host.instancesPath]).then(() => true));
     const isRoot = process.getuid?.() === 0;
     if (isRoot) await chown(OTHER_OWNER);
@@ -94,7 +94,10 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
   },
 };
 
-/** The bytes of a lazy file exist nowhere if the seeder loses them and Glance deletes them, in either order. */
+/**
+ * Wipes the seeder. A lazy file's data is lost if both the seeder and Glance lose the image, in either order. So lazy
+ * files of deleted images are completed before the wipe, and all others before the next step.
+ */
 async function wipeSeeder({ world, seeder, compare }: Scene, wipedHosts: readonly Host[]): Promise<void> {
   const ids = world.imageIds;
   await untilComplete(
@@ -108,7 +111,7 @@ async function wipeSeeder({ world, seeder, compare }: Scene, wipedHosts: readonl
   await untilComplete(world, ids);
 }
 
-/** The next sequence uses the same daemons, also after a difference. */
+/** Runs `cleanUp` even if the comparison fails, because the next sequence reuses the same daemons. */
 async function withCleanUp(compare: Scene['compare'], cleanUp: () => unknown): Promise<void> {
   try {
     await compare();

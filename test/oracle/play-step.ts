@@ -1,4 +1,4 @@
-// Does for each step what the users, the API of Nova and its compute manager do around the libvirt driver.
+// Runs each step by emulating what users, the Nova API and the compute manager do around the libvirt driver.
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
@@ -22,33 +22,38 @@ import type { Outcome } from './run-with-fault.ts';
 import type { NovaCall } from './start-nova-compute.ts';
 import type { World } from './world.ts';
 
-/** Counts that show how much a run has tested. */
+/** Counters that show how much a run has exercised. */
 export interface Tally {
   steps: number;
   faults: number;
-  /** Steps that failed because of a fault, and were repeated. */
+  /** Steps that failed because of an injected fault and were retried. */
   repeated: number;
-  /** Unshelves without a fault, and the disks that Quarry prepared for them. */
+  /** Fault-free unshelves, and how many disks Quarry prepared for them. */
   unshelves: number;
   prepared: number;
-  /** Base files with a raw image that steps without a fault needed, and those that came from Quarry. */
+  /**
+   * Base files needed by fault-free steps for which a raw image existed, and how many Quarry supplied (whole or lazy).
+   */
   needed: number;
   whole: number;
   lazy: number;
-  /** Comparisons of a file in `_base` that was still a link. */
+  /** Comparisons of a file in `_base` that was still a symlink. */
   links: number;
-  /** Instances that got no disk, because Nova refuses the format of their image. */
+  /** Instances left without a disk because Nova rejected their image's format. */
   refused: number;
-  /** Unshelves that found a wrong byte in the base file of their base image. */
+  /** Unshelves that ran with a corrupt byte in the base image's base file. */
   damaged: number;
-  /** Actions of the operator, and those that found an incomplete lazy file. */
+  /** Operator actions, and how many of them ran while a lazy file was incomplete. */
   operations: number;
   whileLazy: number;
-  /** Actions that began in an outage. Some waited for the node because of a lazy file, or met a stale disk. */
+  /**
+   * Nova actions started during each kind of outage. `waited` counts those that waited for the node because of a lazy
+   * file, and `stale` those that encountered a stale disk.
+   */
   outages: Partial<Record<Outage | 'waited' | 'stale', number>>;
 }
 
-/** One try of a step. `next` is the model after the step. */
+/** One attempt at a step. `next` is the expected model after the step. */
 interface Try {
   readonly world: World;
   readonly next: Model;
@@ -58,11 +63,11 @@ interface Try {
   readonly tally: Tally;
 }
 
-/** The next step, or the end of the sequence, compares the files after these steps. */
+/** Steps that do not touch disks. Comparing the files is deferred to the next step or the end of the sequence. */
 const AWAY_FROM_DISKS: readonly Step['do'][] = ['upload', 'seed', 'edit', 'throttle'];
 const DONE: Outcome = { error: undefined, isHit: false };
 
-/** Plays a step and compares the result with the model. A step may fail once, and only if its fault has hit. */
+/** Runs a step and compares the result with the model. A step is allowed to fail once, and only if its fault fired. */
 export async function playStep(world: World, step: Step, tally: Tally): Promise<void> {
   const next = applyStep(world.model, step);
   if (step.do === 'create') world.instanceIds.push(randomUUID());
@@ -93,7 +98,8 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
     case 'upload': {
       const url = hosts[step.host].endpoint();
       const visibility = step.owner === 'operator' ? 'public' : 'private';
-      // On a full seeder only this format gets a raw image, without which no disk could lie on the image.
+      // On a full seeder, only uncompressed qcow2 has a raw image, and without one no disk could be backed by the
+      // image.
       const format = world.site.isSeederFull && ['raw', 'compressed'].includes(step.format) ? 'qcow2' : step.format;
       const record = {
         ...propertiesOf(world, step.claims),
@@ -207,7 +213,7 @@ async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: Try): Prom
   return outcome;
 }
 
-/** After a failure Nova keeps the snapshot, and leaves the directory of the instance as it is. */
+/** Unshelves an instance. After a failure, Nova keeps the snapshot and leaves the instance directory unchanged. */
 async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome> {
   const { world, isRetry, tally } = attempt;
   const { instance } = step;
@@ -220,8 +226,9 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   const isCached = (await kindOf(baseImage)) !== undefined;
   const isFlat = itemOf(world.model.images, shelved.image).isDeleted && !isCached;
   const disk = join(world.directoryOf(instance, index), 'disk');
-  // Nova's rebase reads the base image, so the disk is right even if that is damaged. About half of the steps try it.
-  // A disk that the first try has finished is used again, and no disk survives later damage to its backing file.
+  // About half of the steps corrupt the base file. The disk must still be correct, because Nova's rebase reads the base
+  // image. This is skipped if the first attempt finished the disk: that disk is reused, and no disk survives later
+  // corruption of its backing file.
   const isFinished = existsSync(disk) && (await kindOf(pathInBase(host.instancesPath, image))) !== undefined;
   await using damage = step.host === step.retryHost && !isFinished ? await damageFile(baseImage) : undefined;
   const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
@@ -237,7 +244,7 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   return outcome;
 }
 
-/** A resize copies the disk before the destination fetches its image. A live migration copies it afterwards. */
+/** Moves an instance. A resize copies the disk before the destination fetches the image, and a live migration after. */
 async function move(step: StepOf<'resize' | 'migrate'>, attempt: Try): Promise<Outcome> {
   const { world, next } = attempt;
   const { instance } = step;
@@ -246,7 +253,7 @@ async function move(step: StepOf<'resize' | 'migrate'>, attempt: Try): Promise<O
   const [source, target] = [world.directoryOf(instance, from), world.directoryOf(instance, to)];
   const copy = (): Promise<void> => copyDisk(join(source, 'disk'), join(target, 'disk'));
   const isResize = step.do === 'resize';
-  // Nova refuses a live migration into a directory that exists, until the operator removes it.
+  // Nova refuses to live migrate into an existing directory until the operator removes it.
   await (isResize ? copy() : rm(target, { recursive: true, force: true }));
   const server = world.save(instance, next, { taskState: isResize ? 'resize_finish' : 'migrating' });
   const sourceHost = world.site.hosts[from].instancesPath;

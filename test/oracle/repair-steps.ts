@@ -1,8 +1,9 @@
-// Sequences in which an operation always finds incomplete lazy files. Drawn sequences have small images, and may miss.
+// Fixed sequences in which an operator action always runs while lazy files are incomplete. Generated sequences use
+// small images, so they may miss this case.
 import { MIB } from './model.ts';
 import type { Format, Image, Operation, Step } from './model.ts';
 
-/** A throttled host needs more than 20 seconds for this size. */
+/** A throttled host takes more than 20 seconds to download an image of this size. */
 const SIZE_MIB = 24;
 
 function upload(owner: Image['owner'], format: Format, pattern: number): Step {
@@ -13,8 +14,8 @@ function upload(owner: Image['owner'], format: Format, pattern: number): Step {
 const create = { do: 'create', owner: 'alice', flavorMib: SIZE_MIB, staysLazy: true } as const;
 
 /**
- * A compressed public image, and a private snapshot of it. A host has cut the snapshot, so a seeder that reads it again
- * gets other packs.
+ * A sequence with a compressed public image and a private snapshot based on it. The snapshot was chunked by a host, so
+ * a seeder that reads it again produces different packs.
  */
 export function withSnapshot(operation: Operation): Step[] {
   return [
@@ -31,7 +32,7 @@ export function withSnapshot(operation: Operation): Step[] {
   ];
 }
 
-/** A private image that only the seeder still has. */
+/** A sequence with a private image that is deleted from Glance, so that only the seeder still stores it. */
 export function withDeletedImage(operation: Operation): Step[] {
   return [
     upload('alice', 'qcow2', 4),

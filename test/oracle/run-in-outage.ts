@@ -1,4 +1,4 @@
-// Runs a call of Nova while the node of its host is down. The call must end as it does with Nova alone.
+// Runs a Nova call while the host's node daemon is down. The call must have the same result as with stock Nova.
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock, type Abortable } from '@quarry/runtime';
@@ -13,16 +13,19 @@ import type { Site } from './world.ts';
 interface Scene extends Abortable {
   readonly host: Host;
   readonly seeder: Seeder;
-  /** Lets Nova begin. Resolves when the outage may end, and then the signal aborts. */
+  /** Starts the Nova call. Resolves, and aborts the signal, when the outage is allowed to end. */
   readonly act: () => Promise<void>;
 }
 
-/** Shorter than the watchdog of systemd, and longer than the standby waits for a frozen node. */
+/** Shorter than the systemd watchdog timeout, but longer than the standby waits for a frozen node. */
 const WATCHDOG_MS = 12_000;
-/** A reader of an incomplete lazy file waits for the node. So a host with such a file is repaired after this time. */
+/** Reads of an incomplete lazy file block until the node is back, so on such a host the outage ends after this long. */
 const LAZY_WAIT_MS = 30_000;
 
-/** `isHit`: the call was refused because of a stale disk, and may be repeated. `hasWaited`: it has outlasted the outage. */
+/**
+ * Runs a Nova call during an outage. In the result, `faultFired` means that the call was refused because of a stale
+ * disk and can be retried, and `hasWaited` means that the call outlasted the outage.
+ */
 export async function runInOutage(
   site: Site,
   attempt: Attempt,
@@ -53,7 +56,9 @@ const outages: Record<Outage, (scene: Scene) => Promise<unknown>> = {
     await host.stopDaemon();
     await act();
   },
-  /** Other wrong settings end the daemon at once, which is like `stopped`. */
+  /**
+   * Uses an unreachable Glance URL. Other invalid settings make the daemon exit immediately, which `stopped` covers.
+   */
   async 'bad-settings'({ host, act }) {
     await host.stopDaemon();
     await host.start(['--glance', 'http://127.0.0.1:1']);
@@ -63,7 +68,7 @@ const outages: Record<Outage, (scene: Scene) => Promise<unknown>> = {
   async 'cannot-start'({ host, act, signal }) {
     await host.stopDaemon();
     const failToStart = async (): Promise<void> => {
-      // This machine does not have the address, so each start fails.
+      // This address is not assigned to the machine, so every start fails.
       while (!signal.aborted) await host.start(['--listen', '/ip4/192.0.2.1/tcp/4747']).catch(() => {});
     };
     await Promise.all([act(), failToStart()]);
@@ -79,7 +84,7 @@ const outages: Record<Outage, (scene: Scene) => Promise<unknown>> = {
   },
   async frozen({ host, act, signal }) {
     host.daemon().process.signal('SIGSTOP');
-    const watchdog = systemClock.sleep(WATCHDOG_MS, { signal }).catch(() => {}); // the call has ended before
+    const watchdog = systemClock.sleep(WATCHDOG_MS, { signal }).catch(() => {}); // the call finished first
     await Promise.all([act(), watchdog.then(() => host.kill('daemon'))]);
   },
   async banned({ host, seeder, act }) {
@@ -89,7 +94,7 @@ const outages: Record<Outage, (scene: Scene) => Promise<unknown>> = {
     await until(async () => (await host.daemon().client.call(showStatus)).members === 1);
     await act();
     await client.call(unban, request);
-    await host.stopDaemon(); // a new daemon connects at once
+    await host.stopDaemon(); // a restarted daemon reconnects immediately
   },
   upgrading: ({ host, act }) => Promise.all([act(), host.stopDaemon().then(() => host.start())]),
 };

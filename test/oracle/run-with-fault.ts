@@ -15,15 +15,16 @@ export interface Attempt {
 }
 
 export interface Outcome {
-  /** Why the call failed. Undefined if it succeeded. */
+  /** The reason the call failed, or undefined if it succeeded. */
   readonly error: string | undefined;
-  /** The event of the fault has happened, so its victim was killed. */
+  /** Whether the fault's event occurred and its victim was killed. */
   readonly isHit: boolean;
 }
 
 /**
- * Runs a call of Nova, and kills the victim of the fault at its event. The victim restarts as under systemd.
- * Nova and Quarry do not wait at `file` events, so only those faults can hit a little later in another run.
+ * Runs a Nova call and kills the fault's victim when the fault's event occurs. The victim is then restarted, as it
+ * would be by systemd. Only faults on `file` events can fire slightly later from one run to the next, because Nova and
+ * Quarry do not pause at those events.
  */
 export async function runWithFault(
   { nova, api, seeder }: Site,
@@ -37,7 +38,7 @@ export async function runWithFault(
   const killVictim = async ({ victim, isBackAtOnce } = fault): Promise<void> => {
     if (victim === 'nova') return nova.kill();
     await (victim === 'seeder' ? seeder?.kill() : host.kill(victim));
-    restarted = Promise.all([seeder?.start(), host.start()]); // Nova may wait for a lazy file
+    restarted = Promise.all([seeder?.start(), host.start()]); // Nova may block on a lazy file
     restarted.catch(() => {}); // awaited below
     if (isBackAtOnce) await restarted;
   };
@@ -52,7 +53,7 @@ export async function runWithFault(
   for (const directory of directories) await mkdir(directory, { recursive: true });
   const own = join(host.instancesPath, '_base', 'quarry');
   if (fault.event === 'file' && existsSync(own)) directories.push(own);
-  // The number of writes to a file depends on timing, so only the first change of each file counts.
+  // The number of writes to a file depends on timing, so count only the first modification of each file.
   const changed = new Set<string | null>();
   const watchers = directories.map((directory) =>
     watch(directory, (type, name) => {

@@ -13,30 +13,36 @@ import { createStandbyHost } from '../integration/support/standby-host.ts';
 import { until } from '../integration/support/until.ts';
 
 export const MODES = ['whole', 'joined', 'lazy'] as const;
-/** `whole`: the host has no FUSE. `joined`: only the base files of shelved snapshots are lazy, as after `quarry join`. */
+/**
+ * `whole`: the host has no FUSE server. `joined`: only the base files of shelved snapshots are lazy, which is the
+ * configuration after `quarry join`.
+ */
 export type Mode = (typeof MODES)[number];
 
 /** A compute host, with or without Quarry. */
 export interface Host {
   readonly instancesPath: string;
-  /** The URL at which Nova finds Glance. */
+  /** Returns the Glance endpoint URL that Nova uses on this host. */
   endpoint(): string;
-  /** Throws if the host has no running daemon. */
+  /** Returns the node daemon. Throws if it is not running. */
   daemon(): GatewayNode;
-  /** Whether a base file can be lazy while a guest needs it. */
+  /** Whether a base file can still be lazy while a guest depends on it. */
   readonly isLazy: boolean;
   kill(victim: 'daemon' | 'writer' | 'fuse'): Promise<void>;
-  /** Stops the daemon cleanly, if it runs. */
+  /** Stops the daemon gracefully if it is running. */
   stopDaemon(): Promise<void>;
-  /** Starts the daemon and the writer, if they do not run. `flags` win over the usual ones of the daemon. */
+  /** Starts the daemon and the disk writer unless they are running. `flags` override the daemon's default flags. */
   start(flags?: readonly string[]): Promise<void>;
-  /** Resolves when the daemon gets all requests. The standby forgets its crashes, and loses its connections. */
+  /**
+   * Waits until all requests reach the daemon. Restarts the standby, which resets its record of daemon crashes and
+   * drops its connections.
+   */
   settle(): Promise<void>;
-  /** Resolves when the daemon has stored an image that was uploaded through its gateway. It may be unsigned. */
+  /** Waits until the daemon has cached an image uploaded through its gateway. The image may not be signed yet. */
   cached(image: string): Promise<void>;
-  /** Number of disks and of base files that the daemon has placed since its start. */
+  /** Returns the number of disks and base files that the daemon has placed since it started. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
-  /** Stops the standby, the writer and `quarry fuse`. The cluster stops the daemon. */
+  /** Stops the standby, the disk writer and the FUSE server. The daemon is stopped by the test cluster. */
   stop(): Promise<void>;
 }
 
@@ -48,7 +54,7 @@ async function makeInstancesPath(cluster: Cluster, name: string): Promise<string
   return path;
 }
 
-/** Two hosts on which Nova reads Glance itself. */
+/** Creates two hosts without Quarry, on which Nova downloads directly from Glance. */
 export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Promise<Hosts> {
   const nothing = async (): Promise<void> => {};
   const create = async (name: string): Promise<Host> => ({
@@ -74,11 +80,14 @@ interface QuarryHostOptions {
   readonly glanceUrl: string;
   readonly novaUrl: string;
   readonly seeder: Seeder;
-  /** The mount namespace of Nova. The mode `whole` does not need it. */
+  /** Nova's mount namespace. Not needed in `whole` mode. */
   readonly fuse: FuseHost | undefined;
 }
 
-/** A host with a daemon, a standby and a writer, and with `quarry fuse` unless its mode is `whole`. The caller starts it. */
+/**
+ * Creates a host with a daemon, a standby, a disk writer and, except in `whole` mode, a FUSE server. The caller must
+ * start the host.
+ */
 export async function createQuarryHost(cluster: Cluster, name: string, options: QuarryHostOptions): Promise<Host> {
   const { mode, glanceUrl, novaUrl, seeder, fuse } = options;
   const instancesPath = await makeInstancesPath(cluster, name);

@@ -7,7 +7,7 @@ import type { Identity } from '../openstack/keystone-client.ts';
 import type { Mounts } from './disk-files.ts';
 import type { Server } from './start-servers-api.ts';
 
-/** A function of nova-compute.py and its arguments. `sourceHost` is the `instances_path` of the other host. */
+/** A function in nova-compute.py and its arguments. `sourceHost` is the other host's `instances_path`. */
 export type NovaCall =
   | { readonly do: 'spawn' | 'receive'; readonly server: Server; readonly sourceHost?: string }
   | { readonly do: 'snapshot'; readonly server: Server; readonly image: string; readonly scratch: string }
@@ -18,16 +18,16 @@ export interface NovaSettings {
   /** URL of Glance or of a gateway. */
   readonly endpoint: string;
   readonly identity: Identity;
-  /** Nova pauses before this call to the outside, until `onPause` has resolved. The first call has the number 1. */
+  /** Nova pauses before the external call with this number (counting from 1) until `onPause` resolves. */
   readonly pauseAtCall?: number | undefined;
   readonly onPause?: () => Promise<void>;
 }
 
-/** Runs one call at a time, each in a process of its own. */
+/** Runs Nova's disk code one call at a time, each in a separate process. */
 export interface NovaCompute {
-  /** Resolves with Nova's exception as text, or with undefined if the call succeeded. */
+  /** Returns Nova's exception as text, or undefined if the call succeeded. */
   run(call: NovaCall, settings: NovaSettings): Promise<string | undefined>;
-  /** Kills the process of the current call, if there is one. */
+  /** Kills the process running the current call, if any. */
   kill(): void;
   stop(): Promise<void>;
 }
@@ -41,7 +41,7 @@ interface Report {
 
 const script = fileURLToPath(new URL('nova-compute.py', import.meta.url));
 
-/** `dir` is the home directory of Nova. */
+/** Starts nova-compute.py with `dir` as Nova's home directory. */
 export function startNovaCompute(dir: string, { prefix }: Mounts): NovaCompute {
   const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, '/usr/bin/python3', script], {
     env: serviceEnvironment(dir),
@@ -51,13 +51,13 @@ export function startNovaCompute(dir: string, { prefix }: Mounts): NovaCompute {
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   let lastOutput = '';
   child.stderr.on('data', (text: Buffer) => (lastOutput = (lastOutput + text.toString()).slice(-4000)));
-  child.stdin.on('error', () => {}); // the process has ended, which `run` reports
+  child.stdin.on('error', () => {}); // the process has exited, which `run` reports
   let pid: number | undefined;
   const send = (signal: NodeJS.Signals): void => {
     try {
       if (pid !== undefined) process.kill(pid, signal);
     } catch {
-      // The call has just ended.
+      // The call's process has just exited.
     }
   };
   return {

@@ -1,17 +1,17 @@
-// Answers `GET /servers/ID` as the API of Nova does. The real API needs a database, a message queue and cells.
+// A fake Nova API that serves `GET /servers/ID`. The real API requires a database, a message queue and cells.
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Identity } from '../openstack/keystone-client.ts';
 
-/** An instance in the database of Nova. */
+/** An instance in Nova's database. */
 export interface Server {
   readonly id: string;
   readonly projectId: string;
-  /** `image_ref`. During an unshelve it is the snapshot. */
+  /** The instance's `image_ref`, which refers to the snapshot during an unshelve. */
   readonly image: string;
-  /** `image_base_image_ref` of the system metadata, which the API does not show. */
+  /** `image_base_image_ref` from the system metadata, which the API does not expose. */
   readonly baseImage: string;
   readonly flavorMib: number;
   readonly vmState: 'building' | 'active' | 'shelved_offloaded' | 'error';
@@ -21,12 +21,12 @@ export interface Server {
 export interface ServersApi {
   readonly url: string;
   readonly servers: Map<string, Server>;
-  /** If set, each answer waits for this function. */
+  /** If set, each response is delayed until this function resolves. */
   onRequest: (() => Promise<void>) | undefined;
   stop(): Promise<void>;
 }
 
-/** First microversion in which a server has the values of its flavor instead of the id. */
+/** The first microversion that embeds the flavor's values in a server instead of the flavor ID. */
 const FLAVOR_MICROVERSION = 47;
 
 export async function startServersApi(users: readonly Identity[]): Promise<ServersApi> {
@@ -43,7 +43,7 @@ export async function startServersApi(users: readonly Identity[]): Promise<Serve
       id: server.id,
       tenant_id: server.projectId,
       image: { id: server.image },
-      // Real flavors have whole GiB. Disks of that size would make the test several times slower.
+      // Real flavors specify whole GiB, but disks of that size would make the test several times slower.
       flavor: hasFlavor ? { disk: server.flavorMib / 1024 } : { id: 'small' },
       'OS-EXT-STS:vm_state': server.vmState,
       'OS-EXT-STS:task_state': server.taskState,

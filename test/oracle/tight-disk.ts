@@ -1,4 +1,5 @@
-// Whatever fits on the disk with Nova alone, fits with Quarry. Cache and instances share a disk that guests have filled.
+// Checks that any operation that fits on the disk with stock Nova also fits with Quarry. The cache and the instances
+// share a disk that guests have nearly filled.
 import { randomBytes } from 'node:crypto';
 import { copyFile, mkdtemp, readFile, rm, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -11,19 +12,19 @@ import { MIB, type Step } from './model.ts';
 import { playStep, type Tally } from './play-step.ts';
 import type { World } from './world.ts';
 
-/** The image that fills the cache. */
+/** Size of the unused image that fills the cache. */
 const UNUSED_MIB = 80;
 const DISK_MIB = 256;
-/** The promise holds if the free space and the evictable cache exceed Nova's own need by this much. */
+/** The guarantee holds if free space plus evictable cache exceeds what stock Nova needs by this margin. */
 const SLACK_MIB = 64;
 
 export interface TightDisk {
-  /** Has its root on the disk, and the key of the other cluster. */
+  /** A test cluster whose root is on the small disk, and which shares the main cluster's key. */
   readonly cluster: Cluster;
   stop(): Promise<void>;
 }
 
-/** Mounts a small disk below the root of `cluster`, here and with `prefix` in the mount namespace of Nova. */
+/** Mounts a small disk under the cluster's root, both in this mount namespace and, using `prefix`, in Nova's. */
 export async function mountTightDisk({ root, keyFile }: Cluster, prefix: readonly string[]): Promise<TightDisk> {
   const directory = await mkdtemp(join(root, 'tight-'));
   await runToEnd(['mke2fs', '-q', '-t', 'ext4', '-m', '0', `${directory}.img`, '1G']);
@@ -42,8 +43,8 @@ export async function mountTightDisk({ root, keyFile }: Cluster, prefix: readonl
 }
 
 /**
- * A boot, a shelve, an unshelve and two downloads at once on host 0, each with little more room than Nova alone needs.
- * The seed chooses the sizes.
+ * Runs a boot, a shelve, an unshelve and two concurrent downloads on host 0, each with only slightly more free space
+ * than stock Nova needs. The seed determines the sizes.
  */
 export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed: number, tally: Tally): Promise<void> {
   const { cloud, hosts, seeder } = world.site;
@@ -78,14 +79,14 @@ export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed
   const claims = { name: 'large' };
   await playStep(world, { do: 'upload', owner: 'operator', host: 1, format: 'qcow2', content, claims }, tally);
   await playStep(world, { do: 'seed', image: 0 }, tally);
-  // Nova downloads an image, and converts it beside the download.
+  // Nova needs twice the image size, because it keeps the downloaded file while converting it.
   await playWithSpace(2 * imageMib, { do: 'create', owner: 'alice', image: 0, flavorMib: DISK_MIB, host: 0 });
   await playStep(world, { do: 'write', instance: 0, extent }, tally);
   await playWithSpace(snapshotMib, { do: 'shelve', instance: 0 });
   await playStep(world, { do: 'seed', image: 1 }, tally);
   await playWithSpace(2 * snapshotMib, { do: 'unshelve', instance: 0, host: 0, retryHost: 0 });
 
-  // The first download alone fits beside its chunks. It must give them up for the second one.
+  // There is space for the first download and its cached chunks, but the chunks must be released for the second.
   await host.daemon().client.call(evictPacks, { maxBytes: 0 });
   await withSpace(2 * UNUSED_MIB, async () => {
     const answers = [await download(), await download()];

@@ -1,4 +1,4 @@
-// The real state of one run of a sequence, and its comparison with the model.
+// Tracks the real state of one sequence run and compares it with the model.
 import { existsSync } from 'node:fs';
 import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -13,39 +13,39 @@ import type { Host, Hosts } from './start-hosts.ts';
 import type { NovaCompute } from './start-nova-compute.ts';
 import type { Server, ServersApi } from './start-servers-api.ts';
 
-/** The services that outlive a sequence. */
+/** The services that are reused across sequences. */
 export interface Site {
   readonly cloud: Cloud;
   readonly nova: NovaCompute;
   readonly api: ServersApi;
   readonly hosts: Hosts;
-  /** Undefined for Nova alone. */
+  /** Undefined when running without Quarry. */
   readonly seeder?: Seeder;
-  /** Such a seeder has no room for a raw image that needs a conversion. */
+  /** Whether the seeder's cache is full, leaving no space for raw images that require conversion. */
   readonly isSeederFull?: boolean;
   readonly mounts: Mounts;
   /** Path for temporary files. */
   readonly scratch: string;
-  /** Path of the file that Nova makes for a snapshot. Default: `scratch`. */
+  /** Path of the file that Nova extracts a snapshot to. Defaults to `scratch`. */
   readonly snapshotPath?: string;
 }
 
-/** Where the disk of an instance is. The model does not have this, because it depends on which tries fail. */
+/** The location of an instance's disk. This is not part of the model, because it depends on which attempts fail. */
 export interface Placement {
   readonly host: HostIndex;
-  /** Id of the image in `_base` that backs the disk. Undefined for a flattened disk. */
+  /** ID of the image in `_base` that backs the disk. Undefined for a flattened disk. */
   readonly backing: string | undefined;
 }
 
 export class World {
   readonly site: Site;
   model: Model = emptyModel;
-  /** Ids in Glance and Nova, by the numbers of the model. */
+  /** Glance and Nova IDs, indexed like the model's images and instances. */
   readonly imageIds: string[] = [];
   readonly instanceIds: string[] = [];
-  /** Has only the instances that must have a disk now. */
+  /** Contains only the instances that must currently have a disk. */
   readonly placements = new Map<number, Placement>();
-  /** The host to which each instance was sent last. */
+  /** The host that each instance was most recently scheduled to. */
   readonly lastHosts = new Map<number, HostIndex>();
   readonly #isChecked = rememberChecks();
 
@@ -61,7 +61,9 @@ export class World {
     return join(this.site.hosts[host].instancesPath, itemOf(this.instanceIds, instance));
   }
 
-  /** Saves an instance in Nova's database. Without `change`, it has the state that the model gives it between steps. */
+  /**
+   * Saves an instance in Nova's database. Without `change`, the instance is in the model's idle state between steps.
+   */
   save(instance: number, { instances }: Model, change: Partial<Server> = {}): Server {
     const { owner, image, flavorMib, state } = itemOf(instances, instance);
     const [id, baseImage] = [itemOf(this.instanceIds, instance), itemOf(this.imageIds, image)];
@@ -72,7 +74,7 @@ export class World {
     return server;
   }
 
-  /** Sends a request for `/v2/images` as the owner of an image. A `Buffer` is image data. */
+  /** Sends a request under `/v2/images` as `owner`. A `Buffer` body is sent as image data. */
   async request(url: string, owner: Image['owner'], method: string, path: string, body?: object): Promise<string> {
     const json = method === 'PATCH' ? 'application/openstack-images-v2.1-json-patch' : 'application/json';
     const isData = body instanceof Buffer;
@@ -89,12 +91,14 @@ export class World {
     return text;
   }
 
-  /** Throws unless Glance has stored a qcow2 file with this content. */
+  /** Throws unless Glance has stored the snapshot as a qcow2 file with this content. */
   async checkSnapshot(id: string, content: Content): Promise<void> {
     await checkQcow2('the snapshot in Glance', join(this.site.cloud.glance.imagesDir, id), content, this.site);
   }
 
-  /** Throws at the first difference between the model and the files of the hosts. Returns the lazy files it read. */
+  /**
+   * Compares the hosts' files with the model and throws at the first difference. Returns the number of lazy files read.
+   */
   async check({ staysLazy = false, isChecked = this.#isChecked } = {}): Promise<number> {
     const { hosts, mounts, cloud } = this.site;
     const { images, instances } = this.model;
@@ -121,13 +125,13 @@ export class World {
     return links;
   }
 
-  /** Starts the processes that were killed. */
+  /** Restarts any processes that were killed. */
   async restart(): Promise<void> {
     await this.site.seeder?.start();
     for (const host of this.site.hosts) await host.start();
   }
 
-  /** Removes all instances, images and cached files, so that the next sequence does not depend on this one. */
+  /** Removes all instances, images and cached files, so that the next sequence is independent of this one. */
   async clear(): Promise<void> {
     const { hosts, api, cloud } = this.site;
     api.servers.clear();

@@ -1,20 +1,23 @@
 import { parser } from '@prometheus-io/lezer-promql';
 
-/** What a query asks of metrics. */
+/** The metrics and labels that a PromQL query refers to. */
 export interface QueryTerms {
   readonly selectors: readonly Selector[];
-  /** Labels that results are grouped or matched by. */
+  /** Labels used to group or match results. */
   readonly groupedBy: readonly string[];
 }
 
 export interface Selector {
   readonly metric: string;
   readonly matchers: readonly { readonly label: string; readonly isRegex: boolean; readonly value: string }[];
-  /** Whose argument it is a range of: `rate`, ...; undefined for the value of now. */
+  /** For a range vector, the function applied to it, such as `rate`. Undefined for an instant vector. */
   readonly rangeOf: string | undefined;
 }
 
-/** @throws SyntaxError where it is no PromQL. What Grafana would put in for its variables is put in before. */
+/**
+ * Parses a query, after replacing Grafana's interval and range variables with a fixed duration.
+ * @throws SyntaxError if the query is not valid PromQL
+ */
 export function readQuery(query: string): QueryTerms {
   const text = query.replaceAll(/\$__(rate_interval|range|interval)/g, '5m');
   const read = (node: { readonly from: number; readonly to: number }): string => text.slice(node.from, node.to);

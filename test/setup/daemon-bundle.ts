@@ -1,5 +1,5 @@
-// Integration tests use the bundle, as hosts do. It is made once, and a daemon starts from it with a third of the CPU
-// time.
+// Integration tests run the bundle, as compute hosts do. It is built once per run, and reduces a daemon's startup CPU
+// time to a third.
 import { execFile } from 'node:child_process';
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
@@ -7,10 +7,10 @@ import { promisify } from 'node:util';
 
 const root = resolve(import.meta.dirname, '../..');
 
-/** Runs before the tests of each project; the first call makes the bundle. The result runs after the last test. */
+/** Global setup for each vitest project. The first call builds the bundle and returns a teardown that deletes it. */
 export default async function makeDaemonBundle(): Promise<(() => Promise<void>) | undefined> {
   if (process.env.QUARRY_TEST_DAEMON !== undefined) return undefined;
-  // below node_modules, so that the native add-ons are found as they are from dist/
+  // Build under node_modules, so that the bundle resolves native add-ons just as it does from dist/.
   const cache = join(root, 'node_modules/.cache');
   await mkdir(cache, { recursive: true });
   const directory = await mkdtemp(join(cache, 'quarry-test-'));

@@ -3,7 +3,7 @@ import { delimiter, join } from 'node:path';
 import { describe, test } from 'vitest';
 import { callLibc } from '../../packages/runtime/src/linux/libc.ts';
 
-/** Debian packages that tests use. Each is installed if its command is in PATH, or if its file exists. */
+/** Debian packages that tests use, each mapped to a command in PATH or a file that shows it is installed. */
 const PACKAGES = {
   'ansible-core': 'ansible-playbook',
   binutils: 'strip',
@@ -22,7 +22,7 @@ const PACKAGES = {
   'python3-boto3': '/usr/lib/python3/dist-packages/boto3',
   'python3-nova': '/usr/lib/python3/dist-packages/nova/image/glance.py',
   'python3-pip': '/usr/lib/python3/dist-packages/pip',
-  'python3-rbd': '/var/lib/dpkg/info/python3-rbd.list', // the name of its module depends on the platform
+  'python3-rbd': '/var/lib/dpkg/info/python3-rbd.list', // its module's file name is platform-specific
   'python3-setuptools': '/usr/lib/python3/dist-packages/setuptools',
   'python3-swiftclient': '/usr/lib/python3/dist-packages/swiftclient',
   'python3-wheel': '/usr/lib/python3/dist-packages/wheel',
@@ -56,7 +56,10 @@ export function isInstalled(name: DebianPackage): boolean {
 const LANDLOCK_CREATE_RULESET = 444;
 const LANDLOCK_CREATE_RULESET_VERSION = 1;
 
-/** A seeder runs qemu-img only with Landlock. This asks the kernel, so that a broken sandbox skips no test. */
+/**
+ * Returns whether the kernel supports Landlock, which a seeder requires to run qemu-img. This queries the kernel
+ * directly, so that a bug in Quarry's sandbox cannot cause tests to be skipped.
+ */
 export function hasLandlock(minVersion = 1): boolean {
   try {
     const prototype = 'long syscall(long, long, long, long)';
@@ -66,7 +69,7 @@ export function hasLandlock(minVersion = 1): boolean {
   }
 }
 
-/** A suite that needs Debian packages or Landlock. If some are missing, one skipped test names them. */
+/** Defines a suite that requires Debian packages or Landlock. If any are missing, a single skipped test lists them. */
 export function describeWith(needed: readonly (DebianPackage | 'Landlock')[], title: string, suite: () => void): void {
   describeIf(
     needed.filter((name) => (name === 'Landlock' ? !hasLandlock() : !isInstalled(name))),
@@ -75,7 +78,7 @@ export function describeWith(needed: readonly (DebianPackage | 'Landlock')[], ti
   );
 }
 
-/** A suite that runs only if nothing is missing. `npm test` counts the suites for each missing thing. */
+/** Defines a suite that runs only if `missing` is empty. `npm test` reports the skipped suites per prerequisite. */
 export function describeIf(missing: readonly string[], title: string, suite: () => void): void {
   if (missing.length === 0) describe(title, suite);
   else describe(title, () => test.skip(`needs ${missing.join(', ')}`, () => {}));

@@ -1,11 +1,14 @@
-// A test file that leaves a socket, a server, a timer, a worker or a child process behind fails: in the daemon the same
-// omission is a process that does not stop on Ctrl-C.
+// Fails any test file that leaks a socket, server, timer, worker or child process. In the daemon, the same leak would
+// prevent the process from exiting on Ctrl-C.
 import { afterAll, beforeAll } from 'vitest';
 
 const CLOSING_MS = 2_000;
 const POLL_MS = 20;
 
-/** Counts the handles that keep this process alive, by kind. Those of vitest are in both counts. */
+/**
+ * Counts the handles that keep this process alive, by kind. Vitest's own handles are counted both before and after the
+ * tests, so they cancel out.
+ */
 function countActive(): Map<string, number> {
   const counts = new Map<string, number>();
   for (const kind of process.getActiveResourcesInfo()) counts.set(kind, (counts.get(kind) ?? 0) + 1);
@@ -27,7 +30,7 @@ beforeAll(() => {
 
 afterAll(async () => {
   const giveUpAtMs = performance.now() + CLOSING_MS;
-  // What was closed takes some turns of the event loop to be gone.
+  // Closed handles take a few event loop iterations to disappear.
   while (leaked().length > 0 && performance.now() < giveUpAtMs) {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS).unref());
   }

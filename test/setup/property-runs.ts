@@ -1,7 +1,7 @@
-/** `npm test` runs this part of the cases of costly property tests. All other ways to run a test run all cases. */
+/** Fraction of the cases that expensive property tests run under plain `npm test`. All other runs use every case. */
 const QUICK_SHARE = 0.2;
 
-/** Number of cases of a property test that takes much CPU time. */
+/** Returns the number of cases to run for a CPU-intensive property test. */
 export function propertyRuns(count: number): number {
   return process.env.QUARRY_QUICK_TESTS === undefined ? count : Math.ceil(count * QUICK_SHARE);
 }

@@ -1,4 +1,4 @@
-// CI draws the same cases in each run, so that a commit fails only because of its own changes. Other runs draw new ones.
+// CI uses a fixed seed, so that a commit can fail only because of its own changes. Other runs use a random seed.
 import { configureGlobal } from 'fast-check';
 
 const CI_SEED = 1;

@@ -1,4 +1,4 @@
-// All integration tests share one Keystone, because its start takes seconds. It starts when a test first asks for it.
+// All integration tests share one Keystone, because it takes seconds to start. It is started on first use.
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { createServer } from 'node:http';
@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { startKeystone } from '../openstack/start-keystone.ts';
 import type { Keystone } from '../openstack/start-keystone.ts';
 
-/** A request to QUARRY_TEST_KEYSTONE returns the URL of Keystone. The returned function runs after the last file. */
+/** Serves Keystone's URL at the address in QUARRY_TEST_KEYSTONE. Returns a teardown that runs after the last file. */
 export default async function offerKeystone(): Promise<() => Promise<void>> {
   let directory: string | undefined;
   let starting: Promise<Keystone> | undefined;

@@ -1,4 +1,4 @@
-/** A proxy with TLS in front of a plain server, as haproxy is in a cloud. Its authority can be replaced. */
+/** A TLS-terminating proxy in front of a plaintext server, like HAProxy in a real cloud. Its CA can be replaced. */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -8,16 +8,16 @@ import { join } from 'node:path';
 import { pipeline } from 'node:stream';
 import { createServer } from 'node:tls';
 
-/** A name that no resolver knows. The certificates are valid for it, and for 127.0.0.1. */
+/** A hostname that never resolves. The server certificates are valid for this name and for 127.0.0.1. */
 export const API_NAME = 'api.invalid';
 
 export interface Authority {
-  /** The certificate of the authority, as PEM. */
+  /** The CA certificate in PEM format. */
   readonly pem: string;
   readonly server: { readonly key: Buffer; readonly cert: Buffer };
 }
 
-/** Makes an authority, and a server's certificate that it has signed. Needs `openssl`. */
+/** Creates a CA and a server certificate signed by it. Requires `openssl`. */
 export function createCa(name: string): Authority {
   const cwd = mkdtempSync(join(tmpdir(), 'quarry-authority-'));
   const newKey = 'req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256';
@@ -54,7 +54,7 @@ export async function startTlsFront(targetUrl: string, first: Authority) {
   return {
     port,
     url: `https://127.0.0.1:${port}`,
-    /** Ends all connections, and listens again with this authority's certificate. */
+    /** Closes all connections and listens again with the server certificate from the given CA. */
     async restart(authority: Authority, host = '127.0.0.1'): Promise<void> {
       await stop();
       server = await listen(authority, port, host);

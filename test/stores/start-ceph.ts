@@ -1,4 +1,4 @@
-/** A real Ceph from Debian's packages, on loopback: one monitor, one OSD in memory, and no authentication. */
+/** A real Ceph cluster from Debian's packages, on loopback: one monitor, one in-memory OSD, and no authentication. */
 import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
@@ -13,18 +13,21 @@ import { spawnService } from '../openstack/spawn-service.ts';
 
 export interface Ceph {
   readonly configFile: string;
-  /** Bytes that the OSD has sent to its clients so far, by its own counter. */
+  /** Returns the total bytes that the OSD has sent to clients, according to its performance counter. */
   sentBytes(): Promise<number>;
-  /** Starts radosgw, which speaks S3 and Swift, and resolves to its URL. The user is `glance`, and all keys are `test`. */
+  /** Starts radosgw, which serves S3 and Swift, and returns its URL. The user is `glance` and all keys are `test`. */
   startRadosgw(): Promise<string>;
 }
 
-/** Ceph's commands wait for ever if a daemon is missing. */
+/** Ceph commands hang indefinitely if a daemon is not running. */
 const COMMAND_TIMEOUT_MS = 240_000;
-/** An answer of an admin socket begins with its length. */
+/** Admin socket responses start with a length prefix. */
 const LENGTH_BYTES = 4;
 
-/** Resolves when the pool `images` accepts RBD images. The lifecycle stops all daemons. Does not need root. */
+/**
+ * Starts Ceph and resolves once the `images` pool accepts RBD images. Closing `lifecycle` stops all daemons. Does not
+ * require root.
+ */
 export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph> {
   const configFile = join(dir, 'ceph.conf');
   const environment = { CEPH_CONF: configFile };
@@ -33,7 +36,7 @@ export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph
     const env = { ...serviceEnvironment(dir), ...environment };
     await promisify(execFile)(command, args, { cwd: dir, env, timeout: COMMAND_TIMEOUT_MS });
   };
-  /** Resolves at the first line of the log. The next command waits until the daemon works. */
+  /** Starts a daemon and resolves at its first log line. The next Ceph command blocks until the daemon is ready. */
   const start = async (command: string, ...words: string[]): Promise<void> => {
     const logFile = join(dir, `${command}.log`);
     const args = ['-d', ...words];

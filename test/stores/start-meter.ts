@@ -3,14 +3,14 @@ import { createServer, request as sendRequest, type IncomingMessage, type Server
 import type { AddressInfo } from 'node:net';
 import { systemClock as clock } from '@quarry/runtime';
 
-/** A proxy in front of Glance that counts, slows down and breaks downloads of image data. */
+/** A proxy in front of Glance that measures, throttles and interrupts image downloads. */
 export interface Meter {
   readonly url: string;
-  /** Image data that has passed so far. */
+  /** Total bytes of image data forwarded so far. */
   sentBytes: number;
-  /** Each new download takes the first entry, and breaks after that number of bytes. */
+  /** Each new download consumes the first entry and is interrupted after that many bytes. */
   breaksAfterBytes: number[];
-  /** Maximum rate of each download. */
+  /** Rate limit per download. */
   bytesPerSecond: number;
   close(): void;
 }

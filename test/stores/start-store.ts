@@ -7,7 +7,7 @@ import { startGlance, type Glance } from '../glance/start-glance.ts';
 import type { DebianPackage } from '../setup/describe-with.ts';
 import { startCeph, type Ceph } from './start-ceph.ts';
 
-/** A real Glance on one of its stores. */
+/** A real Glance that uses one of its storage backends. */
 export interface Store {
   readonly glance: Glance;
   /** Undefined for the file store. */
@@ -22,14 +22,17 @@ const PACKAGES: Readonly<Record<string, readonly DebianPackage[]>> = {
   swift: [...CEPH, 'radosgw', 'python3-swiftclient'],
 };
 
-/** @throws Error if there is no such store */
+/**
+ * Returns the Debian packages required to run Glance with this kind of store.
+ * @throws Error if the kind is unknown
+ */
 export function packagesOf(kind: string): readonly DebianPackage[] {
   const packages = PACKAGES[kind];
   if (!packages) throw new Error(`There is no store "${kind}". Choose among ${Object.keys(PACKAGES).join(', ')}.`);
   return [...glancePackages, ...packages];
 }
 
-/** The lifecycle stops all parts, and removes their files. */
+/** Starts Glance with this kind of store. Closing `lifecycle` stops all services and deletes their files. */
 export async function startStore(kind: string, lifecycle: Lifecycle): Promise<Store> {
   const dir = await mkdtemp(join(tmpdir(), 'quarry-store-'));
   lifecycle.onClose('the files', () => rm(dir, { recursive: true, force: true, maxRetries: 3 }));
@@ -56,7 +59,7 @@ ${(await prepareBackend(kind, dir, ceph)).join('\n')}
   return { glance, ceph };
 }
 
-/** Resolves to the settings of Glance for this store. */
+/** Prepares the storage backend and returns its Glance configuration lines. */
 async function prepareBackend(kind: string, dir: string, ceph: Ceph | undefined): Promise<string[]> {
   if (!ceph) return [`filesystem_store_datadir = ${dir}/glance/images`];
   if (kind === 'rbd') return ['rbd_store_user = admin', `rbd_store_ceph_conf = ${ceph.configFile}`];

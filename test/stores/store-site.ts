@@ -18,17 +18,23 @@ export interface Image {
 
 type Fields = Readonly<Record<string, string>>;
 
-/** The daemons and images of one test. They are removed when the test ends. */
+/** The daemons and images of one test, which are cleaned up when the test finishes. */
 export interface StoreSite {
   readonly meter: Meter;
   startSeeder(...flags: string[]): Promise<Member>;
-  /** Resolves when both hosts know each other and the seeder. */
+  /** Starts two hosts and waits until they have discovered each other and the seeder. */
   startHosts(seeder: Member): Promise<readonly [GatewayNode, GatewayNode]>;
-  /** Uploads a raw image, to Glance or through the gateway of a host. It is private unless `fields` say otherwise. */
+  /**
+   * Uploads a raw-format image, directly to Glance or through a host's gateway. It is private unless `fields` override
+   * that.
+   */
   upload(bytes: Buffer, fields?: Fields, host?: GatewayNode): Promise<Image>;
-  /** Creates a second image with the location of the first. Glance computes no hash for it. */
+  /** Creates a second image that points to the location of `image`. Glance does not compute a hash for it. */
   register(image: Image, fields: Fields): Promise<Image>;
-  /** Whole MiB during the work: `sent` by Glance, and `read` from Ceph. For the file store both are the same. */
+  /**
+   * Measures the MiB (rounded) that Glance `sent` and that were `read` from Ceph while `work` ran. With the file store,
+   * both values are the same.
+   */
   measure(work: () => Promise<unknown>): Promise<{ readonly sent: number; readonly read: number }>;
 }
 
@@ -40,7 +46,7 @@ export async function openStoreSite({ glance, ceph }: Store): Promise<StoreSite>
   onTestFinished(async () => {
     await cluster.stop();
     meter.close();
-    // RBD refuses a deletion until Glance has noticed that its reader is gone.
+    // Retry on 409, because RBD refuses to delete an image until Glance has noticed that its reader disconnected.
     for (const id of ids) await until(async () => (await statusOf(urlOf(id), { method: 'DELETE' })) !== 409);
   });
   const create = async (url: string, fields: Fields, data: { readonly bytes?: Buffer }): Promise<string> => {
@@ -56,7 +62,7 @@ export async function openStoreSite({ glance, ceph }: Store): Promise<StoreSite>
     startSeeder: (...flags) =>
       cluster.startSeeder([], ['--origin=glance', `--origin-url=${meter.url}`, '--watch=5s', '--min-free=0', ...flags]),
     startHosts(seeder) {
-      // Unlike startGatewayNode, this keeps the default timeouts: they decide when a host turns to the store.
+      // Unlike startGatewayNode, keep the default timeouts, which determine when a host falls back to the Glance store.
       const start = async (name: string): Promise<GatewayNode> => {
         const address = `127.0.0.1:${await findFreePort()}`;
         const flags = [`--bootstrap=${seeder.address}`, `--gateway=${address}`, `--glance=${meter.url}`];
@@ -93,7 +99,7 @@ export async function statusOf(url: string, request: RequestInit): Promise<numbe
   return answer.status;
 }
 
-/** All these hosts download the image at the same time, and must get its bytes. */
+/** Downloads the image on all hosts concurrently and asserts that each receives the correct data. */
 export async function download(hosts: readonly GatewayNode[], { id, bytes }: Image): Promise<void> {
   const downloadOn = async ({ url }: GatewayNode): Promise<void> => {
     const answer = await fetch(`${url}/v2/images/${id}/file`);

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { root } from './stage-files.ts';
 
-/** podman, or else Docker. Ends the program if neither is installed. */
+/** Returns the container engine to use, preferring podman over Docker. Exits if neither is installed. */
 export function findEngine(): string {
   const engine = ['podman', 'docker'].find((name) => spawnSync(name, ['--version']).status === 0);
   if (engine !== undefined) return engine;
@@ -12,7 +12,7 @@ export function findEngine(): string {
   return process.exit(2);
 }
 
-/** Builds the container image with this deb. Without `base`, the Containerfile chooses it. */
+/** Builds the container image from a .deb. If `base` is undefined, the Containerfile's default base image is used. */
 export function buildImage(engine: string, deb: string, tag: string, base: string | undefined): void {
   using context = mkdtempDisposableSync(join(tmpdir(), 'quarry-image-'));
   cpSync(join(root, 'deploy/container'), context.path, { recursive: true });

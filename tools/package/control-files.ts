@@ -1,4 +1,4 @@
-/** Who answers for the package: set DEB_MAINTAINER where you build your own. */
+/** The package maintainer. Set DEB_MAINTAINER when you build your own packages. */
 export const maintainer: string = process.env.DEB_MAINTAINER || 'Quarry packagers <quarry@example.com>';
 
 export const summary = 'disk images into OpenStack compute hosts, from peers first';
@@ -9,13 +9,16 @@ resort from the store behind Glance, and puts the image together bit for bit.
 However many hosts unshelve at once, the link of the store carries each byte
 once. Nova needs no change: the daemon is a Glance for the Nova of its host.`;
 
-/** In the order of their start. */
+/** Listed in startup order. */
 const UNITS =
   'quarry-seeder.service quarry-fuse.service quarry-writer.socket quarry-writer.service quarry-gateway.socket quarry-standby.service quarry-node.service quarry-compact.timer';
-/** The removal writes lines such as "enable UNIT" and "start UNIT" here, for the next installation. */
+/** Package removal records lines such as "enable UNIT" and "start UNIT" here, for a reinstall to replay. */
 const REMOVED = '/etc/quarry/removed-services';
 
-/** Shell commands for after the installation: make the user, restart running daemons, and restore removed ones. */
+/**
+ * Post-install shell commands: create the service user, restart running daemons, and restore the services that an
+ * earlier removal disabled.
+ */
 export const afterInstall = `if command -v systemd-sysusers >/dev/null 2>&1; then
     systemd-sysusers quarry.conf
 elif ! getent passwd quarry >/dev/null; then
@@ -46,7 +49,7 @@ if [ -d /run/systemd/system ]; then
 fi
 for old in /usr/lib/quarry/lib.??????; do [ "$old" = "$code" ] || rm -rf "$old"; done`;
 
-/** Shell commands for before the removal. They fail, and change nothing, while anything needs Quarry. */
+/** Pre-removal shell commands. They fail without changing anything if something still depends on Quarry. */
 export const beforeRemove = `for_each_daemon() {
     for settings in /etc/quarry/quarry.toml /etc/quarry/seeder.toml; do
         [ ! -e $settings ] || quarry "$1" --config $settings > /dev/null || exit 1
@@ -80,12 +83,12 @@ if [ -d /run/systemd/system ]; then
     systemctl disable --now quarry-standby.service || true
 fi`;
 
-/** Shell commands for when the daemons have stopped. They follow `beforeRemove`. */
+/** Shell commands that run after `beforeRemove`, once the daemons have stopped. */
 export const afterStop = `for_each_daemon remove-images
 if [ -d /run/systemd/system ]; then systemctl stop quarry.slice || true; fi
 rm -rf /run/quarry-base-files /usr/lib/quarry/lib.current /usr/lib/quarry/lib.??????`;
 
-/** The control files of a .deb by name. */
+/** Returns the contents of the .deb's control files, keyed by file name. */
 export function controlFiles({ version, architecture, installedKib }: ControlFacts): Readonly<Record<string, string>> {
   return {
     control: `Package: quarry
@@ -150,7 +153,7 @@ fi
 
 export interface ControlFacts {
   readonly version: string;
-  /** Debian's name: amd64, arm64. */
+  /** Debian architecture name: amd64 or arm64. */
   readonly architecture: string;
   readonly installedKib: number;
 }

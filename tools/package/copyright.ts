@@ -2,8 +2,8 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
- * debian/copyright, format 1.0: Quarry, Node.js, and every module in the package. The texts of licences are
- * in separate files beside it.
+ * Generates debian/copyright (format 1.0), covering Quarry, Node.js and every packaged module. The license texts are
+ * installed as separate files next to it.
  */
 export function copyright(modules: readonly InstalledModule[]): string {
   return [
@@ -35,7 +35,7 @@ License: ${licence.replaceAll(/[()]/g, '')}
   ].join('\n');
 }
 
-/** The texts that modules came with, one after the other. */
+/** Concatenates the license texts distributed with the modules. */
 export function licenceTexts(modules: readonly InstalledModule[]): string {
   return modules
     .map(({ name, version, licence, texts }) => {
@@ -50,13 +50,16 @@ export interface InstalledModule {
   readonly name: string;
   readonly version: string;
   readonly licence: string;
-  /** The hash of the module's archive, from package-lock.json: `sha512-BASE64`. */
+  /** Hash of the module's npm tarball, from package-lock.json: `sha512-BASE64`. */
   readonly integrity: string;
-  /** The complete texts of the licence and notice files, also of the libraries that the module includes. */
+  /** Full text of each license and notice file, including those of libraries vendored in the module. */
   readonly texts: readonly string[];
 }
 
-/** The modules to which `files` belong, each version once, in order of name. `files` are paths from the root. */
+/**
+ * Returns the npm modules that contain `files`, sorted by name and with each version listed once. The paths in `files`
+ * are relative to `root`.
+ */
 export function modulesOf(root: string, files: readonly string[]): readonly InstalledModule[] {
   const lock = JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8')) as {
     readonly packages: Readonly<Record<string, { readonly integrity?: string }>>;

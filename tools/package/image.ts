@@ -1,4 +1,4 @@
-/** `npm run image`: builds the container image with podman, or else with Docker. */
+/** `npm run image`: builds the container image with podman, falling back to Docker. */
 import { mkdtempDisposableSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -22,7 +22,7 @@ function readOptions() {
   try {
     return parseArgs({ options }).values;
   } catch {
-    console.error(USAGE); // also for --help
+    console.error(USAGE); // --help is also handled here
     return process.exit(2);
   }
 }

@@ -17,8 +17,8 @@ import { filesBelow, root, withStagedFiles, write, zip } from './stage-files.ts'
 const debArchitectures: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' };
 
 /**
- * Writes quarry_<version>_<architecture>.deb into `directory` and returns its path. Needs dpkg-deb. With `isSmall:
- * false` this takes seconds instead of a minute.
+ * Builds quarry_<version>_<architecture>.deb in `directory` and returns its path. Requires dpkg-deb. `isSmall: false`
+ * selects faster compression, which takes seconds instead of a minute.
  */
 export function makeDeb(directory: string, { isSmall = true } = {}): Promise<string> {
   return withStagedFiles(({ directory: stage, version, date, environment }) => {
@@ -63,15 +63,15 @@ function md5(path: string): string {
 const rpmArchitectures: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' };
 
 /**
- * Writes quarry-<version>-1.<architecture>.rpm into `directory` and returns its path. Needs rpmbuild. With `isSmall:
- * false` this takes seconds instead of a minute.
+ * Builds quarry-<version>-1.<architecture>.rpm in `directory` and returns its path. Requires rpmbuild. `isSmall: false`
+ * selects faster compression, which takes seconds instead of a minute.
  */
 export function makeRpm(directory: string, { isSmall = true } = {}): Promise<string> {
   return withStagedFiles(({ directory: stage, version, environment }) => {
     const architecture = rpmArchitectures[process.arch] ?? process.arch;
     const work = mkdtempSync(join(tmpdir(), 'quarry-rpm-'));
     try {
-      // Rocky Linux has its completions for zsh elsewhere.
+      // Rocky Linux uses a different directory for zsh completions.
       renameSync(join(stage, 'usr/share/zsh/vendor-completions'), join(stage, 'usr/share/zsh/site-functions'));
       const licence = 'usr/share/licenses/quarry/LICENSE';
       mkdirSync(join(stage, licence, '..'), { recursive: true });
@@ -92,7 +92,10 @@ export function makeRpm(directory: string, { isSmall = true } = {}): Promise<str
   });
 }
 
-/** The files are ready: rpmbuild only has to copy them. The dependencies have the names of Rocky Linux 9. */
+/**
+ * Generates the RPM spec. The files are already staged, so rpmbuild only copies them. Dependencies use the package
+ * names of Rocky Linux 9.
+ */
 function specFile(stage: string, version: string, isSmall: boolean): string {
   return `%global debug_package %{nil}
 %global __os_install_post %{nil}
@@ -141,7 +144,7 @@ ${[...ownDirectories(stage), ...filesBelow(stage).map(fileLine)].join('\n')}
 `;
 }
 
-/** The directories that only this package uses. They go when it is removed. */
+/** Returns `%dir` entries for the directories that only this package uses, so that RPM deletes them on removal. */
 function ownDirectories(stage: string): readonly string[] {
   return readdirSync(stage, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isDirectory())
@@ -156,7 +159,7 @@ function fileLine(file: string): string {
   return `${file.startsWith('usr/share/licenses/') ? '%license ' : ''}"/${file}"`;
 }
 
-// `npm run deb` and `npm run rpm` write into deploy/dist/, or into the directory that is given.
+// `npm run deb` and `npm run rpm` write to the given directory, or to deploy/dist/ by default.
 if (import.meta.main) {
   const [kind, directory = join(root, 'deploy/dist'), option] = process.argv.slice(2);
   console.error('Building the package. That takes a minute or two.');

@@ -7,8 +7,8 @@ type Command = ReturnType<typeof createProgram>;
 type Option = Command['options'][number];
 
 /**
- * Makes the manual from the definitions of commands and settings, in troff's man macros (man(7)): quarry(1), and a page
- * for each command. Returns the text by page name. `date`: YYYY-MM-DD.
+ * Generates man(7) pages from the command and setting definitions: quarry(1), plus one page per command. Returns the
+ * troff source keyed by page name. `date` has the format YYYY-MM-DD.
  */
 export function manPages(program: Command, date: string): ReadonlyMap<string, string> {
   const header = (name: string): string =>
@@ -92,7 +92,7 @@ function option({ flags, description }: Option): string {
   return `.TP\n.B ${escape(flags)}\n${text(description)}`;
 }
 
-/** A paragraph: no line of it begins with a control character. */
+/** Escapes a paragraph for troff, making sure that no line starts with a control character. */
 function text(words: string): string {
   return words
     .split('\n')

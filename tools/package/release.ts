@@ -1,4 +1,4 @@
-/** `npm run release`: writes all files of a release. */
+/** `npm run release`: builds all release artifacts. */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve } from 'node:path';
@@ -15,7 +15,10 @@ Writes the deb, the rpm, the weigher, an SBOM and SHA256SUMS into DIRECTORY (dep
 
   --image-base IMAGE   also write the container image, on this image of Debian or Ubuntu. Needs podman or Docker`;
 
-/** Writes the SBOM, the wheel and SHA256SUMS beside the packages, which are in one directory. Returns all paths. */
+/**
+ * Writes the SBOM, the wheel and SHA256SUMS next to the packages, which must all be in the same directory. Returns the
+ * paths of all release artifacts.
+ */
 export function completeRelease(deb: string, ...otherPackages: readonly string[]): readonly string[] {
   const sbom = deb.replace(/[.]deb$/, '.cdx.json');
   write(sbom, execFileSync('sh', ['-c', 'dpkg-deb --fsys-tarfile "$0" | tar -xO "$1"', deb, `./${SBOM_PATH}`]));
@@ -25,7 +28,7 @@ export function completeRelease(deb: string, ...otherPackages: readonly string[]
   return [...files, sums];
 }
 
-/** Writes the container image beside the deb, as a compressed archive. Returns its path. */
+/** Builds the container image and saves it as a compressed archive next to the .deb. Returns the archive's path. */
 function saveImage(engine: string, deb: string, base: string): string {
   const tag = 'localhost/quarry';
   const archive = deb.replace(/[.]deb$/, '.image.tar');
@@ -40,7 +43,7 @@ function readArguments() {
   try {
     return parseArgs({ options: { 'image-base': { type: 'string' } }, allowPositionals: true });
   } catch {
-    console.error(USAGE); // also for --help
+    console.error(USAGE); // --help is also handled here
     return process.exit(2);
   }
 }

@@ -4,26 +4,26 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { InstalledModule } from './copyright.ts';
 
-/** Where both packages have their SBOM. */
+/** Location of the SBOM in both the deb and the rpm. */
 export const SBOM_PATH = 'usr/share/doc/quarry/sbom.cdx.json';
 
 const NODE_PATH = 'usr/lib/quarry/bin/node';
-/** Keys of `process.versions` that are no libraries. */
+/** Keys of `process.versions` that do not refer to libraries. */
 const NO_LIBRARIES = new Set(['node', 'modules', 'napi', 'cldr', 'tz', 'unicode']);
 
 interface Contents {
-  /** The root of the file tree of the package. */
+  /** Root of the package's staged file tree. */
   readonly stage: string;
   readonly version: string;
   readonly date: Date;
   readonly modules: readonly InstalledModule[];
-  /** Files with machine code or WebAssembly, as paths below `stage`. */
+  /** Files that contain machine code or WebAssembly, relative to `stage`. */
   readonly binaries: readonly string[];
 }
 
 /**
- * The software bill of materials, in CycloneDX 1.5. The hash of a module is that of its npm archive. The hash of a
- * binary is that of the installed file.
+ * Generates the software bill of materials in CycloneDX 1.5 format. Modules are identified by the hash of their npm
+ * tarball, and binaries by the hash of the installed file.
  */
 export function sbom({ stage, version, date, modules, binaries }: Contents): string {
   const hashesOf = (file: string): object[] => [{ alg: 'SHA-256', content: sha256(join(stage, file)) }];

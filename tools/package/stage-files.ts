@@ -1,4 +1,4 @@
-/** Collects the files of the packages: the bundle, Node.js, units, settings, manual and documentation. */
+/** Stages the files for the deb and the rpm: the bundle, Node.js, systemd units, configuration, man pages and docs. */
 import { execFileSync } from 'node:child_process';
 import {
   chmodSync,
@@ -27,35 +27,38 @@ import { manPages } from './man-page.ts';
 import { sbom, SBOM_PATH } from './sbom.ts';
 
 export const root: string = resolve(import.meta.dirname, '../..');
-/** Where the modules are that the bundle does not contain, since they are native, or load what is. */
+/** Modules that are not bundled because they contain or load native code. */
 const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];
-/** Below deploy/: what an operator copies from /usr/share/doc/quarry/examples. */
+/** Example files to install in /usr/share/doc/quarry/examples for operators to copy, relative to deploy/. */
 const EXAMPLES = ['examples', 'prometheus/alerts.yml', 'prometheus/scrape.yml', 'grafana/quarry.json'];
 
-/** Below /usr/share: where shells look for completions of packaged programs. */
+/** Where each shell looks for the completions of packaged programs, relative to /usr/share. */
 const COMPLETIONS = {
   bash: 'bash-completion/completions/quarry',
   zsh: 'zsh/vendor-completions/_quarry',
   fish: 'fish/vendor_completions.d/quarry.fish',
 };
 
-/** The installation links lib.current to a copy of lib (control-files.ts). Node.js resolves the link only once. */
+/**
+ * Runs the code in lib.current, which the post-install script links to a copy of lib (see control-files.ts). Node.js
+ * resolves the symlink only once, so a running daemon keeps using its own copy.
+ */
 const LAUNCHER = `const hasCopy = process.getBuiltinModule('node:fs').existsSync(new URL('lib.current', import.meta.url));
 await import(hasCopy ? './lib.current/quarry.js' : './lib/quarry.js');
 `;
 
 export interface StagedFiles {
-  /** The root of the file tree. */
+  /** Root of the staged file tree. */
   readonly directory: string;
-  /** Ends in the time of the commit, so that a package manager takes a later commit for newer. */
+  /** Ends with the commit time, so that package managers treat a later commit as a newer version. */
   readonly version: string;
   readonly date: Date;
-  /** For tools that read SOURCE_DATE_EPOCH, so that the same commit makes the same bytes. */
+  /** Includes SOURCE_DATE_EPOCH, so that tools that honor it produce reproducible builds. */
   readonly environment: NodeJS.ProcessEnv;
 }
 
 /**
- * Lays out the files in a temporary directory, calls `use`, and removes them. Needs strip (binutils).
+ * Stages the files in a temporary directory, calls `use`, and then deletes the directory. Requires strip (binutils).
  * @throws Error if npm has not installed Node.js for this platform
  */
 export async function withStagedFiles<T>(use: (staged: StagedFiles) => T): Promise<T> {
@@ -74,7 +77,7 @@ export async function withStagedFiles<T>(use: (staged: StagedFiles) => T): Promi
   }
 }
 
-/** apt upgrades by version alone, and a release has many commits: theirs have their time in it. */
+/** Appends the commit time to the version, because apt upgrades by version only and many commits share a release. */
 function versionAt(date: Date): string {
   return `${releaseVersion}+${date.toISOString().slice(0, 19).replaceAll(/\D/g, '')}`;
 }
@@ -83,11 +86,11 @@ async function layOut(stage: string, node: string, date: Date, version: string):
   chmodSync(stage, 0o755);
   const home = join(stage, 'usr/lib/quarry');
   const sources = await makeBundle(home);
-  // the daemon sends its version to members and shows it in `quarry doctor`
+  // The daemon reports this version to other cluster members and in `quarry doctor`.
   const manifest = readJson(join(home, 'package.json')) as Readonly<Record<string, unknown>>;
   write(join(home, 'package.json'), `${JSON.stringify({ ...manifest, version }, undefined, 2)}\n`);
   for (const file of filesBelow(home)) if (file.endsWith('.map')) rmSync(join(home, file));
-  // /usr/bin/quarry starts them, with the Node.js of the package
+  // These scripts need no shebang, because /usr/bin/quarry runs them with the packaged Node.js.
   write(join(home, 'quarry.mjs'), LAUNCHER);
   write(join(home, 'lib/quarry.js'), readText(join(home, 'lib/quarry.js')).replace(/^#!.*\n/, ''));
   for (const file of filesBelow(home).filter((name) => name.endsWith('.js'))) dropMapLine(join(home, file));
@@ -139,7 +142,7 @@ async function layOut(stage: string, node: string, date: Date, version: string):
     write(join(doc, 'examples', name.replace(/^examples\//, '')), readText(join(root, 'deploy', name)));
 }
 
-/** Paths from the root of the native modules and of what they need when they run, for this platform. */
+/** Returns the native modules for this platform and their runtime dependencies, relative to the repository root. */
 function nativeModules(): readonly string[] {
   const found = new Set<string>();
   const visit = (path: string): void => {
@@ -158,12 +161,12 @@ function nativeModules(): readonly string[] {
   return [...found].filter((path) => !/\/(napi-macros)$/.test(path)).sort();
 }
 
-/** Copies what a module needs here: without native sources, types, tests and builds for other platforms. */
+/** Copies a module's runtime files, omitting native sources, types, tests and builds for other platforms. */
 function copyModule(path: string, to: string): void {
   const from = join(root, path);
   for (const file of filesBelow(from)) {
     if (file.startsWith('node_modules/') || /(^|\/)(deps|test|tests|\.github)\/|^musl_/.test(file)) continue;
-    // koffi has the scripts that load it among its sources
+    // koffi keeps its loader scripts under src/, which is skipped for other modules.
     const isLoader = /^(package[.]json|(src\/koffi\/)?index[.]cjs|src\/koffi\/src\/\w+[.]cjs)$/.test(file);
     if (path.endsWith('/koffi') ? !isLoader : /(^|\/)src\//.test(file)) continue;
     if (/[.]test[.]js$|^(bin|optional|build-test|benchmark)[.]js$|^dist\/(browser|build)\//.test(file)) continue;
@@ -185,7 +188,7 @@ function copyStripped(from: string, to: string, mode: number): void {
   chmodSync(to, mode);
 }
 
-/** Units of the repository are for a checkout in /opt/quarry. */
+/** Adapts a systemd unit to the package layout. The units in the repository assume a checkout in /opt/quarry. */
 function packagedUnit(text: string): string {
   return text
     .replaceAll('/opt/quarry/node_modules/.bin/node', '/usr/lib/quarry/bin/node')
@@ -199,7 +202,7 @@ function dropMapLine(path: string): void {
   write(path, readText(path).replace(/\n\/\/# sourceMappingURL=\S+\s*$/, '\n'));
 }
 
-/** Paths below the directory of all that is no directory, in one order everywhere. */
+/** Recursively lists all non-directory entries as relative paths, sorted so that the order is deterministic. */
 export function filesBelow(directory: string): readonly string[] {
   return readdirSync(directory, { recursive: true, withFileTypes: true })
     .filter((entry) => !entry.isDirectory())
@@ -207,7 +210,7 @@ export function filesBelow(directory: string): readonly string[] {
     .sort();
 }
 
-/** Of a file itself, of a directory those in it. */
+/** Returns `path` itself if it is a file, or all files under it if it is a directory. */
 function filesOf(from: string, path: string): readonly string[] {
   return statSync(join(from, path)).isDirectory()
     ? filesBelow(join(from, path)).map((file) => join(path, file))

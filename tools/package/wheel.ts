@@ -1,16 +1,17 @@
-// The package `quarry-nova` for pip, with the weigher and the plug-in. It is pure Python, and fits each architecture.
+// Builds the `quarry-nova` wheel, which contains the Nova weigher and plugin. It is pure Python, so it works on any
+// architecture.
 import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 const root = join(import.meta.dirname, '../..');
-/** The earliest time that a zip file can have. With a fixed time, two builds have the same bytes. */
+/** The earliest timestamp that the zip format supports. A fixed timestamp makes the build reproducible. */
 const ZIP_EPOCH_SECONDS = '315532800';
 
-/** Needs python3-setuptools and python3-wheel. Returns the path of the wheel in `directory`. */
+/** Builds the wheel in `directory` and returns its path. Requires python3-setuptools and python3-wheel. */
 export function makeWheel(directory: string): string {
-  // setuptools writes beside its sources.
+  // Build from a copy, because setuptools writes into the source directory.
   const work = mkdtempSync(join(tmpdir(), 'quarry-wheel-'));
   try {
     for (const path of ['package.json', 'deploy/nova-plugin'])

@@ -1,4 +1,5 @@
-// Links and headings in the repository's Markdown, read as GitHub reads them. The check and the site both use this.
+// Parses links and headings in the repository's Markdown the way GitHub does. Shared by the link check and the
+// documentation site.
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -6,14 +7,14 @@ import { dirname, join } from 'node:path';
 export const START_PAGE = 'docs/README.md';
 
 export interface Repository {
-  /** Paths from the root, of all files that git does not ignore. */
+  /** All files that git does not ignore, relative to the repository root. */
   readonly files: readonly string[];
   readonly read: (file: string) => string;
 }
 
 const FENCE = /^ *(?<fence>`{3,})[^`\n]*\n.*?^ *\k<fence>/gms;
 const CODE = /(?<!\\)(?<ticks>`+)(?:(?!\n\n).)+?\k<ticks>/s;
-/** The address in `[text](address)` or `[label]: address`, unless it has a scheme. */
+/** Matches the target in `[text](target)` or `[label]: target`, unless it has a URL scheme. */
 const ADDRESS = /(?<=\]\(|^\[[^\]^\n]+\]: )(?![a-z]+:)([^)\s]+)/m;
 const CODE_OR_ADDRESS = new RegExp(`${ADDRESS.source}|${FENCE.source}|${CODE.source}`, 'gms');
 
@@ -26,18 +27,18 @@ export function openRepository(root: string): Repository {
   };
 }
 
-/** Replaces the address of each local link. Code stays as it is. */
+/** Rewrites the target of each local link, leaving code spans and code blocks unchanged. */
 export function replaceLinks(text: string, replace: (address: string) => string): string {
   return text.replaceAll(CODE_OR_ADDRESS, (code, address?: string) => (address ? replace(address) : code));
 }
 
-/** Returns the path from the root, and the anchor or an empty string. */
+/** Resolves a link to a path relative to the repository root, and an anchor (empty if the link has none). */
 export function resolveLink(page: string, address: string): { path: string; anchor: string } {
   const [to = '', anchor = ''] = address.split('#');
   return { path: to === '' ? page : join(dirname(page), to, '.'), anchor };
 }
 
-/** GitHub's anchor for the text of a heading: small letters, no punctuation, hyphens for blanks. */
+/** Converts a heading to its GitHub anchor: lowercase, punctuation removed, and spaces replaced by hyphens. */
 export function slugify(title: string): string {
   return title
     .toLowerCase()
@@ -56,7 +57,7 @@ export function anchorsOf(text: string): ReadonlySet<string> {
   return anchors;
 }
 
-/** The groups of the start page: each `## Group` that has items of the form `- [Title](address)`. */
+/** Parses the start page's table of contents: each `## Group` section with items of the form `- [Title](target)`. */
 export function contentsOf(startPage: string): { text: string; items: { text: string; link: string }[] }[] {
   return [...startPage.matchAll(/^## (.+)((?:\n(?!## ).*)*)/gm)]
     .map(([, text = '', body = '']) => ({
@@ -69,7 +70,9 @@ export function contentsOf(startPage: string): { text: string; items: { text: st
     .filter(({ items }) => items.length > 0);
 }
 
-/** One message for each dead link, each dead anchor, and each page of the manual that the start page does not list. */
+/**
+ * Returns an error message for each broken link, broken anchor, and page in docs/ that the start page does not list.
+ */
 export function findLinkErrors({ files, read }: Repository): string[] {
   const errors: string[] = [];
   const items = contentsOf(read(START_PAGE)).flatMap((group) => group.items);

@@ -19,8 +19,9 @@ function markdownOf(path: string, { files, read }: Repository): string {
 }
 
 /**
- * Collects everything that links reach from the start page: the Markdown of each page by its name, and the paths of
- * the pictures. Source files and directories become pages too, so the site needs no address of the repository.
+ * Collects everything reachable by links from the start page. Returns the Markdown of each page, keyed by page name,
+ * and the paths of the images. Linked source files and directories also become pages, so the site does not depend on a
+ * repository URL.
  */
 export function sitePages(repository: Repository): { pages: Map<string, string>; pictures: Set<string> } {
   const pages = new Map<string, string>();

@@ -7,16 +7,16 @@ import type { PackId } from '@quarry/content';
 import { CacheError, ioError, isDiskFull } from './errors.ts';
 
 /**
- * Files of a cache:
+ * Layout of a cache directory:
  *   FORMAT          `quarry-cache 5`
- *   holder          the process that uses the cache, for an error message
- *   probe           exists for a moment, while the disk is tested
- *   index/          LevelDB with packs and images. Its lock protects the whole cache
- *   index.damaged/  the last index that could not be repaired
- *   packs/ab/       <id>.pack (sparse: each chunk at its offset) and <id>.descriptor
- *   images/         files of whole images, with chunks of their packs
- *   directories     other directories with such images, one in each line
- *   stages/         unfinished packs, deleted at the next start
+ *   holder          PID of the process that has the cache open, used in the lock error message
+ *   probe           temporary file for the disk health check
+ *   index/          LevelDB database of packs and images. Its lock protects the entire cache
+ *   index.damaged/  the most recent index that could not be repaired
+ *   packs/ab/       <id>.pack (a sparse file with each chunk at its offset) and <id>.descriptor
+ *   images/         full image files, which also store chunks of their packs
+ *   directories     other directories that contain image files, one per line
+ *   stages/         partially written packs, deleted at the next startup
  */
 export interface CacheDirectory {
   readonly path: string;
@@ -27,7 +27,7 @@ export interface CacheDirectory {
 }
 
 const FORMAT = /^quarry-cache (\d{1,9})\n$/;
-/** A cache with a lower number is emptied, and one with a higher number is refused. */
+/** The on-disk format version. A cache with an older version is emptied, and one with a newer version is rejected. */
 const VERSION = 5;
 const OWN_NAMES = new Set(
   'FORMAT FORMAT.new holder probe index index.damaged packs images directories stages lost+found'.split(' '),
@@ -36,8 +36,8 @@ export const PRIVATE_DIRECTORY = 0o700;
 export const PRIVATE_FILE = 0o600;
 
 /**
- * Creates the directory if needed, and checks its version. Does not change files of other programs. LevelDB fails on a
- * file system that cannot sync a directory, so the index is in `spareIndex` then.
+ * Creates the cache directory if necessary and checks its format version, without modifying other programs' files.
+ * LevelDB fails on a file system that cannot sync directories, so in that case the index is placed in `fallbackIndex`.
  */
 export async function openCacheDirectory(path: string, spareIndex = ''): Promise<CacheDirectory> {
   const parts = {
@@ -75,7 +75,7 @@ async function checkFormat(path: string): Promise<void> {
     if (errorCode(error) === 'ENOENT') return undefined;
     throw error;
   });
-  // After a power cut, a new file may be empty, short or full of zeros.
+  // After a power failure, a newly created FORMAT file may be empty, truncated or filled with zeros.
   if (text === undefined || 'quarry-cache '.startsWith(text) || /^\0+$/.test(text))
     return await writeFormat(path, file);
   const version = FORMAT.exec(text)?.[1];
@@ -99,14 +99,20 @@ interface OtherFormat {
   readonly known: number;
 }
 
-/** Undefined unless a later version wrote the cache in this directory. Only reads, and never rejects. */
+/**
+ * Returns the format versions if a newer release wrote the cache in this directory, and undefined otherwise. Does not
+ * modify anything and never rejects.
+ */
 export async function findNewerFormat(directory: string): Promise<OtherFormat | undefined> {
-  // Opening the cache reports an unreadable file.
+  // An unreadable FORMAT file is reported later, when the cache is opened.
   const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8').catch(() => ''))?.[1]);
   return found > VERSION ? { path: directory, found, known: VERSION } : undefined;
 }
 
-/** Undefined unless the cache in this directory has an older format. Rejects if its file FORMAT cannot be read. */
+/**
+ * Returns the format versions if the cache in this directory has an older format, and undefined otherwise. Rejects if
+ * the FORMAT file cannot be read.
+ */
 export async function findOlderFormat(directory: string): Promise<OtherFormat | undefined> {
   const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8'))?.[1]);
   return found < VERSION ? { path: directory, found, known: VERSION } : undefined;
@@ -124,7 +130,7 @@ async function writeFormat(path: string, file: string): Promise<void> {
   await replaceFormat(file);
 }
 
-/** Writes the current version. The caller holds the lock. */
+/** Writes the current format version to the FORMAT file. The caller must hold the cache lock. */
 export async function markFormat({ path }: CacheDirectory): Promise<void> {
   await replaceFormat(join(path, 'FORMAT'));
   await syncDirectory(path);
@@ -150,7 +156,7 @@ function directoryError(cause: unknown, path: string): CacheError {
   return new CacheError('CACHE_UNUSABLE', `${path} ${reason}`, { cause, details: { directory: path } });
 }
 
-/** Writes the name of this process for error messages. Logs failures. */
+/** Records this process's PID so that a lock error can identify the lock holder. Failures are only logged. */
 export async function writeLockHolder(directory: CacheDirectory, logger: Logger): Promise<void> {
   try {
     await writeFile(join(directory.path, 'holder'), `${process.pid}\n`, { mode: PRIVATE_FILE });
@@ -164,7 +170,7 @@ export async function removeLockHolder(directory: CacheDirectory): Promise<void>
 }
 
 export async function lockedError(directory: CacheDirectory, cause: unknown): Promise<CacheError> {
-  // The message then names no process.
+  // If the holder file is unreadable, the message omits the PID.
   const text = await readFile(join(directory.path, 'holder'), 'utf8').catch(() => '');
   const pid = /^(\d{1,10})\n$/.exec(text)?.[1];
   const who = pid === undefined ? 'another process' : `process ${pid}`;
@@ -175,7 +181,7 @@ export async function lockedError(directory: CacheDirectory, cause: unknown): Pr
   );
 }
 
-/** Returns the names in a directory, or none if it does not exist. */
+/** Lists the entries of a directory. Returns an empty array if the directory does not exist. */
 export async function namesIn(path: string): Promise<string[]> {
   try {
     return await readdir(path);
@@ -195,7 +201,7 @@ export async function fileBytes(path: string): Promise<number | undefined> {
   }
 }
 
-/** Uses 256 directories, so that 100,000 packs have about 800 names in each. */
+/** Packs are sharded over 256 subdirectories, so 100,000 packs result in about 800 entries per subdirectory. */
 export function packDirectory(packs: string, id: PackId): string {
   return join(packs, id.slice(0, 2));
 }
@@ -211,7 +217,7 @@ export function descriptorFile(packs: string, id: PackId): string {
 /** Suffix of image files. */
 export const IMAGE = '.image';
 
-/** Suffix of the names that callers get for image files. */
+/** Suffix of the temporary hard links through which image files are handed over to callers. */
 export const TAKEN = '.taken';
 
 /** The unit of `Stats.blocks`. */
@@ -219,7 +225,7 @@ export const BLOCK_BYTES = 512;
 
 const UUID_LENGTH = 36;
 
-/** The start of the paths of all files of an image in a directory. */
+/** Returns the path prefix shared by all files of one image in a directory. */
 export function imageFilePrefix(directory: string, name: string): string {
   return join(directory, `${name}-`);
 }
@@ -232,7 +238,7 @@ export function prefixOfImageFile(path: string): string {
   return path.slice(0, -(UUID_LENGTH + IMAGE.length));
 }
 
-/** The `name` that `imageFilePrefix` has got. */
+/** Recovers the image name that was passed to `imageFilePrefix` from an image file's path. */
 export function nameOfImageFile(path: string): string {
   return basename(prefixOfImageFile(path)).slice(0, -1);
 }
@@ -240,13 +246,13 @@ export function nameOfImageFile(path: string): string {
 export interface PackFileNames {
   readonly packs: ReadonlySet<PackId>;
   readonly descriptors: ReadonlySet<PackId>;
-  /** Paths of all other files. */
+  /** Paths of files that are neither pack files nor descriptors. */
   readonly others: readonly string[];
 }
 
 const NAME = /^([0-9a-f]{64})\.(pack|descriptor)$/;
 
-/** Lists the files below `packs` by their names. */
+/** Lists the files under `packs` and classifies them by file name. */
 export async function listPackFiles(packs: string): Promise<PackFileNames> {
   const found = { packs: new Set<PackId>(), descriptors: new Set<PackId>(), others: new Array<string>() };
   for (const directory of await namesIn(packs)) {

@@ -18,8 +18,8 @@ import type { CacheDirectory } from './cache-directory.ts';
 import type { SyncBatcher } from './sync-batcher.ts';
 
 /**
- * The parts that the calls of the pack cache share. `index.ts` describes each of them. The files above do not know this
- * type: each names its own dependencies.
+ * The components shared by all operations of the pack cache. ../README.md describes each one. The low-level components
+ * do not use this type, and declare their own dependencies instead.
  */
 export interface PackCacheParts {
   readonly directory: CacheDirectory;
@@ -44,25 +44,30 @@ export interface PackCacheParts {
   readonly sweeper: ImageSweeper;
   readonly onPresent: Listeners<[PackId, number, number]>;
   readonly onAbsent: Listeners<[PackId]>;
-  /** Called when a hidden pack may not be used any more. */
+  /** Emitted when a hidden pack (one that was discarded while in use) may have lost its last user. */
   readonly onUnused: Listeners<[PackId]>;
-  /** Packs that had files but no record when the cache was opened. */
+  /** Packs that had files on disk but no record in the index when the cache was opened. */
   readonly unknown: readonly PackId[];
 }
 
-/** Removes image files that the cache does not need, and notices if Nova or an operator has changed the others. */
+/**
+ * Deletes image files that the cache no longer needs, and detects changes that Nova or an operator made to the rest.
+ */
 export interface ImageSweeper {
-  /** `mayEvict: false` keeps all packs whose files are intact. Default: true. */
+  /** With `mayEvict: false`, every pack whose files are intact is retained. The default is true. */
   sweep(options?: { readonly mayEvict?: boolean }): Promise<void>;
-  /** Returns the files that sweeps have kept only for some needed packs, each with these packs, and forgets them. */
+  /**
+   * Returns and clears the list of image files that sweeps retained only because some of their packs are still needed.
+   * Each path maps to those packs.
+   */
   takeUnwanted(): ReadonlyMap<string, ReadonlySet<PackId>>;
-  /** Runs `work` while no other call of `lock` has this prefix, and no sweep removes a path that begins with it. */
+  /** Runs `work` with an exclusive lock on a path prefix. Sweeps do not delete files under a locked prefix. */
   lock<T>(prefix: string, work: () => Promise<T>): Promise<T>;
-  /** Removes the cache's name of a file unless a pack has chunks in it. Never rejects. */
+  /** Deletes the cache's own link to an image file, unless a pack stores chunks in the file. Never rejects. */
   removeIfEmpty(path: string): Promise<void>;
 }
 
-/** Functions to call after an event, in the order of their registration. */
+/** Event listeners, called in registration order. */
 interface Listeners<Event extends readonly unknown[]> {
   add(listener: (...event: Event) => void): () => void;
   emit(...event: Event): void;
@@ -72,7 +77,7 @@ export function createListeners<Event extends readonly unknown[]>(): Listeners<E
   const listeners = new Set<{ readonly emit: (...event: Event) => void }>();
   return {
     add(emit) {
-      const listener = { emit }; // the same function can be registered twice
+      const listener = { emit }; // wrapped so that a function can be registered twice
       listeners.add(listener);
       return () => void listeners.delete(listener);
     },

@@ -1,32 +1,41 @@
 /** Sizes are in bytes, times in milliseconds. */
 export interface CacheOptions {
-  /** Directory of the cache, created if missing. Only one process can use it. */
+  /** The cache directory, which is created if missing. Only one process can use it at a time. */
   readonly directory: string;
-  /** Directory for the index, if it cannot be on the file system of the cache. It may be lost at any restart. */
+  /** Directory for the index if the cache's file system cannot hold it. Its contents may be lost on any restart. */
   readonly spareIndex?: string;
-  /** Whether an evicted pack stays known, without chunks. A seeder serves the descriptors of all signed images. */
+  /**
+   * Whether to retain a pack's descriptor when its chunks are evicted. A seeder needs this because it serves the
+   * descriptors of all signed images.
+   */
   readonly keepsDescriptors?: boolean;
-  /** Data is synced after this number of bytes. */
+  /** Amount of written data that triggers a sync. */
   readonly syncBytes?: number;
-  /** Data is synced after this time. After a crash, unsynced data is lost. */
+  /** Delay between a write and its sync. Unsynced data is lost in a crash. */
   readonly syncDelayMs?: number;
-  /** If more bytes arrive within `syncDelayMs`, the sync is postponed. Image files are synced in steps of this size. */
+  /**
+   * The sync is postponed if more than this amount is written within `syncDelayMs`. Image files are synced in
+   * increments of this size.
+   */
   readonly busyBytes?: number;
-  /** Maximum time for which a sync is postponed. */
+  /** Maximum time that a sync can be postponed. */
   readonly maxSyncDelayMs?: number;
-  /** Maximum amount of unsynced data. Writers wait if the disk is slower than the network. */
+  /**
+   * Maximum amount of unsynced data. Writers block at this limit, which applies when the disk is slower than the
+   * network.
+   */
   readonly maxUnsyncedBytes?: number;
-  /** Delay before the last use of packs is saved. */
+  /** Delay before the packs' last-use times are persisted. */
   readonly recencyDelayMs?: number;
-  /** Maximum number of open pack files, not counting those in use and unsynced ones. */
+  /** Maximum number of open pack files, excluding files that are in use or have unsynced writes. */
   readonly maxOpenFiles?: number;
-  /** Memory for descriptors. That of a full pack has about 147 KB. */
+  /** Memory limit for cached descriptors. The descriptor of a full pack takes about 147 KB. */
   readonly descriptorCacheBytes?: number;
-  /** Free disk space that packs do not use, so that the index can always be written. */
+  /** Disk space that packs must leave free, so that the index can always be written. */
   readonly reserveBytes?: number;
-  /** The same as a part of the file system, 0 to 1. The larger value counts. */
+  /** The free-space reserve as a fraction of the file system, 0 to 1. The larger of this and `reserveBytes` applies. */
   readonly reservePart?: number;
-  /** Size of LevelDB's write buffer. It may use twice as much memory. */
+  /** Size of LevelDB's write buffer. LevelDB may use twice this much memory. */
   readonly indexWriteBufferBytes?: number;
 }
 
@@ -49,8 +58,8 @@ export const cacheDefaults: Readonly<Omit<CacheSettings, 'directory'>> = Object.
 });
 
 /**
- * Adds the defaults.
- * @throws TypeError for an unknown name or an invalid number
+ * Validates the options and fills in the defaults.
+ * @throws TypeError for an unknown option or an invalid number
  */
 export function cacheSettings(options: CacheOptions): CacheSettings {
   const { directory, spareIndex: _index, keepsDescriptors: _keeps, ...tuning } = options;

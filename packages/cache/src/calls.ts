@@ -1,10 +1,10 @@
-/** Counts the calls of a cache. Closing rejects new calls and waits for the open ones. */
+/** Tracks in-flight cache operations, so that closing the cache can reject new ones and wait for the rest. */
 export interface Calls {
-  /** Throws if the cache is closing, or if the signal has aborted. */
+  /** Throws if the cache is closing or the signal has been aborted. */
   check(signal?: AbortSignal): void;
   run<T>(signal: AbortSignal | undefined, work: () => Promise<T>): Promise<T>;
   readonly isClosing: boolean;
-  /** Rejects all further calls. Resolves when the last open call has ended. */
+  /** Rejects all further calls, and resolves when the last in-flight call has finished. */
   stop(): Promise<void>;
 }
 
@@ -38,7 +38,7 @@ export function createCalls(closed: () => Error): Calls {
   };
 }
 
-/** Runs functions with the same key one after the other, in the order of the calls. */
+/** A mutex per key: functions with the same key run one at a time, in call order. */
 export interface KeyedLock<Key> {
   run<T>(key: Key, work: () => Promise<T>): Promise<T>;
   isBusy(key: Key): boolean;

@@ -7,16 +7,17 @@ import { changeUses } from './pack-uses.ts';
 import type { UseChange } from './pack-uses.ts';
 
 /**
- * Reads the catalog's entries in the index, and plans the writes of a change. Skips damaged entries, because their
- * publishers can send them again. The caller makes no other change between a plan and its write.
+ * Reads the image catalog's entries from the index, and computes the writes needed for a change. Corrupt entries are
+ * skipped because their publishers can resend them. The caller must not modify the catalog between planning a change
+ * and writing it.
  */
 export interface CatalogEntries {
-  /** Returns the records whose key begins with `prefix`, sorted by ref and publisher. */
+  /** Returns the image records whose key starts with `prefix`, sorted by ref and publisher. */
   records(prefix: Uint8Array): AsyncIterable<ImageRecord>;
   readonly findManifest: (id: ManifestId) => Promise<Manifest | undefined>;
   countRecords(id: ManifestId): Promise<number>;
   planManifest(manifest: Manifest): Promise<DatabaseWrite[]>;
-  /** Also deletes the manifests that lose their last record. */
+  /** Plans the removal and addition of records, including the deletion of any manifest that loses its last record. */
   planRecords(change: {
     readonly removed: readonly ImageRecord[];
     readonly added?: ImageRecord;

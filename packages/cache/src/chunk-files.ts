@@ -31,10 +31,10 @@ type Parts = Pick<
   | 'onPresent'
 >;
 
-/** The descriptor for chunks that the other thread neither reads nor writes. */
+/** Placeholder file descriptor for chunks that the transfer thread neither reads nor writes. */
 const NO_FILE = -1;
 
-/** A run of pieces, with its pack. */
+/** A range of consecutive pieces, together with their pack. */
 interface Target extends PieceRun {
   readonly pack: KnownPack;
   readonly descriptor: PackDescriptor;
@@ -77,7 +77,7 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
   };
 }
 
-/** Registers that another thread has the pack's file while `work` runs. */
+/** Records that another thread holds the pack's file descriptors while `work` runs, so that they can be recalled. */
 async function withHandle<T>(
   pack: KnownPack,
   pieces: ThreadHandle['pieces'],
@@ -162,7 +162,10 @@ async function fill(
       chunksOfRun(place).some((chunk) => isWanted[chunk - first]),
     );
     const isIntact = (): boolean => !pack.isRemoved && pack.failures === failures;
-    /** A mask for each piece. A chunk is collected only once, because the cache may drop it during the write. */
+    /**
+     * Bitmask per piece of the chunks already marked present. Each chunk is collected only once, because the cache may
+     * drop it again while the write is in progress.
+     */
     const collected = new Uint16Array(pieceCount);
     const collect = (open: WritableFiles, piece: number): void => {
       const at = piece - firstPiece;
@@ -206,7 +209,7 @@ async function fill(
   });
 }
 
-/** Makes the chunks of a piece present that the other thread has reported. */
+/** Marks the chunks of a piece as present after the transfer thread has reported writing them. */
 function addWritten(parts: Parts, { pack, descriptor }: Target, piece: number, mask: number): void {
   const { presence } = pack;
   const added = addPresent(presence, descriptor, piece, mask);
@@ -219,7 +222,7 @@ function pieceCountOf({ descriptor, count }: Target): number {
   return Math.ceil(count / descriptor.chunksPerPiece);
 }
 
-/** Returns the file and the position of each chunk of the target that is in one of the places. */
+/** Returns the file descriptor and file offset of each chunk of the target that `places` covers. */
 function layoutOf(
   { descriptor, first, count }: Target,
   places: readonly Place[],

@@ -8,20 +8,23 @@ import type { Database } from './database.ts';
 import type { KnownPack } from './known-pack.ts';
 
 /**
- * Finds the packs of a chunk by domain and digest. Entries can be damaged or belong to a removed pack, whose number was
- * used again. So each location has a checksum of pack id, chunk number and digest, and counts only if that matches. A
- * wrong entry makes the cache keep a chunk twice, but never returns a wrong chunk.
- * An entry is a list, because two hosts that read the same chunk at the same time create two packs with it.
+ * Maps a dedup scope and chunk digest to the packs that contain the chunk.
+ *
+ * An entry can be corrupt, or can refer to a removed pack whose number has been reused. Each location therefore carries
+ * a checksum of the pack ID, chunk number and digest, and is ignored unless the checksum matches. A bad entry can cause
+ * a chunk to be stored twice, but never causes the wrong chunk to be returned.
+ *
+ * An entry is a list of locations, because two hosts that read the same chunk concurrently each create a pack with it.
  */
 export interface ChunkIndex {
   /**
-   * Adds the chunks of a pack in the background, because tens of thousands of entries would delay the first byte of a
-   * download. Waits only if many packs are being added. Logs failures; the next start finds the pack by its
-   * `unindexedKey` and repeats the work.
+   * Indexes the chunks of a pack in the background, because writing tens of thousands of entries would delay the first
+   * byte of a download. Blocks only if many packs are already being indexed. Failures are logged, and the next startup
+   * finds the pack by its `unindexedKey` and indexes it again.
    */
   add(pack: KnownPack, descriptor: PackDescriptor): Promise<void>;
   remove(pack: KnownPack, descriptor: PackDescriptor): Promise<void>;
-  /** Waits until all packs have been added. */
+  /** Looks up chunks by digest, after waiting for background indexing to finish. */
   find(
     digests: Uint8Array,
     options: {
@@ -31,27 +34,28 @@ export interface ChunkIndex {
       readonly signal?: AbortSignal | undefined;
     },
   ): Promise<readonly (ChunkLocation | undefined)[]>;
-  /** Resolves when no pack is being added. */
+  /** Resolves when background indexing has finished. */
   settled(): Promise<void>;
 }
 
 export interface ChunkIndexDeps {
   readonly database: Database;
   readonly findByNumber: (number: number) => KnownPack | undefined;
-  /** Number of packs of a domain. Without packs, the index is not read. */
+  /** Returns the number of packs in a dedup scope. Lookups skip the database for a scope that has no packs. */
   readonly countIn: (dedupScope: DedupScope) => number;
-  /** Runs changes one after the other, because each reads, changes and writes an entry. */
+  /** Serializes updates, because each one is a read-modify-write of index entries. */
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   readonly logger: Logger;
 }
 
-/** Digests for each database call. More would block the event loop for too long. */
+/** Digests per database call. Larger batches would block the event loop for too long. */
 const BATCH = 1024;
-/** Maximum number of packs that are added at the same time. The descriptor of each stays in memory, up to 144 KiB. */
+/** Maximum number of packs indexed concurrently. Each keeps its descriptor, up to 144 KiB, in memory. */
 const MAX_ADDING = 8;
 /**
- * An entry keeps this many locations. Each snapshot of a project has its own copy of a common chunk, so without a limit
- * each would cost more than the one before. The oldest are those of base images, and the newest are being used.
+ * Limit on the locations in one index entry. Every snapshot in a project stores a common chunk separately, so without a
+ * limit each snapshot would cost more to index than the previous one. The oldest locations are retained because they
+ * belong to base images, and the newest because they are in active use.
  */
 const KEPT_LOCATIONS = { oldest: 16, newest: 48 } as const;
 
@@ -60,14 +64,18 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
   const adding = new Set<Promise<void>>();
   const settled = async (): Promise<void> => void (await Promise.all(adding));
 
-  /** Updates the entry of each chunk. Removes locations of packs that do not exist any more. */
+  /**
+   * Adds the pack to, or removes it from, the entry of each of its chunks. Also prunes locations in packs that no
+   * longer exist.
+   */
   const update = async (pack: KnownPack, descriptor: PackDescriptor, isAdded: boolean): Promise<void> => {
     for (let first = 0; first < descriptor.chunkCount; first += BATCH) {
       const digests = digestRange(descriptor.digests, first, Math.min(BATCH, descriptor.chunkCount - first));
       await deps.exclusively(async () => {
         const keys = chunkKeys(pack.dedupScope, digests);
         const own = isAdded ? packLocations(pack, first, digests) : undefined;
-        // If this is the only pack of its domain, there are no entries to read. Later packs wait for this update.
+        // If this is the only pack in its dedup scope, there are no existing entries to read. Packs added later wait
+        // for this update.
         const isAlone = countIn(pack.dedupScope) === 1 && findByNumber(pack.number) === pack;
         const entries = isAlone ? [] : await database.findMany(keys);
         const writes = keys.map((key, i) => ({ key, value: withOthers(entries[i], pack.number, own?.[i]) }));
@@ -86,7 +94,9 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
       });
     }
   };
-  /** Returns the new entry of a chunk, including the locations in other packs. Returns undefined if it is empty. */
+  /**
+   * Builds a chunk's new entry from `own` and its locations in other packs. Returns undefined if no locations remain.
+   */
   const withOthers = (
     entry: Uint8Array | undefined,
     ownNumber: number,
@@ -102,7 +112,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
     return locations.length > 0 ? Buffer.concat(locations) : undefined;
   };
 
-  /** `requested`: indexes in `digests` and `found`. */
+  /** Looks up digests in one dedup scope. `requested` holds indexes into `digests` and the result arrays. */
   const findInScope = async (
     dedupScope: DedupScope,
     digests: Uint8Array,
@@ -113,7 +123,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
     if (countIn(dedupScope) === 0) return;
     const entries = await database.findMany(chunkKeys(dedupScope, gather(digests, requested)));
     for (const [i, entry] of entries.entries()) {
-      if (entry === undefined) continue; // most chunks of an unknown image are new
+      if (entry === undefined) continue; // the common case for a new image
       const at = requested[i] as number;
       const digest = digestRange(digests, at, 1);
       for (const location of unpackLocations(entry)) {
@@ -157,7 +167,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
   };
 }
 
-/** Results of a search, indexed like the digests of the call. */
+/** Lookup results, in the same order as the requested digests. */
 interface Found {
   readonly present: (ChunkLocation | undefined)[];
   readonly absent: (ChunkLocation | undefined)[];
@@ -167,7 +177,7 @@ function digestRange(digests: Uint8Array, first: number, count: number): Uint8Ar
   return digests.subarray(first * limits.digestBytes, (first + count) * limits.digestBytes);
 }
 
-/** Copies the digests at these ascending indexes. */
+/** Returns the digests at the given ascending indexes as one contiguous array. */
 function gather(digests: Uint8Array, which: readonly number[]): Uint8Array {
   const first = which[0] ?? 0;
   if (which.at(-1) === first + which.length - 1) return digestRange(digests, first, which.length);
@@ -176,24 +186,24 @@ function gather(digests: Uint8Array, which: readonly number[]): Uint8Array {
   return out;
 }
 
-/** A place of a chunk, in 10 bytes of an index entry. Integers are big-endian. */
+/** The location of a chunk, encoded in 10 bytes of an index entry. Integers are big-endian. */
 export interface PackedLocation {
-  /** Number of the pack, 4 bytes. */
+  /** Pack number, 4 bytes. */
   readonly number: number;
-  /** Number of the chunk in the pack, 2 bytes. */
+  /** Chunk number within the pack, 2 bytes. */
   readonly chunk: number;
   /**
-   * CRC-32 of pack id, chunk number and digest, 4 bytes. It finds damaged entries, and those of earlier packs with the
-   * same number.
+   * CRC-32 of the pack ID, chunk number and digest, 4 bytes. Detects corrupt entries, and stale entries from an earlier
+   * pack that had the same number.
    */
   readonly check: number;
-  /** The whole location. */
+  /** The encoded location. */
   readonly bytes: Uint8Array;
 }
 
 const LOCATION_BYTES = 10;
 
-/** Locations of consecutive chunks from `first` on. `digests` are those of the chunks. */
+/** Encodes the locations of consecutive chunks of a pack, starting at chunk `first`, given the chunks' digests. */
 export function packLocations(
   pack: { readonly id: PackId; readonly number: number },
   first: number,
@@ -212,7 +222,7 @@ export function packLocations(
   return locations;
 }
 
-/** Parses an entry. Ignores an incomplete location at its end. */
+/** Decodes the locations in an index entry, ignoring a truncated location at the end. */
 export function unpackLocations(entry: Uint8Array): PackedLocation[] {
   const view = Buffer.from(entry.buffer, entry.byteOffset, entry.byteLength);
   return Array.from({ length: Math.floor(entry.length / LOCATION_BYTES) }, (_, i) => {
@@ -221,12 +231,12 @@ export function unpackLocations(entry: Uint8Array): PackedLocation[] {
   });
 }
 
-/** Whether this location belongs to this pack, chunk and digest. */
+/** Checks the location's checksum against the given pack ID and chunk digest. */
 export function isLocationOf({ chunk, check }: PackedLocation, id: PackId, digest: Uint8Array): boolean {
   return check === checkOf(id, chunk, digest, 0);
 }
 
-/** Buffer for chunk number and digest. It is reused, because an index has millions of chunks. */
+/** Scratch buffer for the checksum input (chunk number and digest). Reused because an index has millions of chunks. */
 const checked = new Uint8Array(2 + limits.digestBytes);
 
 function checkOf(id: PackId, chunk: number, digests: Uint8Array, at: number): number {
@@ -236,7 +246,7 @@ function checkOf(id: PackId, chunk: number, digests: Uint8Array, at: number): nu
   return crc32(checked, crcOfId(id));
 }
 
-// Chunks are sorted by pack.
+// Chunks are processed pack by pack, so caching the CRC of the most recent pack ID is enough.
 let lastId: PackId | undefined;
 let lastCrc = 0;
 

@@ -5,23 +5,27 @@ import { stampOf, type Comparison, type Comparisons } from '@quarry/runtime';
 import type { KnownPack } from './known-pack.ts';
 
 /**
- * The chunks in a pack's own file that this process has written or hashed. They need no hash while the file has no other
- * change: see `Comparisons`. Each `file` here is the pack's own one.
+ * Tracks which chunks in a pack file this process has written or verified. These chunks need not be hashed again as
+ * long as nothing else modifies the file (see `Comparisons`). Every `file` argument is the pack file, never an image
+ * file.
  */
 export interface ComparedChunks {
-  /** Call it before each write to the file, and dispose the result afterwards. */
+  /** Must be called before each write to the pack file. Dispose of the result when the write has finished. */
   beginWrite(pack: KnownPack, file: FileHandle): OwnWrite;
-  /** Call it before chunks are hashed, and call the result with those that were right. Never rejects. */
+  /**
+   * Must be called before hashing chunks. Pass the chunks that matched their digests to the returned function. Never
+   * rejects.
+   */
   beginPass(pack: KnownPack, file: FileHandle): Promise<(chunks: Iterable<number>) => void>;
-  /** Returns the chunks that need no hash now. Undefined: none. */
+  /** Returns the chunks that currently need no verification, or undefined if there are none. */
   select(pack: KnownPack, file: FileHandle): ChunkSet | undefined;
-  /** Ends the comparison of a pack in which chunks were damaged. */
+  /** Invalidates the verification results of a pack, after corrupt chunks were found in it. */
   forget(pack: KnownPack): void;
   readonly noteError: Comparisons['noteError'];
 }
 
 export interface OwnWrite extends Disposable {
-  /** Adds chunks that were verified, and are in the file now. */
+  /** Records verified chunks that have been written to the file. */
   add(run: ChunkRun): void;
 }
 
@@ -29,11 +33,14 @@ interface Compared {
   readonly inode: bigint;
   readonly chunks: ChunkSet;
   comparison: Comparison;
-  /** Number of writes under way. The stamp is out of date meanwhile. */
+  /** Number of writes in progress. The file stamp in `comparison` is stale while this is nonzero. */
   writers: number;
 }
 
-/** For a cache that prepares no disks, or whose file system may hide a change. */
+/**
+ * Treats every chunk as unverified. Used if the cache does not prepare disks, or if its file system may not reveal that
+ * a file has changed.
+ */
 export const NOTHING_COMPARED: ComparedChunks = {
   beginWrite: () => ({ add() {}, [Symbol.dispose]() {} }),
   beginPass: async () => () => {},
@@ -42,10 +49,13 @@ export const NOTHING_COMPARED: ComparedChunks = {
   noteError() {},
 };
 
-/** A local file system answers from memory. With no wait, no other write can begin between a stamp and its use. */
+/**
+ * Synchronous so that no other write can start between taking a file stamp and using it. This is cheap, because a local
+ * file system serves fstat from memory.
+ */
 const statOf = ({ fd }: FileHandle) => fstatSync(fd, { bigint: true });
 
-/** The caller has checked `hasReliableCtime`. */
+/** The caller must have checked that the file system passes `hasReliableCtime`. */
 export function createComparedChunks(comparisons: Comparisons): ComparedChunks {
   const packs = new WeakMap<KnownPack, Compared>();
   const restart = (pack: KnownPack, inode: bigint, comparison: Comparison): Compared => {

@@ -1,4 +1,4 @@
-// The bytes of an image file: writes those that did not arrive in it, and compares a file with its image.
+// Completes an image file by copying in the chunks that are stored elsewhere, and verifies a file against its image.
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { addChunk, createChunkSet, digestRangesSync, isEmpty, isZero, limits } from '@quarry/content';
@@ -14,22 +14,22 @@ import type { Place } from './pack-source.ts';
 import type { KnownPack } from './known-pack.ts';
 import { firstAbsent } from './present-chunks.ts';
 
-/** Number of chunks that are checked and copied together. */
+/** Number of chunks that are verified and copied per batch. */
 const BATCH_CHUNKS = limits.maxChunksPerPack;
 
-/** A call that works on the file of an image. */
+/** The context of one operation on an image file. */
 export interface ImageJob {
   readonly image: CachedImage;
   readonly directory: string;
-  /** The start of the paths of all files of the image in that directory. */
+  /** Path prefix shared by all files of the image in `directory`. */
   readonly prefix: string;
-  /** All packs of the image. The call is registered as their user. */
+  /** All packs of the image. The operation is registered as a user of each. */
   readonly packs: ReadonlyMap<PackId, KnownPack>;
-  /** Throws if the call must stop. */
+  /** Throws if the operation has been canceled. */
   readonly check: () => void;
 }
 
-/** Chunks of an image that lie together in the cache, and have at most the size of a piece. */
+/** Consecutive chunks of an image that are stored contiguously in the cache, at most one piece in size. */
 interface Step extends ImageRun {
   readonly pack: KnownPack;
   readonly place: Place;
@@ -52,7 +52,7 @@ function isPlaced({ place, offset }: Step, path: string): boolean {
   return place.source?.path === path && place.position === offset;
 }
 
-/** Returns how many bytes must be copied into the file. */
+/** Returns the number of bytes that still have to be copied into the image file at `path`. */
 export function findMissingBytes(job: ImageJob, path: string): number {
   let bytes = 0;
   for (const step of stepsOf(job)) {
@@ -61,7 +61,7 @@ export function findMissingBytes(job: ImageJob, path: string): number {
   return bytes;
 }
 
-/** @throws CacheError CACHE_CHUNK_ABSENT */
+/** @throws CacheError CACHE_CHUNK_ABSENT if any chunk of the image is missing from the cache */
 export function checkPresent(job: ImageJob): void {
   for (const run of job.image.runs) {
     const { presence } = job.packs.get(run.descriptor.id) as KnownPack;
@@ -75,9 +75,10 @@ export function lostChunksError({ image: { name } }: ImageJob): CacheError {
 }
 
 /**
- * Copies or clones the chunks that lie elsewhere into the file, once they count as compared. Unless `isVerified`,
- * also compares the chunks that arrived in the file. Goes on after a damaged chunk, so that one call finds all of them.
- * @throws CacheError CACHE_CHUNK_ABSENT if a chunk that it reads is absent or damaged. It is absent afterwards
+ * Verifies the chunks that are stored outside the image file, then copies or clones them into it. Unless `isVerified`
+ * is set, also verifies the chunks that were downloaded directly into the file. Continues after a corrupt chunk, so
+ * that a single call finds all of them.
+ * @throws CacheError CACHE_CHUNK_ABSENT if a chunk to be read is absent or corrupt. Corrupt chunks are marked absent
  */
 export async function completeImage(
   parts: OpenParts,
@@ -87,7 +88,7 @@ export async function completeImage(
   const { digestRanges = async (ranges) => digestRangesSync(ranges) } = job.image;
   const copier = createRangeCopier();
   let hasLostChunks = false;
-  /** Resolves to false if a chunk is absent or damaged. */
+  /** Verifies and copies the steps of one pack. Resolves to false if a chunk is absent or corrupt. */
   const take = async (steps: readonly Step[]): Promise<boolean> => {
     const { pack, descriptor } = steps[0] as Step;
     await using opened = await openChunks(parts, pack, descriptor, steps).catch(ignoreAbsent);
@@ -125,7 +126,7 @@ function* batchesOf(steps: Iterable<Step>): Generator<Step[]> {
   if (batch.length > 0) yield batch;
 }
 
-/** `ranges` are those of `OpenChunks`, for the steps. */
+/** Plans the copies into the image file. `ranges` holds the source ranges of each step, from `OpenChunks`. */
 function copiesOf(steps: readonly Step[], ranges: readonly (readonly FileRange[])[], path: string): RangeCopy[] {
   return steps.flatMap((step, i) => {
     let end = step.offset;
@@ -137,7 +138,9 @@ function copiesOf(steps: readonly Step[], ranges: readonly (readonly FileRange[]
   });
 }
 
-/** Whether a file of the right size has exactly the bytes of the image. Reads all of it, also the zeros. */
+/**
+ * Checks that a file of the correct size matches the image byte for byte. Reads the entire file, including zero ranges.
+ */
 export async function hasImageBytes(job: ImageJob, path: string): Promise<boolean> {
   await using file = await open(path);
   const buffer = allocateBlock(limits.maxPieceBytes);

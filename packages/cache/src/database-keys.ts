@@ -1,18 +1,18 @@
 import { digestOf, idBytes, packIdFrom } from '@quarry/content';
 import type { DedupScope, ImageRef, ManifestId, PackId } from '@quarry/content';
 
-// Keys and values of the index. The first byte of a key is its kind:
-//   C  chunk         domain (4 bytes of its digest), digest (its first 24)  →  locations
-//   D  discarded     pack id, whose files are to be removed               →  nothing
-//   K  uses          pack id; or nothing, for the checksum (pack-uses.ts)   →  float64
-//   L  last use      pack id                                                →  float64
-//   M  manifest      manifest id                                            →  its canonical bytes
-//   N  named by      manifest id, ref, 0, publisher                         →  nothing
-//   P  pack          pack id                                                →  pack record
-//   R  image record  ref, 0, publisher                                      →  its canonical bytes
-//   U  pin           reason                                                 →  pack ids, and one byte if it is weak
-//   W  waiting       pack id, if some of its chunks are not in the index    →  nothing
-// Keys contain only 192 bits of a digest, which is enough against collisions and makes the index a fifth smaller.
+// Key and value formats of the index. The first byte of a key identifies its type:
+//   C  chunk         dedup scope (4 bytes of its digest), chunk digest (first 24 bytes)  →  locations
+//   D  discarded     ID of a pack whose files must be deleted                            →  empty
+//   K  use count     pack ID, or nothing for the checksum (see pack-uses.ts)             →  float64
+//   L  last use      pack ID                                                             →  float64
+//   M  manifest      manifest ID                                                         →  canonical encoding
+//   N  named by      manifest ID, then ref, 0, publisher of a record that refers to it   →  empty
+//   P  pack          pack ID                                                             →  pack record
+//   R  image record  ref, 0, publisher                                                   →  canonical encoding
+//   U pin reason → pack IDs, plus 1 byte if weak
+//   W  waiting       ID of a pack whose chunks are not all indexed yet                   →  empty
+// Chunk keys contain only 192 bits of the digest, which is enough to avoid collisions and makes the index 20% smaller.
 
 const SCOPE_BYTES = 4;
 const DIGEST_BYTES = 24;
@@ -29,13 +29,13 @@ export const unindexedPrefix: Uint8Array = Uint8Array.of(kind('W'));
 export const usesPrefix: Uint8Array = Uint8Array.of(kind('K'));
 export const usesChecksumKey: Uint8Array = Uint8Array.of(kind('K'));
 
-/** Returns keys for many chunks of a domain. `digests` contains 32 bytes for each. */
+/** Returns the index keys for chunks in one dedup scope. `digests` contains 32 bytes per chunk. */
 export function chunkKeys(dedupScope: DedupScope, digests: Uint8Array): Uint8Array[] {
   const prefix = scopePrefix(dedupScope);
   const count = digests.length / 32;
   const block = new Uint8Array(count * KEY_BYTES);
   const keys: Uint8Array[] = [];
-  // Copies single bytes, because creating views would take longer.
+  // Copying byte by byte is faster here than creating typed array views.
   for (let i = 0; i < count; i += 1) {
     const at = i * KEY_BYTES;
     block[at] = kind('C');
@@ -52,7 +52,7 @@ function scopePrefix(dedupScope: DedupScope): Uint8Array {
   const known = prefixes.get(dedupScope);
   if (known) return known;
   const prefix = digestOf(Buffer.from(dedupScope)).subarray(0, SCOPE_BYTES);
-  if (prefixes.size >= 1000) prefixes.clear(); // an entry is small, but there may be many projects
+  if (prefixes.size >= 1000) prefixes.clear(); // entries are small, but projects can be numerous
   prefixes.set(dedupScope, prefix);
   return prefix;
 }
@@ -93,7 +93,7 @@ export function manifestKey(manifest: ManifestId): Uint8Array {
   return Buffer.concat([Uint8Array.of(kind('M')), idBytes(manifest)]);
 }
 
-/** Prefix of all records of a ref. A ref contains no control characters, so 0 ends it. */
+/** Key prefix of all image records for a ref. A ref cannot contain control characters, so a zero byte terminates it. */
 export function refPrefix(ref: ImageRef): Uint8Array {
   return Buffer.concat([recordPrefix, Buffer.from(ref), Uint8Array.of(0)]);
 }
@@ -102,7 +102,7 @@ export function recordKey(ref: ImageRef, publisher: Uint8Array): Uint8Array {
   return Buffer.concat([refPrefix(ref), publisher]);
 }
 
-/** Prefix of the keys of all records that name a manifest. */
+/** Key prefix of the reverse index from a manifest to the image records that refer to it. */
 export function namedByPrefix(manifest: ManifestId): Uint8Array {
   return Buffer.concat([Uint8Array.of(kind('N')), idBytes(manifest)]);
 }

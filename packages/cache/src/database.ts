@@ -8,7 +8,7 @@ import { closedError, ioError, isDiskFull } from './errors.ts';
 
 export interface DatabaseWrite {
   readonly key: Uint8Array;
-  /** Undefined deletes the entry. */
+  /** An undefined value deletes the entry. */
   readonly value: Uint8Array | undefined;
 }
 
@@ -17,29 +17,33 @@ export interface DatabaseEntry {
   readonly value: Uint8Array;
 }
 
-/** The index: LevelDB with binary keys and values. */
+/** The cache's index, a LevelDB database with binary keys and values. */
 export interface Database {
   find(key: Uint8Array): Promise<Uint8Array | undefined>;
   findMany(keys: readonly Uint8Array[]): Promise<readonly (Uint8Array | undefined)[]>;
-  /** Writes all entries or none. With `isDurable` they survive a power cut, otherwise only the end of this process. */
+  /**
+   * Writes the entries atomically. With `isDurable` they survive a power failure, and otherwise only a process exit.
+   */
   write(writes: readonly DatabaseWrite[], options: { readonly isDurable: boolean }): Promise<void>;
-  /** Returns entries whose key begins with `prefix`, sorted by key. May or may not include later changes. */
+  /** Returns the entries whose key starts with `prefix`, in key order. Concurrent changes may or may not be visible. */
   scan(prefix: Uint8Array): AsyncIterable<DatabaseEntry>;
-  /** Deletes all entries. Only a later `reopen` makes that durable: it writes the log into a synced table. */
+  /** Deletes all entries. The deletion is durable only after `reopen`, which writes LevelDB's log to a synced table. */
   clear(): Promise<void>;
   /**
-   * Opens the database again to free memory: LevelDB keeps each file that it has read in memory. Other calls wait
-   * meanwhile.
+   * Closes and reopens the database to free memory, because LevelDB keeps every file that it has read in memory. Other
+   * calls block until the database is open again.
    */
   reopen(): Promise<void>;
-  /** Set if the index was damaged since this process started. */
+  /** Set if the index has been found corrupt since this process started. */
   readonly damage: IndexDamage | undefined;
   close(): Promise<void>;
 }
 
 /**
- * `repaired`: all readable entries remain. `replaced`: there is a new index, and the old one was moved. `lost`: the
- * index was missing or empty.
+ * What happened to a corrupt index:
+ * - `repaired`: all readable entries were retained.
+ * - `replaced`: the old index was moved aside and a new one was created.
+ * - `lost`: the index was missing or empty.
  */
 export type IndexDamage = 'repaired' | 'replaced' | 'lost';
 
@@ -51,18 +55,19 @@ interface Range {
   readonly lt: Uint8Array;
 }
 
-/** Repairs the database. In Node.js `Level` is ClassicLevel, whose types do not contain this function. */
+/** In Node.js, `Level` is ClassicLevel, which has a `repair` function that the type declarations omit. */
 const { repair } = Level as unknown as { readonly repair: (location: string) => Promise<void> };
 
 const SCAN_ENTRIES = 512;
-/** One repair and one replacement. */
+/** Allows one repair of the index, followed by one replacement. */
 const MAX_MENDS = 2;
 
 /**
- * Opens the index, or creates an empty one. A damaged index, for example after a power cut, is repaired, or replaced if
- * that fails. A repair can restore old pack records, which name chunks that do not exist any more. So it deletes all
- * pack records, and the cache recovers the packs from their files. The catalog counts the uses of packs again.
- * @throws the error of `level`
+ * Opens the index, or creates an empty one. A corrupt index, for example after a power failure, is repaired, or
+ * replaced if the repair fails. A repair can resurrect old pack records that list chunks that no longer exist, so all
+ * pack records are deleted afterwards. The cache then recovers the packs from their files, and the catalog rebuilds the
+ * pack use counts.
+ * @throws errors from `level`
  */
 export async function openDatabase(
   location: string,
@@ -73,8 +78,8 @@ export async function openDatabase(
     valueEncoding: 'view',
     cacheSize: options.cacheBytes,
     writeBufferSize: options.writeBufferBytes,
-    compression: false, // most data are digests
-    // If the file CURRENT is missing, LevelDB would treat a damaged index as a new one and delete its data.
+    compression: false, // most of the data is incompressible digests
+    // If the CURRENT file is missing, LevelDB would otherwise treat a corrupt index as new and delete its data.
     createIfMissing: !(await hasData(location)),
   });
   let damage: IndexDamage | undefined;
@@ -93,7 +98,7 @@ export async function openDatabase(
         if (!openFailure(error).isDamaged) throw error;
       }
     }
-    // Each process repairs the index only once. If it is damaged again, it is replaced.
+    // A process repairs the index only once. If the index becomes corrupt again, it is replaced.
     const isRepaired = damage !== 'repaired' && (await openRepaired(level, location, options.logger));
     if (!isRepaired) await openReplacement(level, location, options.logger);
     damage = isRepaired ? 'repaired' : 'replaced';
@@ -101,8 +106,8 @@ export async function openDatabase(
   };
   await open();
 
-  // After a failed write, LevelDB's log may end with half a record, and later records are lost at the next start. After
-  // a failed sync, it rejects all writes. Opening the database again starts a new log, which solves both.
+  // After a failed write, LevelDB's log may end in a partial record, which causes later records to be lost at the next
+  // startup. After a failed sync, LevelDB rejects all writes. Reopening the database starts a new log and fixes both.
   const heal = async (): Promise<void> => {
     while (active > 0) await new Promise<void>((resolve) => (onIdle = resolve));
     try {
@@ -127,7 +132,7 @@ export async function openDatabase(
         if (attempt > MAX_MENDS || !openFailure(error).isDamaged)
           throw ioError(error, `${doing} the index ${location}`, { location });
         isDamaged = true;
-        isSick = true; // repaired before the next attempt
+        isSick = true; // reopening repairs it before the retry
       } finally {
         active -= 1;
         if (active === 0) onIdle?.();
@@ -141,8 +146,8 @@ export async function openDatabase(
     async write(writes, { isDurable }) {
       await use('writing', async () => {
         try {
-          // An array of operations would be slower, because `level` creates an object for each, and an image has tens
-          // of thousands of chunks.
+          // A chained batch is faster than an array of operations, for which `level` creates one object per entry. That
+          // matters because an image has tens of thousands of chunks.
           const batch = level.batch();
           for (const { key, value } of writes) {
             if (value === undefined) batch.del(key);
@@ -158,7 +163,7 @@ export async function openDatabase(
     async *scan(prefix) {
       const end = afterPrefix(prefix);
       let from: Omit<Range, 'lt'> = { gte: prefix };
-      // Reads in batches, so that a slow reader does not keep an iterator open.
+      // Read in batches so that a slow consumer does not hold an iterator open.
       for (;;) {
         const entries = await use('reading', () => level.iterator({ ...from, lt: end, limit: SCAN_ENTRIES }).all());
         for (const [key, value] of entries) yield { key, value };
@@ -177,17 +182,20 @@ export async function openDatabase(
     },
     async close() {
       isClosed = true;
-      await healing?.catch(() => {}); // the caller that caused it has this error
+      await healing?.catch(() => {}); // already reported to the caller that triggered the reopen
       await level.close();
     },
   };
 }
 
-/** Returns false if the index cannot be repaired. Rejects if the disk is full, so that the caller frees space first. */
+/**
+ * Repairs and opens the index. Returns false if it cannot be repaired. Rejects if the disk is full, so that the caller
+ * can free space first.
+ */
 async function openRepaired(level: Index, location: string, logger: Logger): Promise<boolean> {
   try {
     await repair(location);
-    await rm(join(location, 'lost'), { recursive: true, force: true }); // LevelDB has copied their readable entries
+    await rm(join(location, 'lost'), { recursive: true, force: true }); // readable entries were salvaged
     await level.open();
     for (const prefix of [packPrefix, usesPrefix]) await level.clear({ gte: prefix, lt: afterPrefix(prefix) });
     logger.warn('repaired the damaged index of the cache', { location });
@@ -200,7 +208,7 @@ async function openRepaired(level: Index, location: string, logger: Logger): Pro
   }
 }
 
-/** Moves the damaged index away, and creates an empty one. */
+/** Moves the corrupt index aside and creates an empty one. */
 async function openReplacement(level: Index, location: string, logger: Logger): Promise<void> {
   const aside = `${location}.damaged`;
   await rm(aside, { recursive: true, force: true });
@@ -209,13 +217,14 @@ async function openReplacement(level: Index, location: string, logger: Logger): 
   logger.warn('replaced the damaged index of the cache with an empty one', { location, aside });
 }
 
-/** Returns the error of LevelDB inside the general one of abstract-level. */
+/** Classifies a failure by the LevelDB error that abstract-level wraps in its generic error. */
 export function openFailure(error: unknown): { readonly isLocked: boolean; readonly isDamaged: boolean } {
   let isLocked = false;
   let isDamaged = false;
   for (let each = error; each instanceof Error; each = each.cause) {
     const code = errorCode(each);
-    // LevelDB uses this code for each failure of the lock, also on a file system without locks.
+    // LevelDB uses this code for any locking failure, including on a file system without lock support, so the message
+    // has to be checked too.
     isLocked ||=
       code === 'LEVEL_LOCKED' && /: (resource temporarily|already held|permission denied)/i.test(each.message);
     // LevelDB reports a missing or truncated file as an I/O error.
@@ -226,11 +235,11 @@ export function openFailure(error: unknown): { readonly isLocked: boolean; reado
 }
 
 async function hasData(location: string): Promise<boolean> {
-  const names = await readdir(location).catch(() => []); // if it cannot be read, opening it fails with a better message
+  const names = await readdir(location).catch(() => []); // opening the index reports a clearer error
   return names.some((name) => /^MANIFEST-|\.(ldb|log)$/.test(name));
 }
 
-/** The first key after all keys with this prefix. The first byte of a prefix is below 0xff. */
+/** Returns the first key that sorts after all keys with this prefix. The prefix's first byte must be below 0xff. */
 export function afterPrefix(prefix: Uint8Array): Uint8Array {
   let length = prefix.length;
   while (prefix[length - 1] === 0xff) length -= 1;

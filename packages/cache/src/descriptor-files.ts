@@ -5,14 +5,15 @@ import { errorCode } from '@quarry/runtime';
 import { PRIVATE_FILE, descriptorFile, packDirectory } from './cache-directory.ts';
 
 /**
- * Descriptors on disk, with a cache in memory. An incomplete file does not match its digest, so writes need no rename.
+ * Stores pack descriptors on disk, with an in-memory cache. Writes need no atomic rename, because a partially written
+ * file is detected by its digest.
  */
 export interface DescriptorFiles {
-  /** Returns a cached descriptor. */
+  /** Returns the descriptor if it is in memory, without reading from disk. */
   peek(id: PackId): PackDescriptor | undefined;
-  /** @throws ContentError if the file does not have its digest, or the system's error (`ENOENT`) */
+  /** @throws ContentError if the file does not match its digest, or a system error such as `ENOENT` */
   load(id: PackId): Promise<PackDescriptor>;
-  /** Durable after `sync`. */
+  /** The file is not durable until `sync` is called. */
   write(descriptor: PackDescriptor): Promise<void>;
   sync(id: PackId): Promise<void>;
   remove(id: PackId): Promise<void>;
@@ -23,9 +24,9 @@ export function createDescriptorFiles(options: {
   readonly cacheBytes: number;
 }): DescriptorFiles {
   const { packs, cacheBytes } = options;
-  /** Sorted by last use. */
+  /** LRU cache, least recently used first. */
   const cache = new Map<PackId, PackDescriptor>();
-  /** Descriptors that callers still have. Without this, each step of a large download would load a copy of its own. */
+  /** Descriptors that callers still hold. Without this map, each step of a large download would load its own copy. */
   const inUse = new Map<PackId, WeakRef<PackDescriptor>>();
   const collected = new FinalizationRegistry<PackId>((id) => {
     if (!inUse.get(id)?.deref()) inUse.delete(id);
@@ -91,12 +92,14 @@ export function createDescriptorFiles(options: {
   };
 }
 
-/** Includes the objects around the arrays, which are most of a small descriptor. */
+/** Estimates a descriptor's memory use, including the object overhead that dominates for small descriptors. */
 function memoryBytes(descriptor: PackDescriptor): number {
   return descriptor.digests.byteLength + descriptor.offsets.byteLength + 1024;
 }
 
-/** Whether this error of `load` shows that the descriptor is missing or damaged. Otherwise it may be intact. */
+/**
+ * Whether an error from `load` proves that the descriptor is missing or corrupt. After other errors it may be intact.
+ */
 export function isDescriptorLost(error: unknown): boolean {
   return error instanceof ContentError || errorCode(error) === 'ENOENT';
 }

@@ -1,4 +1,4 @@
-// Removes the packs of deleted images, and the image files with their bytes.
+// Removes the packs of deleted images, and the image files that contain their data.
 import { dirname } from 'node:path';
 import type { DiscardReport, PackId } from '@quarry/content';
 import { vacateFile } from './leave-source.ts';
@@ -11,7 +11,7 @@ interface Discarded {
   readonly isUsed: (pack: PackId) => boolean;
 }
 
-/** Discards packs one after the other. Calls `check` in between, which throws to stop. */
+/** Discards packs one at a time. Calls `check` between packs, which can throw to cancel. */
 export async function discardPacks(
   parts: PackCacheParts,
   { packs, names, isUsed }: Discarded,
@@ -35,7 +35,8 @@ export async function discardPacks(
     if (fate === 'referenced') referencedPacks.push(id);
     if (fate === 'removed' || fate === 'referenced') bytes += presentBytes;
   }
-  // The data is deleted with the file of its image. Glance may have no other copy of the remaining packs.
+  // Deleting an image's data requires deleting its image file too. Packs in the file that are still needed are copied
+  // out first, because Glance may not have their data anywhere else.
   for (const path of paths) {
     if (known.inFile(path).some(({ id }) => pinnedPacks.includes(id))) continue; // the image itself is pinned
     await vacateFile(parts, path, { isNeeded: (id) => isUsed(id) || protections.isWeaklyPinned(id), check });
@@ -44,7 +45,7 @@ export async function discardPacks(
   return { removedPacks, referencedPacks, pinnedPacks, bytes };
 }
 
-/** Returns the image files with these packs, and those of the images with these names. */
+/** Returns the image files that store any of the given packs or belong to any of the named images. */
 function imageFilesOf(
   { known, directories }: Pick<PackCacheParts, 'known' | 'directories'>,
   packs: ReadonlySet<PackId>,

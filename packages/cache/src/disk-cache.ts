@@ -23,32 +23,37 @@ import type { CacheDirectory } from './cache-directory.ts';
 import { cacheSettings } from './cache-settings.ts';
 import type { CacheOptions, CacheSettings } from './cache-settings.ts';
 
-/** Free space for opening the index on a full disk. */
+/** Space to free on a full disk so that the index can be opened. */
 const OPENING_BYTES = 64 * 2 ** 20;
 
-/** The packs and images of a directory. */
+/** The pack cache and image catalog stored in one cache directory. */
 export interface DiskCache {
   readonly packs: Required<PackCache>;
   readonly images: ImageCatalog;
-  /** Undefined if the index was never damaged. */
+  /** Undefined unless the index was found to be corrupt or lost. */
   readonly indexDamage: IndexDamage | undefined;
-  /** Ends all calls, makes everything durable, and releases the directory. */
+  /** Stops all operations, syncs all data to disk, and releases the directory lock. */
   close(): Promise<void>;
 }
 
 export interface DiskCacheDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Creates and removes the names of image files. Default: this process does that. */
+  /** Creates, links and deletes the directory entries of image files. By default this process does so itself. */
   readonly fileNames?: FileNames | undefined;
-  /** Lets the cache remember which chunks it has verified. Default: `OpenChunks.findDamaged` reads each time. */
+  /**
+   * Lets the cache remember which chunks it has verified. Without it, `OpenChunks.findDamaged` rereads them every time.
+   */
   readonly comparisons?: Comparisons | undefined;
-  /** Deletes the caller's state that refers to a cache of an older format. Runs with the lock, again after a crash. */
+  /**
+   * Deletes any caller state that refers to the older-format cache being emptied. Runs while the cache lock is held,
+   * and runs again if a crash interrupts the process of emptying the cache.
+   */
   readonly onOlderCacheEmptied?: () => Promise<void>;
 }
 
 /**
- * Opens the cache in `options.directory`, or creates one. A cache of an older format is emptied.
+ * Opens or creates the cache in `options.directory`. A cache with an older format is emptied.
  * @throws CacheError CACHE_LOCKED, CACHE_VERSION, CACHE_UNUSABLE, CACHE_DISK_FULL or CACHE_IO
  */
 export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions): Promise<DiskCache> {
@@ -64,7 +69,7 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
   try {
     const database = await openIndex(directory, settings, logger);
     lifecycle.onClose('the index', () => database.close());
-    // From here on, this process has the lock.
+    // Opening the index acquired the cache lock.
     await writeLockHolder(directory, logger);
     lifecycle.onClose('the holder file', () => removeLockHolder(directory));
     await emptyOlderCache(directory, database, { logger, onEmptied: deps.onOlderCacheEmptied });
@@ -82,7 +87,7 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
       close: () => lifecycle.close(),
     };
   } catch (error) {
-    await lifecycle.close().catch(() => {}); // the first error is more important
+    await lifecycle.close().catch(() => {}); // report the original error instead
     throw ioError(error, `opening the cache in ${directory.path}`, { directory: directory.path });
   }
 }
@@ -106,8 +111,8 @@ async function openIndex(directory: CacheDirectory, settings: CacheSettings, log
 }
 
 /**
- * Deletes old packs, because the index needs a few MiB to open. On a full disk nothing else could evict packs. The
- * recovery then finds that the files are missing.
+ * Deletes the oldest pack and image files, because LevelDB needs a few MiB to open the index and normal eviction cannot
+ * run until it is open. Startup recovery then detects that the files are missing.
  */
 async function removeOldestPacks(directory: CacheDirectory, logger: Logger): Promise<void> {
   await clearStages(directory);
@@ -129,7 +134,7 @@ async function removeOldestPacks(directory: CacheDirectory, logger: Logger): Pro
   logger.warn('the disk was full, so the oldest packs were evicted to open the cache', { bytes });
 }
 
-/** Unfinished packs are useless after the end of their process. */
+/** Deletes staging files, which are useless once the process that was writing them has exited. */
 async function clearStages(directory: CacheDirectory): Promise<void> {
   for (const name of await namesIn(directory.stages)) {
     await rm(join(directory.stages, name), { recursive: true, force: true });

@@ -13,8 +13,8 @@ export interface DiskImageCatalog extends ImageCatalog {
 }
 
 /**
- * An ImageCatalog in the index of the cache. Changes run one after the other, each in one batch. They are durable by
- * default.
+ * An ImageCatalog stored in the cache's index. Changes are serialized, and each is written as one atomic batch. They
+ * are durable by default.
  */
 export function createDiskImageCatalog(deps: {
   readonly database: Database;
@@ -27,10 +27,10 @@ export function createDiskImageCatalog(deps: {
   const listeners = new Set<(ref: ImageRef, records: readonly ImageRecord[]) => void>();
   let closing: Promise<void> | undefined;
   const entries = createCatalogEntries(database, logger);
-  /** The state of the index when the counts of uses were last checked. */
+  /** The index's damage state when the pack use counts were last validated. */
   let checked: Pick<Database, 'damage'> | undefined;
 
-  /** Runs `work` alone, and with correct counts of uses. */
+  /** Runs `work` exclusively, after validating the pack use counts and rebuilding them if necessary. */
   const exclusively = <T>(signal: AbortSignal | undefined, work: () => Promise<T>): Promise<T> =>
     calls.run(signal, () =>
       changing.run(async () => {
@@ -94,7 +94,7 @@ export function createDiskImageCatalog(deps: {
   };
 }
 
-/** Records of the same time keep the order of their publishers. */
+/** Sorts records newest first. The sort is stable, so records with the same timestamp stay in publisher order. */
 function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
   return records.toSorted((a, b) => b.publishedAtMs - a.publishedAtMs);
 }

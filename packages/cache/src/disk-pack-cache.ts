@@ -21,9 +21,9 @@ import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
 import type { ChunkRun } from './pack-source.ts';
 
-/** A PackCache on disk. Each pack has a sparse file, and a record in the index. */
+/** An on-disk PackCache, which stores each pack as a sparse file plus a record in the index. */
 export interface DiskPackCache extends Required<PackCache> {
-  /** Whether the index was lost: there are pack files, but no records. */
+  /** True if the index was lost, which means that pack files exist but the index has no pack records. */
   readonly hasLostIndex: boolean;
 }
 
@@ -66,7 +66,7 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
       calls.run(signal, async () => {
         const pack = known.findAny(id);
         if (!pack) return undefined;
-        await dropIfChanged(parts, pack); // otherwise a plan could contain missing chunks
+        await dropIfChanged(parts, pack); // so that plans do not rely on missing chunks
         return await lifecycle.descriptorOf(pack);
       }),
     inventory({ skipsEmpty = false } = {}) {
@@ -143,7 +143,10 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
   };
 }
 
-/** Creates one copy at a time. All copies together would need 2 MiB for each TiB of packs, twice a minute. */
+/**
+ * Copies the chunk sets lazily. The inventory is taken twice a minute, and copying all sets up front would allocate 2
+ * MiB per TiB of packs each time.
+ */
 function* inventoryOf(packs: Iterable<KnownPack>, skipsEmpty: boolean): Generator<PackInventory> {
   for (const { id, presence } of packs)
     if (!skipsEmpty || presence.presentBytes > 0) yield { pack: id, present: copyChunkSet(presence.present) };

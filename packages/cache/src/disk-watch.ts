@@ -5,16 +5,16 @@ import type { Clock } from '@quarry/runtime';
 import { CacheError } from './errors.ts';
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from './cache-directory.ts';
 
-/** Finds out from the calls of a cache whether its disk fails or hangs, and when it works again. */
+/** Monitors cache operations to detect when the disk fails or hangs, and when it recovers. */
 export interface DiskWatch {
-  /** Notes a failure of a call that may take any time. */
+  /** Records any disk failure of an operation, without applying a timeout. */
   readonly observe: <T>(call: Promise<T>) => Promise<T>;
   /**
-   * Like `observe` for a short call, but rejects with CACHE_IO if the call hangs. The call then continues, so it must
-   * not use a buffer or a file of its caller.
+   * Like `observe`, but for short operations: rejects with CACHE_IO if the operation hangs. The operation keeps running
+   * after the timeout, so it must not use a buffer or file that belongs to its caller.
    */
   readonly limit: <T>(call: Promise<T>) => Promise<T>;
-  /** Undefined if the disk works. */
+  /** Describes the current disk fault. Undefined if the disk is healthy. */
   readonly fault: string | undefined;
   readonly isHanging: boolean;
   stop(): void;
@@ -25,11 +25,14 @@ interface DiskWatchDeps {
   /** Called when `fault` or `isHanging` may have changed. */
   readonly onChange: () => void;
   readonly onFailure?: ((error: unknown) => void) | undefined;
-  /** Called after each successful test of the disk. The fault remains if it rejects. */
+  /** Called after each successful disk probe. If it rejects, the fault is not cleared. */
   readonly recover: () => Promise<void>;
 }
 
-/** The age of a call is counted in ticks, so that a process that was stopped for a while does not blame its disk. */
+/**
+ * An operation's age is measured in timer ticks, so that a process that was suspended for a while does not mistake the
+ * pause for a hung disk.
+ */
 const TICK_MS = 1000;
 const TICKS_PER_TEST = 5;
 /** Size of a full pack. */
@@ -65,7 +68,7 @@ export function createDiskWatch(
     const testing = testDisk(directory, before?.text);
     await time(testing, () => {});
     await recover();
-    // A warning lasts for at least one interval, so that an operator can see it.
+    // Keep reporting a fault for at least one probe interval, so that an operator can see it.
     if (failure?.isRecent) failure.isRecent = false;
     else if (failure === before) failure = undefined;
   };
@@ -101,14 +104,17 @@ export function createDiskWatch(
   };
 }
 
-/** Whether an error comes from the disk or the directory, and not from the caller or from a second daemon. */
+/** Whether an error was caused by the disk or the cache directory, rather than by the caller or a second daemon. */
 export function isCacheFault(error: unknown): boolean {
   return (
     error instanceof CacheError && (isDiskFault(error) || ['CACHE_UNUSABLE', 'CACHE_VERSION'].includes(error.code))
   );
 }
 
-/** Writes a small file. After a failure it also syncs the file, and tests the size of files if that was the reason. */
+/**
+ * Probes the disk by writing a small file. After a failure it also syncs the file, and if the failure was a file size
+ * limit, it writes at a large offset to test that limit.
+ */
 async function testDisk(directory: string, failure: string | undefined): Promise<void> {
   const path = join(directory, 'probe');
   await makeDirectory(directory, { mode: PRIVATE_DIRECTORY });

@@ -7,9 +7,9 @@ import { findOlderFormat, markFormat, namesIn } from './cache-directory.ts';
 import type { CacheDirectory } from './cache-directory.ts';
 
 /**
- * Deletes all packs, images and pins if the cache has an older format. The caller holds the lock. The format changes
- * last, so the next start repeats an attempt that failed or was killed. The list of other directories stays, so that
- * the cache removes its image files there like any leftovers.
+ * Deletes all packs, images and pins if the cache has an older format. The caller must hold the cache lock. The FORMAT
+ * file is updated last, so the next startup retries an attempt that failed or was killed. The list of external image
+ * directories is preserved, so that the cache's image files there are later deleted like any other leftovers.
  */
 export async function emptyOlderCache(
   directory: CacheDirectory,

@@ -6,29 +6,29 @@ export type CacheErrorCode =
   | 'CACHE_CLOSED'
   /** The pack was never added, or has been evicted since. */
   | 'CACHE_PACK_UNKNOWN'
-  /** The chunk is not in the cache: it was never written, was damaged, or has been evicted. */
+  /** The chunk is not in the cache because it was never written, was corrupt, or has been evicted. */
   | 'CACHE_CHUNK_ABSENT'
-  /** The written data does not have the size of the pack, and was deleted. */
+  /** The size of the staged data does not match the pack's descriptor, so the data was deleted. */
   | 'CACHE_STAGE_MISMATCH'
-  /** The disk is full, or only the reserve is left. Existing data is safe. */
+  /** The disk is full, or only the reserved space is left. Existing data is unaffected. */
   | 'CACHE_DISK_FULL'
-  /** The operating system could not read or write. The cause has the reason. */
+  /** A read or write failed in the operating system. See the error's `cause` for details. */
   | 'CACHE_IO'
-  /** Another process uses the directory. */
+  /** Another process is using the cache directory. */
   | 'CACHE_LOCKED'
-  /** A newer version of Quarry wrote the directory. */
+  /** The cache directory was written by a newer release of Quarry. */
   | 'CACHE_VERSION'
-  /** The directory cannot contain a cache: it is a file, not writable, or has other content. */
+  /** The path cannot be used as a cache directory: it is a file, is not writable, or contains unrelated files. */
   | 'CACHE_UNUSABLE';
 
-/** All errors of the cache, except wrong arguments (TypeError). */
+/** The type of all cache errors, except that invalid arguments throw TypeError. */
 export class CacheError extends CodedError<CacheErrorCode> {}
 
 const FULL = new Set(['ENOSPC', 'EDQUOT', 'EFBIG']);
-/** LevelDB returns only the text of a system error. */
+/** LevelDB reports system errors only as text, without an error code. */
 const FULL_TEXT = /no space left|quota exceeded|file too large/i;
 
-/** Whether the disk, a quota or a file size limit is full. */
+/** Whether an error was caused by a full disk, an exceeded quota or a file size limit. */
 export function isDiskFull(error: unknown): boolean {
   for (let each = error; each instanceof Error; each = each.cause) {
     if (each instanceof CacheError && each.code === 'CACHE_DISK_FULL') return true;
@@ -37,7 +37,7 @@ export function isDiskFull(error: unknown): boolean {
   return false;
 }
 
-/** Converts an error of a file or of the index. CacheErrors stay unchanged. */
+/** Wraps a file or index error in a CacheError. An existing CacheError is returned unchanged. */
 export function ioError(cause: unknown, doing: string, details: CodedErrorOptions['details'] = {}): CacheError {
   if (cause instanceof CacheError) return cause;
   const reason = messageOf(cause instanceof Error && cause.cause instanceof Error ? cause.cause : cause);

@@ -21,7 +21,7 @@ type EvictionParts = Pick<
 
 type PlanParts = Pick<PackCacheParts, 'known' | 'protections' | 'keepsDescriptors'>;
 
-/** The methods of the pack cache that decide which packs stay. */
+/** Creates the pack cache methods that manage space: references, pins, eviction and discarding. */
 export function createSpaceCalls(parts: PackCacheParts, calls: Calls): SpaceCalls {
   const { known, protections } = parts;
   const evicting = createSemaphore(1);
@@ -67,12 +67,15 @@ export function createSpaceCalls(parts: PackCacheParts, calls: Calls): SpaceCall
   };
 }
 
-/** Runs outside of each eviction and sweep, because a copy takes long, and may have to evict other packs. */
+/**
+ * Copies the packs that are still needed out of unwanted image files, then deletes the files. Runs outside of evictions
+ * and sweeps, because copying is slow and may itself have to evict other packs.
+ */
 async function vacateUnwantedFiles(parts: PackCacheParts, check: () => void): Promise<void> {
   const { sweeper, known } = parts;
   for (const [path, needed] of sweeper.takeUnwanted()) {
     await sweeper.lock(prefixOfImageFile(path), async () => {
-      if (known.linked.has(path)) return; // the file has got a new name meanwhile
+      if (known.linked.has(path)) return; // it was hard-linked again in the meantime
       await vacateFile(parts, path, { isNeeded: (id) => needed.has(id), check });
       await sweeper.removeIfEmpty(path);
     });
@@ -80,8 +83,9 @@ async function vacateUnwantedFiles(parts: PackCacheParts, check: () => void): Pr
 }
 
 /**
- * Evicts packs until a plan is empty. Calls `check` between two packs, which throws to stop. A pack that is used again
- * stays, and the next plan replaces it. New data counts too.
+ * Plans and evicts repeatedly until there is nothing left to evict. If a planned pack comes back into use, it is
+ * retained and the next plan picks another. Each plan also accounts for newly written data. Calls `check` between
+ * packs, which can throw to cancel.
  */
 export async function evictPacks(
   parts: EvictionParts,
@@ -91,12 +95,12 @@ export async function evictPacks(
   const { known, protections, sweeper } = parts;
   let evictedPacks = 0;
   let evictedBytes = 0;
-  if (known.linked.size > 0) await sweeper.sweep(); // a file may have lost its other name
+  if (known.linked.size > 0) await sweeper.sweep(); // a file's other link may have been deleted
   for (let hasProgress = true; hasProgress; ) {
     hasProgress = false;
     for (const pack of findVictims(parts, maxBytes, options)) {
       check();
-      if (options.only?.has(pack.id) === false) continue; // it was removed from the list meanwhile
+      if (options.only?.has(pack.id) === false) continue; // removed from `only` in the meantime
       const bytes = known.cachedBytesOf(pack);
       const remains = findRemains(parts, pack, options);
       if (!(await evictPack(parts, pack, remains))) continue;
@@ -111,7 +115,7 @@ export async function evictPacks(
   return { evictedPacks, evictedBytes, keptBytes: known.cachedBytes(), protectedBytes };
 }
 
-/** The part of a pack that its eviction leaves. */
+/** What remains of a pack after it is evicted. */
 type Remains = 'linked chunks' | 'descriptor' | 'nothing';
 
 function findRemains(
@@ -126,7 +130,7 @@ function findRemains(
   return staysKnown ? 'descriptor' : 'nothing';
 }
 
-/** Resolves to false if the pack is used or protected. */
+/** Resolves to false if the pack is in use or protected. */
 async function evictPack(parts: EvictionParts, pack: KnownPack, remains: Remains): Promise<boolean> {
   if (remains === 'nothing') return await parts.lifecycle.remove(pack);
   const isDropped = await removeOwnFile(parts, pack);
@@ -137,7 +141,7 @@ async function evictPack(parts: EvictionParts, pack: KnownPack, remains: Remains
   return true;
 }
 
-/** Evicts the chunks in the pack's own file, and keeps its descriptor. False: the pack is used or protected. */
+/** Evicts the chunks in the pack file but retains the descriptor. Returns false if the pack is in use or protected. */
 async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boolean> {
   const { presence } = pack;
   const descriptor = await parts.lifecycle.descriptorOf(pack);
@@ -152,7 +156,7 @@ async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boo
       return true;
     });
     if (!isDropped) return false;
-    await parts.marks.settle(pack).catch(() => {}); // on a full disk. The next start notices that the file is missing
+    await parts.marks.settle(pack).catch(() => {}); // disk full; the next startup detects the missing file
     const path = packFile(parts.directory.packs, pack.id);
     parts.files.forget(path);
     await rm(path, { force: true });
@@ -163,12 +167,12 @@ async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boo
   }
 }
 
-/** Returns the next packs to evict. Without `only`, these are the least recently used ones. */
+/** Selects the next packs to evict. Unless `only` is set, these are the least recently used packs. */
 function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOptions = {}): readonly KnownPack[] {
   const { known, protections, keepsDescriptors } = parts;
   const { only } = options;
   if (!only && known.cachedBytes() <= maxBytes) return [];
-  // Packs in the same file are evicted together, because only the last one frees its space.
+  // Packs in the same image file are evicted together, because no space is freed until the last one is gone.
   const groupOf = (pack: KnownPack): string =>
     only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
   const isExcluded = (id: PackId): boolean => only !== undefined && protections.isWeaklyPinned(id);
@@ -178,7 +182,8 @@ function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOption
     if (only) return remains === 'nothing' || (remains === 'descriptor' && pack.presence.source !== undefined);
     return remains === 'nothing' && !keepsDescriptors && !protections.keepsDescriptor(pack.id);
   };
-  // A raw image can end in a pack of one chunk, which only the seeder has. Evicting it gains little.
+  // A raw image can end with a single-chunk pack that only the seeder stores. Evicting such a pack frees little space,
+  // so it is evicted last.
   const goesLast = ({ id, chunkCount }: KnownPack): boolean =>
     protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);
   const evictable = keepsDescriptors ? known.cached() : known.all();
@@ -191,32 +196,32 @@ function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOption
     isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || isExcluded(id)),
     isWeaklyPinned: packs.some(goesLast),
   }));
-  // A limit of -1 also evicts the named packs that use no space.
+  // A limit of -1 ensures that packs listed in `only` are evicted even if they use no space.
   return planEviction(candidates, only ? -1 : maxBytes).victims.flat();
 }
 
 export interface EvictionCandidate<Id> {
   readonly id: Id;
-  /** Size in the file. */
+  /** Size on disk. */
   readonly bytes: number;
   readonly usedAt: number;
   /** Pinned, referenced or in use. */
   readonly isProtected: boolean;
-  /** Such packs go after all others. */
+  /** Weakly pinned packs are evicted after all others. */
   readonly isWeaklyPinned?: boolean;
 }
 
 export interface EvictionPlan<Id> {
-  /** Sorted by last use, with the weakly pinned packs last. */
+  /** Least recently used first, with weakly pinned packs last. */
   readonly victims: readonly Id[];
   readonly evictedBytes: number;
-  /** Size of the remaining packs. */
+  /** Total size of the remaining packs. */
   readonly keptBytes: number;
 }
 
 /**
- * Selects the least recently used packs until the others have at most `maxBytes`. Skips protected packs. Also selects
- * empty packs, because nothing else removes their descriptors.
+ * Selects unprotected packs in LRU order until the remaining packs fit in `maxBytes`. Empty packs are selected too,
+ * because nothing else would remove their descriptors.
  */
 export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], maxBytes: number): EvictionPlan<Id> {
   let keptBytes = candidates.reduce((sum, { bytes }) => sum + bytes, 0);

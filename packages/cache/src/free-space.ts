@@ -4,33 +4,36 @@ import { formatBytes } from '@quarry/runtime';
 import { CacheError, ioError } from './errors.ts';
 
 /**
- * Keeps a part of the disk free for other programs and for the index: the cache must be able to save marks, pins and
- * evictions when no more chunk fits. Checks the file system after every few MiB, and subtracts written bytes in
- * between.
+ * Reserves free disk space for other programs and for the index, which must still be able to record chunk state, pins
+ * and evictions when no more chunks fit. Queries the file system every few MiB, and estimates the free space in between
+ * by subtracting the bytes written.
  */
 export interface FreeSpace {
   /**
-   * Evicts packs if writing `bytes` would use the reserve. `packs` are those that get the bytes.
-   * @throws CacheError CACHE_DISK_FULL if that is not enough
+   * Evicts packs if writing `bytes` would use reserved space. `packs` are the packs being written.
+   * @throws CacheError CACHE_DISK_FULL if eviction does not free enough space
    */
   reserve(bytes: number, packs?: readonly PackId[]): Promise<void>;
-  /** Like `reserve` for the description of a pack, which may use the space for other programs. */
+  /** Like `reserve`, but for a pack's metadata, which is allowed to use the space reserved for other programs. */
   reserveForRecord(bytes: number): Promise<void>;
 }
 
 export interface FreeSpaceOptions {
   readonly directory: string;
   readonly reserveBytes: number;
-  /** Part of the file system, 0 to 1. The larger reserve counts. */
+  /** The reserve as a fraction of the file system, 0 to 1. The larger of this and `reserveBytes` applies. */
   readonly reservePart: number;
-  /** Whether chunks of this pack must leave only `reserveBytes`. */
+  /** Whether writes to this pack can ignore `reserveFraction`, and have to leave only `reserveBytes` free. */
   readonly mayUseReserve: (pack: PackId) => boolean;
-  /** Evicts unused packs with a total size of at least `bytes`, or all unused packs if they are smaller. */
+  /** Evicts unused packs totaling at least `bytes`, or all unused packs if they total less. */
   readonly evict: (bytes: number) => Promise<void>;
 }
 
 const RECHECK_BYTES = 16 * 2 ** 20;
-/** Additional space to free, as a part of the file system, so that the next writes need no eviction. */
+/**
+ * Extra space to free on each eviction, as a fraction of the file system, so that the next writes do not trigger
+ * another one.
+ */
 const SLACK_PART = 0.01;
 
 export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
@@ -50,7 +53,7 @@ export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
     slackBytes = SLACK_PART * blocks * bsize;
     trustedBytes = RECHECK_BYTES;
   };
-  /** Calls `keep` again after each check, because the size of the file system may have changed. */
+  /** `keep` is re-evaluated after each statfs call, because the file system may have been resized. */
   const reserve = async (bytes: number, keep: () => number): Promise<void> => {
     if (bytes > trustedBytes || freeBytes - bytes < keep()) await request();
     if (freeBytes - bytes < keep()) {

@@ -6,18 +6,20 @@ import { errorCode } from '@quarry/runtime';
 import { PRIVATE_FILE } from './cache-directory.ts';
 
 /**
- * Keeps files open, and closes the least recently used ones. Files in use stay open. So do unsynced files, because the
- * kernel reports a failed write only to handles that were open at that time.
+ * An LRU pool of open file handles. Files that are in use are never closed. Neither are files with unsynced writes,
+ * because the kernel reports a writeback error only to handles that were open when it occurred.
  */
 export interface HandlePool {
   use<T>(path: string, options: { readonly create: boolean }, work: (handle: FileHandle) => Promise<T>): Promise<T>;
-  /** Adds an open handle. */
+  /** Takes ownership of an open handle for `path`. */
   adopt(path: string, handle: FileHandle): void;
   /** Must be called after each write. */
   markWritten(path: string): void;
-  /** Calls fdatasync if there were writes since the last call. */
+  /** Calls fdatasync if the file has been written since the last sync. */
   sync(path: string): Promise<void>;
-  /** Must be called before the path gets another file. Calls that use the old handle can finish. */
+  /**
+   * Must be called before the file at `path` is replaced. Operations that are using the old handle can still finish.
+   */
   forget(path: string): void;
   close(): Promise<void>;
   readonly size: number;
@@ -26,7 +28,7 @@ export interface HandlePool {
 interface Entry {
   readonly opening: Promise<FileHandle>;
   users: number;
-  /** Number of writes, and their number at the last sync. */
+  /** Total number of writes. `syncedWrites` is its value at the last sync. */
   writes: number;
   syncedWrites: number;
   isForgotten: boolean;
@@ -65,7 +67,7 @@ export function createHandlePool(options: { readonly maxOpenFiles: number }): Ha
   const find = (path: string, create: boolean): Entry => {
     const known = entries.get(path);
     if (!known) return add(path, openFile(path, create));
-    entries.delete(path); // moves it to the end of the Map
+    entries.delete(path); // mark it as most recently used
     entries.set(path, known);
     return known;
   };
@@ -130,8 +132,8 @@ async function openFile(path: string, create: boolean): Promise<FileHandle> {
   }
 }
 
-// A system call may read or write less than requested. These functions repeat it. They do not use the methods of
-// FileHandle, which create two ArrayBuffers for each call. The caller keeps the handle open.
+// A read or write system call can transfer fewer bytes than requested, so the functions below loop. They avoid the
+// FileHandle methods, which allocate two ArrayBuffers per call. The caller must keep the handle open.
 
 function readOnce({ fd }: FileHandle, into: Uint8Array, offset: number, position: number): Promise<number> {
   return new Promise((resolve, reject) => {
@@ -145,7 +147,10 @@ function writeOnce({ fd }: FileHandle, part: Uint8Array, position: number): Prom
   });
 }
 
-/** Fills `into` from `position`. Returns fewer bytes only at the end of the file. */
+/**
+ * Fills `into` from file offset `position`, and returns the number of bytes read. A short read occurs only at end of
+ * file.
+ */
 export async function readFully(handle: FileHandle, into: Uint8Array, position: number): Promise<number> {
   let done = 0;
   while (done < into.length) {
@@ -157,8 +162,8 @@ export async function readFully(handle: FileHandle, into: Uint8Array, position: 
 }
 
 /**
- * Maximum size of one write. From 512 KiB on the kernel uses large folios, which are slow in virtual machines (ext4,
- * Linux 6.18).
+ * Maximum size of a single write. At 512 KiB and above the kernel uses large folios, which are slow in VMs (ext4, Linux
+ * 6.18).
  */
 const WRITE_BYTES = 448 * 1024;
 
@@ -177,7 +182,7 @@ export async function writeAllFully(
 ): Promise<void> {
   const expected = buffers.reduce((sum, buffer) => sum + buffer.length, 0);
   if (expected === 0) return;
-  // Maximum number of buffers for one system call (IOV_MAX).
+  // A single writev call accepts at most IOV_MAX buffers.
   if (buffers.length <= 1024) {
     const { bytesWritten } = await handle.writev(buffers, position);
     if (bytesWritten === expected) return;

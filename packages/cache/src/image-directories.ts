@@ -6,20 +6,21 @@ import type { CacheDirectory } from './cache-directory.ts';
 const LIST = 'directories';
 
 /**
- * The directories with image files: that of the cache, and those that callers have named. A file lists the latter, so
- * that leftovers are found after a crash, and after the loss of the index.
+ * The directories that contain image files: the cache's own, and external ones that callers have specified. The
+ * external ones are listed in a plain file, so that leftover image files can be found after a crash or the loss of the
+ * index.
  */
 export interface ImageDirectories {
   add(directory: string): Promise<void>;
-  /** Whether this is an image file of the cache. */
+  /** Whether `path` is an image file managed by the cache. */
   hasFile(path: string): boolean;
-  /** Paths of the cache's files. Skips the files of other programs, and directories that cannot be read. */
+  /** Lists the cache's files in all image directories. Skips other programs' files and unreadable directories. */
   list(): Promise<string[]>;
 }
 
-/** The directories outside of a cache in which it has made image files. Needs no lock. */
+/** Returns the external directories in which a cache has created image files. Does not require the cache lock. */
 export async function readImageDirectories(cachePath: string): Promise<string[]> {
-  // A new cache has no list. If it is lost, `add` names the directories again.
+  // A new cache has no list file. If the file is lost, `add` registers the directories again.
   const lines = (await readFile(join(cachePath, LIST), 'utf8').catch(() => '')).split('\n');
   return lines.filter((line) => line.startsWith('/'));
 }
@@ -37,7 +38,7 @@ export async function openImageDirectories({ path, images }: CacheDirectory): Pr
     async list() {
       const paths: string[] = [];
       for (const directory of all) {
-        const names = await namesIn(directory).catch(() => []); // its owner may have removed or locked it
+        const names = await namesIn(directory).catch(() => []); // its owner may have deleted or locked it
         for (const name of names)
           if (directory === images || name.endsWith(IMAGE) || name.endsWith(TAKEN)) paths.push(join(directory, name));
       }

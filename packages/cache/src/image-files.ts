@@ -1,5 +1,6 @@
-// Files of whole images, whose new owner only reads them. A file is begun, filled, finished and linked, in this order.
-// The cache writes only to unfinished files, and never uses the name of a file again.
+// Creates full image files and hands them over to a new owner, who only reads them. A file goes through four stages: it
+// is created, filled, finished and then hard-linked. The cache writes only to unfinished files, and never reuses a file
+// name.
 import { randomUUID } from 'node:crypto';
 import { constants, open, stat, statfs, type FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -18,11 +19,14 @@ import { BLOCK_BYTES, imageFile, imageFilePrefix, TAKEN } from './cache-director
 import { setContent } from './present-chunks.ts';
 import type { PackCacheParts } from './cache-parts.ts';
 
-/** A file with packs of the cache, which has the size of its image. */
+/** An existing image file that stores cached packs and has the correct size for its image. */
 interface FoundFile {
   readonly path: string;
   /**
-   * `intact`: finished, and unchanged since. `doubtful`: finished, but it has another time now, or has lost a pack.
+   * The state of the file:
+   * - `filling`: not finished yet.
+   * - `intact`: finished, and unchanged since then.
+   * - `suspect`: finished, but its mtime has changed or it has lost a pack.
    */
   readonly condition: 'filling' | 'intact' | 'doubtful';
 }
@@ -32,10 +36,13 @@ export function createImageFiles(
   calls: Calls,
 ): Required<Pick<PackCache, 'beginImage' | 'linkImage'>> {
   const { lifecycle, sweeper } = parts;
-  /** The inodes of the unfinished files that this process has created, by path. It has verified each chunk in them. */
+  /**
+   * Maps the path of each unfinished file that this process created to its inode. Every chunk in these files has
+   * already been verified by this process.
+   */
   const ownFiles = new Map<string, string>();
 
-  /** Runs `work` while the packs of the image are known and in use, and no other call works on the image. */
+  /** Runs `work` under the image's lock, with all of the image's packs added to the cache and marked as in use. */
   const run = <T>(image: CachedImage, signal: AbortSignal | undefined, work: (job: ImageJob) => Promise<T>) =>
     calls.run(signal, async () => {
       const directory = image.directory ?? parts.directory.images;
@@ -45,7 +52,7 @@ export function createImageFiles(
       try {
         for (const { descriptor } of image.runs) {
           if (packs.has(descriptor.id)) continue;
-          // `enter` would make a discarded pack visible again.
+          // Avoid `enter` for existing packs, because it would make a discarded pack visible again.
           const pack = parts.known.findAny(descriptor.id);
           if (pack) pack.users += 1;
           packs.set(descriptor.id, pack ?? (await lifecycle.enter(descriptor)));
@@ -53,14 +60,14 @@ export function createImageFiles(
         return await sweeper.lock(prefix, () => work({ image, directory, prefix, packs, check }));
       } catch (error) {
         check();
-        // The process that owns the names may be away, which is no fault of the disk.
+        // The process that manages the directory entries may be down, which must not be reported as a disk fault.
         if (error instanceof CodedError && !isDiskFull(error)) throw error;
         throw ioError(error, `writing an image file in ${directory}`, { directory });
       } finally {
         for (const pack of packs.values()) lifecycle.leave(pack);
       }
     });
-  /** Runs `work` with the unfinished file of the image, which it creates if there is none. */
+  /** Runs `work` on the image's unfinished file, creating the file if there is none. */
   const withFillingFile = async <T>(job: ImageJob, found: readonly FoundFile[], work: (path: string) => Promise<T>) => {
     const existing = found.find(({ condition }) => condition === 'filling');
     const path = existing?.path ?? imageFile(job.prefix, randomUUID());
@@ -100,12 +107,12 @@ export function createImageFiles(
   };
 }
 
-/** Returns the files of an image that the cache can use. Drops the packs of one that is missing or has another size. */
+/** Returns the usable files of an image. If a file is missing or has the wrong size, its packs are marked absent. */
 async function findFiles(parts: PackCacheParts, { image, prefix, directory }: ImageJob): Promise<FoundFile[]> {
   const found: FoundFile[] = [];
   for (const path of parts.known.sourcePaths()) {
     if (!path.startsWith(prefix)) continue;
-    // A file that cannot be examined cannot be linked either.
+    // If stat fails on a file, linking it would fail too.
     const stats = await stat(path, { bigint: true }).catch(() => undefined);
     const packs = parts.known.inFile(path);
     const source = packs[0]?.presence.source;
@@ -113,7 +120,7 @@ async function findFiles(parts: PackCacheParts, { image, prefix, directory }: Im
       for (const pack of packs) await loseSource(parts, pack, path);
     } else if (isFilling(source)) found.push({ path, condition: 'filling' });
     else if ([process.geteuid?.(), (await stat(directory)).uid].includes(Number(stats.uid))) {
-      // Linux lets only the owner link a file, and libvirt gives base files to another user.
+      // Linux allows only a file's owner to hard-link it, and libvirt changes the owner of base files.
       const isIntact = source.state === finishedState(fileState(stats), packs.length);
       found.push({ path, condition: isIntact ? 'intact' : 'doubtful' });
     }
@@ -121,15 +128,19 @@ async function findFiles(parts: PackCacheParts, { image, prefix, directory }: Im
   return found;
 }
 
-/** Returns a finished file that can get another name. An unfinished file comes first, because chunks arrive in it. */
+/**
+ * Returns a finished file that can be linked again. Returns undefined if an unfinished file exists, because new chunks
+ * are being written to that one.
+ */
 async function findReusable(job: ImageJob, found: readonly FoundFile[]): Promise<string | undefined> {
   if (found.some(({ condition }) => condition === 'filling')) return undefined;
-  // A bad disk changes no time, and an operator who has deleted a damaged file must not get it back.
+  // Always verify the contents: disk corruption does not change the mtime, and an operator who deleted a corrupt file
+  // must not get the same file back.
   for (const { path } of found) if (await hasImageBytes(job, path)) return path;
   return undefined;
 }
 
-/** Creates a file that is one hole, and returns its inode. */
+/** Creates an empty sparse file with the size of the image, and returns its inode. */
 async function createFile({ directories, fileNames }: PackCacheParts, job: ImageJob, path: string): Promise<string> {
   await directories.add(job.directory);
   await fileNames.create(path);
@@ -144,7 +155,10 @@ async function inodeOf(file: FileHandle): Promise<string> {
   return `${dev}:${ino}`;
 }
 
-/** The reserve of the cache protects only its own file system. */
+/**
+ * Checks that an image file on another file system will fit, because the cache's free-space reserve covers only its own
+ * file system.
+ */
 async function checkFreeSpace(parts: PackCacheParts, { image, directory }: ImageJob, path: string): Promise<void> {
   if (await isBesideCache(parts, path)) return;
   const { bavail, bsize } = await statfs(path);
@@ -160,14 +174,14 @@ async function isBesideCache({ directory }: PackCacheParts, path: string): Promi
   return (await stat(path)).dev === (await stat(directory.images)).dev;
 }
 
-/** A pack of an image. `positions` has the first byte of the image at which each chunk occurs, or NOWHERE. */
+/** A pack of an image. `positions` holds the image offset of each chunk's first occurrence, or NOWHERE. */
 interface PlacedPack {
   readonly pack: KnownPack;
   readonly descriptor: PackDescriptor;
   readonly positions: number[];
 }
 
-/** Yields one pack at a time, because the positions of all chunks of 1 TiB would take 128 MiB. */
+/** Yields one pack at a time, because the chunk positions of an entire 1 TiB image would take 128 MiB. */
 function* firstPlaces({ image, packs }: ImageJob): Generator<PlacedPack> {
   for (const runs of Map.groupBy(image.runs, (run) => run.descriptor.id).values()) {
     const { descriptor } = runs[0] as (typeof runs)[number];
@@ -180,14 +194,17 @@ function* firstPlaces({ image, packs }: ImageJob): Generator<PlacedPack> {
   }
 }
 
-/** Present chunks stay where they are. Returns undefined if the pack has a source, or no absent chunk of the image. */
+/**
+ * Assigns image file offsets to a pack's absent chunks only, because present chunks stay where they are. Returns
+ * undefined if the pack already has a source file, or if the image needs none of its absent chunks.
+ */
 function absentPlaces({ pack: { presence }, positions }: PlacedPack): number[] | undefined {
   if (presence.source) return undefined;
   const places = positions.map((position, chunk) => (hasChunk(presence.present, chunk) ? NOWHERE : position));
   return places.some((position) => position !== NOWHERE) ? places : undefined;
 }
 
-/** Makes the file the source of a pack. A write under way ends first, because its chunks go into the pack's own file. */
+/** Makes the image file the pack's source file. Waits for in-flight writes first, because they target the pack file. */
 async function assignFile(placed: PlacedPack, path: string): Promise<void> {
   const resume = await stopWriters(placed.pack);
   const places = absentPlaces(placed);
@@ -195,24 +212,26 @@ async function assignFile(placed: PlacedPack, path: string): Promise<void> {
   resume();
 }
 
-/** Writes what the file lacks, and then ends all writing to it. */
+/** Copies the remaining chunks into the image file, and then marks it finished so that it is never written again. */
 async function finishFile(
   parts: PackCacheParts,
   job: ImageJob,
   { path, ownInode }: { readonly path: string; readonly ownInode: string | undefined },
 ): Promise<void> {
   const { known, files, batcher } = parts;
-  // Two calls that stop the writers of several packs must do so in the same order.
+  // Stop the packs' writers in a consistent order, so that two concurrent calls cannot deadlock.
   const packs = known.inFile(path).sort((a, b) => a.number - b.number);
   const countLosses = (): number => packs.reduce((sum, { presence }) => sum + presence.lossCount, 0);
   const lossesBefore = countLosses();
   checkPresent(job);
   if (await isBesideCache(parts, path))
     await parts.freeSpace.reserve(findMissingBytes(job, path), [...job.packs.keys()]);
-  // A handle of its own, because the kernel reports a failed write once to each handle, and a flush must see it too.
+  // Use a separate handle, because the kernel reports a writeback error only once per handle and the next flush must
+  // see the error too.
   await using file = await open(path, 'r+');
   const isVerified = ownInode === (await inodeOf(file));
-  // An operator may have moved the directory to a new disk. The open handle then has chunks that this file lacks.
+  // An operator may have moved the directory to a new disk. The pooled handle then refers to the old file, which
+  // contains chunks that this file is missing.
   if (!isVerified) await batcher.sync().then(() => files.forget(path));
   await completeImage(parts, job, { path, file, isVerified });
   const resumes: (() => void)[] = [];
@@ -230,7 +249,10 @@ async function finishFile(
   }
 }
 
-/** Returns a new name of a finished file. Saves the records first, so that no later process writes to the file. */
+/**
+ * Creates a new hard link to a finished file and returns its path. The pack records are persisted first, so that no
+ * later process treats the file as unfinished and writes to it.
+ */
 async function giveName({ known, marks, batcher, fileNames }: PackCacheParts, path: string): Promise<string> {
   for (const pack of known.inFile(path)) marks.noteWritten(pack);
   batcher.noteWritten(0);

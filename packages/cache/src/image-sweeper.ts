@@ -12,11 +12,14 @@ import type { KnownPack } from './known-pack.ts';
 import { BLOCK_BYTES, nameOfImageFile, prefixOfImageFile, TAKEN } from './cache-directory.ts';
 import type { ImageSweeper, PackCacheParts } from './cache-parts.ts';
 
-/** Time in which a caller must rename the name that it got. */
+/** Time within which a caller must rename the temporary link that it received. */
 const TAKE_WITHIN_MS = 60_000;
-/** An unfinished file on another file system is kept this long after its last write. */
+/** How long an unfinished image file on another file system is retained after its last write. */
 const RESUME_WITHIN_MS = 600_000;
-/** Minimum part of a file that must belong to its packs. The budget of the cache does not count the rest. */
+/**
+ * Minimum fraction of an image file that must belong to its packs, because the rest does not count toward the cache's
+ * size limit.
+ */
 const MIN_COUNTED_PART = 0.9;
 
 type Parts = Pick<
@@ -41,7 +44,7 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
   const unwanted = new Map<string, ReadonlySet<PackId>>();
   const isLocked = (path: string): boolean => locks.isBusy(prefixOfImageFile(path));
 
-  /** Whether the caller may still be going to rename the file. */
+  /** Whether a temporary link is recent enough that the caller may still rename it. */
   const isRecent = async (path: string): Promise<boolean> => {
     const { ctimeMs } = await stat(path).catch(() => ({ ctimeMs: -Infinity }));
     return parts.clock.wallMs() - ctimeMs < TAKE_WITHIN_MS;
@@ -51,7 +54,7 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
     parts.files.forget(path);
     await parts.sources.forget(path);
     await parts.fileNames.remove(path).catch(() => {
-      // The owner of the directory may be away. Its name is never used again, and the next sweep tries again.
+      // The process that owns the directory may be down. The file name is never reused, and the next sweep retries.
     });
   };
   return {
@@ -82,7 +85,10 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
   };
 }
 
-/** Drops the packs of a file that was changed or deleted. Resolves to true if the budget would not protect its space. */
+/**
+ * Marks the packs of a modified or deleted image file as absent. Resolves to true if the file uses space that the
+ * cache's size limit does not account for.
+ */
 async function checkFile(parts: Parts, path: string): Promise<boolean> {
   const { known } = parts;
   for (const pack of known.inFile(path)) await dropIfChanged(parts, pack);
@@ -92,7 +98,8 @@ async function checkFile(parts: Parts, path: string): Promise<boolean> {
   if (!stats) return false;
   if (stats.nlink > 1) {
     known.linked.add(path);
-    // Only an outdated record, which the last process could not replace, describes a linked file as unfinished.
+    // A linked file is always finished, so a record that says otherwise is a stale one that the previous process could
+    // not replace.
     const outdated = known.inFile(path).filter(({ presence }) => isFilling(presence.source));
     for (const pack of outdated) await loseSource(parts, pack, path);
     return false;
@@ -101,7 +108,10 @@ async function checkFile(parts: Parts, path: string): Promise<boolean> {
   return await escapesBudget(parts, stats, known.inFile(path));
 }
 
-/** Removes the packs of a file, unless one is in use. Keeps and returns those that a weak pin or another image needs. */
+/**
+ * Removes the packs in an image file, unless any of them is in use. Packs that are weakly pinned or needed by another
+ * image are retained and returned.
+ */
 async function evictFile(parts: Parts, path: string): Promise<ReadonlySet<PackId>> {
   const { known, lifecycle, protections, database } = parts;
   const packs = known.inFile(path);
@@ -113,9 +123,12 @@ async function evictFile(parts: Parts, path: string): Promise<ReadonlySet<PackId
   return needed;
 }
 
-/** The budget counts only the bytes of packs, and watches only the file system of the cache. */
+/**
+ * Whether an image file uses space that the size limit misses. The limit counts only pack data, and only the cache's
+ * own file system is monitored.
+ */
 async function escapesBudget({ directory, clock }: Parts, stats: Stats, packs: readonly KnownPack[]): Promise<boolean> {
-  // In case of doubt the file is kept.
+  // If the stat fails, assume the same file system so that the file is retained.
   const isElsewhere = stats.dev !== (await stat(directory.images).catch(() => stats)).dev;
   if (!isFinished(packs[0]?.presence.source)) return isElsewhere && clock.wallMs() - stats.mtimeMs > RESUME_WITHIN_MS;
   const countedBytes = packs.reduce((sum, { presence }) => sum + (presence.source?.placedBytes ?? 0), 0);

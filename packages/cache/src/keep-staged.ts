@@ -16,8 +16,8 @@ export interface StagedPack {
 }
 
 /**
- * Renames a staged file to the file of its pack. If the pack has a file already, copies missing chunks into it. Always
- * takes over the staged file.
+ * Renames a staging file to become the pack file. If the pack already has a file, copies the missing chunks into that
+ * file instead. Always takes ownership of the staging file.
  */
 export async function keepStaged(parts: PackCacheParts, staged: StagedPack): Promise<void> {
   const { file, descriptor } = staged;
@@ -25,7 +25,7 @@ export async function keepStaged(parts: PackCacheParts, staged: StagedPack): Pro
   let isOurs = true;
   try {
     pack = await parts.lifecycle.enter(descriptor);
-    // If the record names chunks of a deleted file, it must be written again before there is a new file.
+    // If the pack record still lists chunks of a deleted file, it must be rewritten before a new file is put in place.
     for (let waiting; !pack.hasFile && (waiting = parts.writer.unwritable(pack)); ) await waiting;
     if (pack.hasFile || pack.presence.source) await copyStaged(parts, pack, staged);
     else {
@@ -50,10 +50,10 @@ async function moveStaged(parts: PackCacheParts, pack: KnownPack, staged: Staged
     parts.files.markWritten(path);
     using ownWrite = parts.compared.beginWrite(pack, file.handle);
     ownWrite.add({ first: 0, count: pack.chunkCount });
-    pack.isAnchored = false; // its directory has a new entry
+    pack.isAnchored = false; // the new directory entry must be synced
     markStaged(parts, pack, staged);
   };
-  // From now on, writers of pieces wait for this file, and for its chunks to be present.
+  // From here on, piece writers wait until the file is in place and its chunks are marked present.
   pack.hasFile = true;
   pack.fileReady = move().finally(() => (pack.fileReady = undefined));
   try {

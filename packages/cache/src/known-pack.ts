@@ -1,34 +1,36 @@
 import type { DedupScope, PackId } from '@quarry/content';
 import type { PresentChunks } from './present-chunks.ts';
 
-/** A pack in memory. Its descriptor is read from disk when needed. */
+/** The in-memory state of a pack. Its descriptor is loaded from disk on demand. */
 export class KnownPack {
   readonly id: PackId;
   readonly number: number;
   readonly dedupScope: DedupScope;
-  /** One character for each byte. An array would take four times the memory. */
+  /** Stored as a Latin-1 string, because a byte array would take four times as much memory. */
   readonly #secret: string | undefined;
   readonly chunkCount: number;
   readonly presence: PresentChunks;
-  /** Time of the last use in Unix milliseconds. Unique, so that it defines an order. */
+  /** Last-use time in Unix milliseconds. Unique across packs, so that it defines a total LRU order. */
   usedAt = 0;
-  /** Number of calls that read or write the pack now. It is not evicted meanwhile. */
+  /** Number of operations currently reading or writing the pack. The pack cannot be evicted while this is nonzero. */
   users = 0;
-  /** Not added yet, evicted, or damaged. Callers must not use its files. */
+  /** True if the pack has not been added yet, was evicted, or is corrupt. Callers must not use its files. */
   isRemoved = true;
-  /** Discarded while it was used. Only its users can find it, and it has no record. */
+  /**
+   * True if the pack was discarded while in use. It has no record in the index, and only its current users can find it.
+   */
   isHidden = false;
-  /** The pack file exists, or is being renamed (`fileReady`). */
+  /** True if the pack file exists or is being renamed into place (see `fileReady`). */
   hasFile = false;
-  /** Writers wait for this promise. */
+  /** While set, writers must wait for this promise before writing to the pack. */
   fileReady: Promise<void> | undefined;
-  /** Descriptor and directory entries are durable. */
+  /** True once the descriptor and the pack's directory entries have been synced. */
   isAnchored = false;
-  /** Number of failed syncs. Writes that began before the last one do not count. */
+  /** Number of failed syncs. A write that started before the latest failure is treated as failed. */
   failures = 0;
-  /** Undefined while no other thread has the file of the pack. */
+  /** Set only while other threads hold the pack's file descriptors. */
   handles?: Set<ThreadHandle> | undefined;
-  /** For each write under way, a function that asks it to end and waits for that. */
+  /** One function per in-flight write, which asks the write to stop and waits until it has. */
   writers?: Set<() => Promise<unknown>> | undefined;
 
   constructor(fields: Pick<KnownPack, 'id' | 'number' | 'dedupScope' | 'secret' | 'presence'>) {
@@ -45,11 +47,11 @@ export class KnownPack {
   }
 }
 
-/** The file handle with which another thread reads or writes a pack. */
+/** Represents another thread's use of a pack's file descriptors, for reading or writing. */
 export interface ThreadHandle {
-  /** The pieces that it writes. Undefined: it only reads. */
+  /** The pieces that the thread is writing. Undefined if it only reads. */
   readonly pieces: WrittenPieces | undefined;
-  /** Resolves when the thread has returned the file. */
+  /** Asks the thread to release the file, and resolves when it has. */
   recall(): Promise<void>;
 }
 
@@ -58,23 +60,23 @@ interface WrittenPieces {
   readonly pieceCount: number;
 }
 
-/** The run of pieces that another thread writes, and that contains this piece. */
+/** Returns the range of pieces that another thread is writing, if that range includes `piece`. */
 export function writtenPiecesAt({ handles }: KnownPack, piece: number): WrittenPieces | undefined {
   for (const { pieces } of handles ?? [])
     if (pieces && piece >= pieces.firstPiece && piece < pieces.firstPiece + pieces.pieceCount) return pieces;
   return undefined;
 }
 
-/** Resolves when other threads have returned the files that they have now. */
+/** Asks other threads to release the files that they currently hold for these packs, and waits until they have. */
 export async function recallHandles(packs: readonly KnownPack[]): Promise<void> {
   await Promise.all(packs.flatMap(({ handles = [] }) => [...handles].map((handle) => handle.recall())));
 }
 
-/** Registers a write while it runs. It must have checked `fileReady` without waiting since. */
+/** Registers a write for its duration. The caller must have checked `fileReady`, with no `await` since the check. */
 export async function asWriter<T>(pack: KnownPack, writing: Promise<T>, recall?: () => void): Promise<T> {
   const stop = (): Promise<unknown> => {
     recall?.();
-    return writing.catch(() => {}); // the writer gets the error
+    return writing.catch(() => {}); // the writer handles the error
   };
   (pack.writers ??= new Set()).add(stop);
   try {
@@ -85,9 +87,9 @@ export async function asWriter<T>(pack: KnownPack, writing: Promise<T>, recall?:
   }
 }
 
-/** Waits for the writes under way. New ones wait until the caller calls the returned function. */
+/** Waits for in-flight writes to the pack, and blocks new ones until the returned function is called. */
 export async function stopWriters(pack: KnownPack): Promise<() => void> {
-  while (pack.fileReady) await pack.fileReady.catch(() => {}); // the call that replaces the file gets the error
+  while (pack.fileReady) await pack.fileReady.catch(() => {}); // reported to the call replacing the file
   const { promise, resolve } = Promise.withResolvers<void>();
   pack.fileReady = promise;
   await Promise.all(Array.from(pack.writers ?? [], (stop) => stop()));

@@ -1,4 +1,4 @@
-// Drops or copies a pack whose source file goes away.
+// Drops or copies out the chunks of a pack when the image file that stores them is changed or deleted.
 import { chunkOffset, createChunkSet, addChunk, fullChunkSet, limits, pieceChunks, pieceMask } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
@@ -13,20 +13,23 @@ import { dropPresent, forgetSource, loseAll, maskRuns } from './present-chunks.t
 import type { PackCacheParts } from './cache-parts.ts';
 import { withWritableFiles } from './writable-files.ts';
 
-/** Drops a pack if its source file has changed or was deleted. */
+/** Drops all chunks of a pack if its source file has been modified or deleted. */
 export async function dropIfChanged(
   { marks, lifecycle, sources }: Pick<PackCacheParts, 'marks' | 'lifecycle' | 'sources'>,
   pack: KnownPack,
 ): Promise<void> {
   const { source } = pack.presence;
   if (!source || isFilling(source)) return;
-  const isSame = await sources.use(source, async () => true).catch(() => true); // for example, too many open files
+  const isSame = await sources.use(source, async () => true).catch(() => true); // e.g. too many open files
   const descriptor = isSame ? undefined : await lifecycle.descriptorOf(pack);
   if (descriptor && pack.presence.source === source)
     await marks.drop(pack, descriptor, fullChunkSet(descriptor.chunkCount));
 }
 
-/** Marks all chunks as absent if this file is the source of the pack. New chunks go into the pack's own file. */
+/**
+ * If `path` is the pack's source file, marks all of the pack's chunks absent. New chunks are then written to the pack
+ * file.
+ */
 export async function loseSource(
   { batcher, marks, onAbsent }: Pick<PackCacheParts, 'batcher' | 'marks' | 'onAbsent'>,
   pack: KnownPack,
@@ -39,7 +42,7 @@ export async function loseSource(
     onAbsent.emit(pack.id);
   });
   resume();
-  await marks.settle(pack).catch(() => {}); // the next writer tries again
+  await marks.settle(pack).catch(() => {}); // the next writer retries
 }
 
 type MoveParts = Pick<
@@ -48,8 +51,9 @@ type MoveParts = Pick<
 >;
 
 /**
- * Empties an image file that must go. Packs that are needed, protected or in use move into their own files. The others
- * are removed, and so is a pack for whose copy the disk has no room. Calls `check` in between, which throws to stop.
+ * Empties an image file that has to be deleted. Packs that are needed, protected or in use are moved to their own pack
+ * files. All other packs are removed, as is any pack that there is no disk space to copy. Calls `check` between packs,
+ * which can throw to cancel.
  */
 export async function vacateFile(
   parts: MoveParts & Pick<PackCacheParts, 'known'>,
@@ -67,15 +71,16 @@ export async function vacateFile(
 }
 
 /**
- * Copies the chunks of a pack from its source into its own file, because the source is going to be deleted. This is the
- * only way in which a present chunk changes its place. Readers can continue, and writers wait. Damaged chunks become
- * absent. Does nothing unless `path` is the source. Durable when resolved.
+ * Copies a pack's chunks from its source file to its pack file, because the source file is about to be deleted. This is
+ * the only case in which a present chunk changes location. Reads can continue during the move, but writes block.
+ * Corrupt chunks are marked absent. Does nothing unless `path` is the pack's source file. The result is durable when
+ * the promise resolves.
  */
 export async function moveToOwnFile(parts: MoveParts, pack: KnownPack, path: string): Promise<void> {
   await parts.lifecycle.using(pack, async () => {
     const descriptor = await parts.lifecycle.descriptorOf(pack);
     if (!descriptor) return;
-    // Reserved first, because an eviction may have to stop the writers of this pack.
+    // Reserve space before stopping the writers, because an eviction may have to stop this pack's writers itself.
     await parts.freeSpace.reserve(pack.presence.presentBytes);
     const resume = await stopWriters(pack);
     try {
@@ -94,7 +99,7 @@ async function move(parts: MoveParts, pack: KnownPack, descriptor: PackDescripto
   await marks.settle(pack);
   const damaged = await copyToOwnFile(parts, pack, descriptor);
   await batcher.exclusively(async () => {
-    if (!presence.source) return; // it has changed meanwhile, and all chunks are absent
+    if (!presence.source) return; // the source changed meanwhile, so all chunks are absent
     forgetSource(presence, descriptor);
     if (dropPresent(presence, descriptor, damaged) > 0) parts.onAbsent.emit(pack.id);
     marks.noteWritten(pack);
@@ -103,7 +108,7 @@ async function move(parts: MoveParts, pack: KnownPack, descriptor: PackDescripto
   await batcher.sync();
 }
 
-/** Syncs the file. Returns the chunks that could not be copied. */
+/** Copies the chunks to the pack file and syncs it. Returns the chunks that could not be copied. */
 async function copyToOwnFile(parts: MoveParts, pack: KnownPack, descriptor: PackDescriptor): Promise<ChunkSet> {
   const damaged = createChunkSet(descriptor.chunkCount);
   const buffer = allocateBlock(limits.maxPieceBytes);
@@ -122,7 +127,7 @@ async function copyToOwnFile(parts: MoveParts, pack: KnownPack, descriptor: Pack
   return damaged;
 }
 
-/** No place is larger than a piece. */
+/** Yields the ranges of present chunks in the source file, each at most one piece in size. */
 function* presentInSource({ presence }: KnownPack, descriptor: PackDescriptor): Generator<Place> {
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
     const mask = pieceMask(presence.present, piece, descriptor.chunksPerPiece);

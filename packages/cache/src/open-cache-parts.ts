@@ -115,7 +115,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const sweeper = createImageSweeper({ ...opened, clock });
 
   const { cut, unknown } = await recoverPacks(opened);
-  await sweeper.sweep({ mayEvict: false }); // the daemon has not taken its references yet
+  await sweeper.sweep({ mayEvict: false }); // the daemon has not acquired its references yet
   if (cut.length > 0) {
     const report = await verifyPacks({ reader, marks, lifecycle }, cut, { totalBytes: 0, check: () => {} });
     logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });
@@ -124,7 +124,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   return { ...opened, compared, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };
 }
 
-/** Adds chunks to the index that the last process did not add. */
+/** Indexes the chunks of packs that the previous process did not finish indexing. */
 async function indexTheRest(
   { known, lifecycle, index }: Pick<PackCacheParts, 'known' | 'lifecycle' | 'index'>,
   database: Database,

@@ -13,11 +13,12 @@ import type { PackCacheParts } from './cache-parts.ts';
 
 export type OpenParts = Pick<PackCacheParts, 'directory' | 'files' | 'compared' | 'sources' | 'marks'>;
 
-/** Number of chunks that the threads divide among them. */
+/** Number of chunks per hashing batch. Each batch is divided among the hashing threads. */
 const HASHED_TOGETHER = 256;
 
 /**
- * See `ChunkFiles.open`. The caller is registered as a user of the pack. Drops the chunks of a file that is gone.
+ * Implements `ChunkFiles.open`. The caller must be registered as a user of the pack. If a file is missing, its chunks
+ * are dropped.
  * @throws CacheError CACHE_CHUNK_ABSENT, CACHE_IO
  */
 export async function openChunks(
@@ -69,7 +70,7 @@ export async function openChunks(
   }
 }
 
-/** The places of a pack in one open file. */
+/** The chunk ranges of a pack that are stored in one open file. */
 interface FilePart {
   readonly pack: KnownPack;
   readonly descriptor: PackDescriptor;
@@ -108,13 +109,13 @@ async function findDamagedIn(
   return damaged;
 }
 
-/** Opens the source, or else the pack's own file. Undefined if it is missing or has changed. */
+/** Opens `source` if given, and otherwise the pack file. Returns undefined if the file is missing or has changed. */
 async function openFile(
   { directory, files, sources }: OpenParts,
   pack: KnownPack,
   source: PackSource | undefined,
 ): Promise<FileHandle | undefined> {
-  // The path may name another file than the one that the cache has open.
+  // Reopen through /proc, because the path may now refer to a different file than the one that the cache has open.
   const reopen = ({ fd }: FileHandle): Promise<FileHandle> => open(`/proc/self/fd/${fd}`, 'r');
   try {
     if (source && !isFilling(source)) return await sources.use(source, reopen);
@@ -125,7 +126,7 @@ async function openFile(
   }
 }
 
-/** Drops the chunks that lie in the source, or else those in the pack's own file. */
+/** Drops the chunks stored in the source file if `source` is given, and otherwise those in the pack file. */
 async function dropFile({ marks }: OpenParts, pack: KnownPack, descriptor: PackDescriptor, source?: PackSource) {
   const chunks = createChunkSet(descriptor.chunkCount);
   for (let chunk = 0; chunk < descriptor.chunkCount; chunk += 1)

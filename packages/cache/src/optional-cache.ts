@@ -7,22 +7,25 @@ import { CacheError } from './errors.ts';
 import type { CacheOptions } from './cache-settings.ts';
 
 /**
- * The cache of a daemon that can do without it. Until the directory can be opened, the cache is empty and rejects
- * changes with CACHE_IO. Then its listeners learn of all packs and images, as if they had just arrived.
+ * A cache wrapper that lets the daemon keep running when the cache disk is unusable. Until the directory can be opened,
+ * the cache appears empty and rejects changes with CACHE_IO. Once it opens, listeners are notified of all packs and
+ * images as if they had just been added.
  */
 export interface OptionalCache extends DiskCache {
-  /** The result is aborted while the cache is not open or its disk hangs. Call it again for each use. */
+  /**
+   * Returns a signal that is aborted while the cache is not open or its disk is hung. Get a fresh signal for each use.
+   */
   readonly loss: () => AbortSignal;
-  /** Whether the cache is lost or has failed within the last seconds. It may still be able to read. */
+  /** Whether the cache is unavailable or has failed within the last few seconds. Reads may still work. */
   isFailing(): boolean;
 }
 
 interface OptionalCacheDeps extends DiskCacheDeps {
-  /** Called again and again with the current fault. Undefined: the cache works. */
+  /** Called repeatedly with the current fault, or with undefined if the cache is healthy. */
   readonly onFault: (fault: string | undefined) => void;
 }
 
-/** The cache and its users, who may have come before it. */
+/** The underlying cache, plus the listeners and references that may have been registered before it was opened. */
 interface Slot {
   cache: DiskCache | undefined;
   readonly onPresent: Set<Parameters<PackCache['onPresent']>[0]>;
@@ -31,7 +34,7 @@ interface Slot {
   readonly references: Set<EarlyReference>;
 }
 
-/** A reference from the time before the cache was open. */
+/** A pack reference that was acquired before the cache was opened. */
 interface EarlyReference {
   readonly packs: readonly PackId[];
   readonly options: Parameters<PackCache['reference']>[1];
@@ -39,7 +42,7 @@ interface EarlyReference {
 }
 
 /**
- * Resolves when the cache is open, has failed to open, or has not opened within `hangMs`.
+ * Resolves when the cache has opened, has failed to open, or is still not open after `hangMs`.
  * @throws CacheError CACHE_LOCKED
  */
 export async function openOptionalCache(
@@ -191,7 +194,8 @@ function optionalImages(slot: Slot, opened: () => DiskCache, { observe, limit }:
     findRecords: async (...args) => (slot.cache ? limit(images().findRecords(...args)) : []),
     findManifest: async (...args) => slot.cache && limit(images().findManifest(...args)),
     countRecords: async (...args) => (slot.cache ? limit(images().countRecords(...args)) : 0),
-    // These may sync, which takes long on a busy disk. An upload would be discarded if they gave up.
+    // No hang timeout for these calls, because they may sync, which is slow on a busy disk. A timeout would cause an
+    // upload to be discarded.
     putManifest: async (...args) => observe(images().putManifest(...args)),
     putRecord: async (...args) => observe(images().putRecord(...args)),
     countUses: async (ids, options) => (slot.cache ? observe(images().countUses(ids, options)) : ids.map(() => 0)),

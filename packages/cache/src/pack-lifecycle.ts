@@ -19,24 +19,27 @@ import type { PinsAndReferences } from './pins-and-references.ts';
 import { confirmMark, createPresentChunks, durableMark } from './present-chunks.ts';
 import { packFile } from './cache-directory.ts';
 
-/** Adds, finds and removes packs. Changes of the same pack run one after the other. */
+/** Adds, looks up and removes packs. Changes to the same pack are serialized. */
 export interface PackLifecycle {
-  /** Adds a pack, or returns it if it is known or hidden. Registers the caller as a user until it leaves. */
+  /**
+   * Adds a pack, or returns it if it already exists or is hidden. Registers the caller as a user until it calls
+   * `leave`.
+   */
   enter(descriptor: PackDescriptor): Promise<KnownPack>;
   leave(pack: KnownPack): void;
-  /** Registers the caller as a user of a known pack during `work`, so that the pack is not removed. */
+  /** Registers the caller as a user of an existing pack while `work` runs, which prevents the pack's removal. */
   using<T>(pack: KnownPack, work: () => Promise<T>): Promise<T>;
-  /** Returns undefined and removes the pack if its descriptor is missing or damaged. */
+  /** Loads a pack's descriptor. If the descriptor is missing or corrupt, removes the pack and returns undefined. */
   descriptorOf(pack: KnownPack): PackDescriptor | undefined | Promise<PackDescriptor | undefined>;
-  /** Whether files with this name belong to a pack, or may soon belong to one. */
+  /** Whether files with this pack ID belong to a pack that exists or may be about to be added. */
   isInUse(id: PackId): boolean;
-  /** Runs `work` while no call can add the pack. Does not run it if the pack exists. */
+  /** Runs `work` while the pack is blocked from being added. Skips `work` if the pack exists. */
   whileUnknown(id: PackId, work: () => Promise<void>): Promise<void>;
-  /** Removes a pack unless it is used or protected. Returns whether it was removed. */
+  /** Removes a pack unless it is in use or protected. Returns whether it was removed. */
   remove(pack: KnownPack): Promise<boolean>;
-  /** Removes a pack unless it is pinned. Hides it while it is used or referenced. */
+  /** Removes a pack unless it is pinned. A pack that is in use or referenced is hidden until it is released. */
   discard(pack: KnownPack): Promise<DiscardFate>;
-  /** Removes a hidden pack that is not used any more. */
+  /** Removes a hidden pack if it is no longer in use. */
   removeHidden(id: PackId): Promise<void>;
 }
 
@@ -64,8 +67,8 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       await database.write([record, unindexed], { isDurable: removal.undeleted.has(pack.id) });
       removal.undeleted.delete(pack.id);
     } catch (error) {
-      known.remove(pack); // from now on, index entries of the pack are ignored
-      await descriptors.remove(pack.id).catch(() => {}); // the first error is more important
+      known.remove(pack); // lookups now ignore the pack's index entries
+      await descriptors.remove(pack.id).catch(() => {}); // report the original error instead
       throw ioError(error, `adding pack ${pack.id}`, { pack: pack.id });
     }
     known.publish(pack);
@@ -73,7 +76,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
     await deps.index.add(pack, descriptor);
     return pack;
   };
-  /** Makes a hidden pack visible again. Its chunks are unchanged, because its users have protected it. */
+  /** Makes a hidden pack visible again. Its chunks are still intact, because it has been in use the entire time. */
   const unhide = (pack: KnownPack, descriptor: PackDescriptor): Promise<void> =>
     deps.exclusively(async () => {
       const { presence } = pack;
@@ -111,8 +114,8 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
 
   return {
     async enter(descriptor) {
-      // Space for the descriptor, its index entries, and the same again for LevelDB's compaction. Reserved before the
-      // lock, because an eviction may need the lock.
+      // Reserve space for the descriptor, for its index entries, and as much again for LevelDB compaction. Do this
+      // before taking the pack's lock, because an eviction may need that lock.
       if (!known.findAny(descriptor.id))
         await deps.freeSpace.reserveForRecord(3 * encodePackDescriptor(descriptor).length);
       return await locks.run(descriptor.id, async () => {
@@ -147,23 +150,23 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
   };
 }
 
-/** Result of discarding a pack. `gone`: it did not exist any more. */
+/** The result of discarding a pack. `gone` means that the pack no longer existed. */
 export type DiscardFate = 'gone' | 'pinned' | 'referenced' | 'removed';
 
-/** Removes packs with their records and files. The caller prevents other changes of the pack. */
+/** Removes packs along with their records and files. The caller must prevent concurrent changes to the pack. */
 export interface PackRemoval {
   /**
-   * Removed packs whose records could not be deleted. If such a pack is added again, its old record must be deleted
+   * Removed packs whose records could not be deleted. If such a pack is added again, its stale record must be deleted
    * before the first write.
    */
   readonly undeleted: Set<PackId>;
   /** Whether the pack is in use or referenced. */
   isUsed(pack: KnownPack): boolean;
-  /** Removes a pack. Returns false if it is used or protected, unless `isForced`. */
+  /** Removes a pack. Unless `isForced` is set, returns false and retains a pack that is in use or protected. */
   remove(pack: KnownPack, options: { readonly isForced: boolean }): Promise<boolean>;
-  /** Removes a pack unless it is pinned. Hides it while it is used or referenced. */
+  /** Removes a pack unless it is pinned. A pack that is in use or referenced is hidden until it is released. */
   discard(pack: KnownPack): Promise<DiscardFate>;
-  /** Removes a pack if it is hidden and not used any more. */
+  /** Removes a pack if it is hidden and no longer in use. */
   removeHidden(pack: KnownPack): Promise<void>;
 }
 
@@ -175,7 +178,7 @@ export interface PackRemovalDeps {
   readonly known: PackTable;
   readonly index: ChunkIndex;
   readonly protections: Pick<PinsAndReferences, 'isPinned' | 'isReferenced' | 'isProtected'>;
-  /** Runs `work` while there is no flush. */
+  /** Runs `work` with no flush in progress. */
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   readonly onAbsent: (pack: PackId) => void;
   readonly logger: Logger;
@@ -186,8 +189,8 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
   const undeleted = new Set<PackId>();
 
   /**
-   * If the record cannot be deleted, for example on a full disk, the files are deleted anyway. The next start notices
-   * that they are missing.
+   * Deletes a pack's record. If that fails, for example on a full disk, the pack's files are deleted anyway and the
+   * next startup detects that they are missing.
    */
   const deleteRecord = async (id: PackId, others: readonly DatabaseWrite[] = []): Promise<void> => {
     const deletes = [packKey(id), lastUseKey(id)].map((key) => ({ key, value: undefined }));
@@ -196,12 +199,12 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
       logger.warn('could not delete the record of a deleted pack', { pack: id, error: errorCode(error) });
     });
   };
-  /** Returns false if files or index entries remain, which is harmless. */
+  /** Deletes a pack's files and chunk index entries. Returns false if some remain, which is harmless. */
   const removeFiles = async (pack: KnownPack): Promise<boolean> => {
     try {
       files.forget(packFile(packs, pack.id));
       await rm(packFile(packs, pack.id), { force: true });
-      // Without the descriptor its index entries stay, and lookups ignore them.
+      // If the descriptor cannot be loaded, the pack's chunk index entries are left behind and lookups ignore them.
       const descriptor = await descriptors.load(pack.id).catch(() => undefined);
       await descriptors.remove(pack.id);
       if (descriptor) await deps.index.remove(pack, descriptor);
@@ -211,14 +214,14 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
       return false;
     }
   };
-  /** Deletes the entry that would repeat the removal at the next start. */
+  /** Deletes a discarded pack's files, and then the tombstone that would repeat the removal at the next startup. */
   const removeDiscarded = async (pack: KnownPack): Promise<void> => {
     if (!(await removeFiles(pack))) return;
-    // A repeated removal does no harm.
+    // If the tombstone remains, the removal is repeated, which is harmless.
     await database.write([{ key: discardedKey(pack.id), value: undefined }], { isDurable: false }).catch(() => {});
   };
   const isUsed = (pack: KnownPack): boolean => pack.users > 0 || protections.isReferenced(pack.id);
-  /** Deletes the record durably, then the files. After a crash in between, the files belong to no pack. */
+  /** Durably deletes the record before the files, so that a crash in between leaves only orphaned files. */
   const remove: PackRemoval['remove'] = async (pack, { isForced }) => {
     const wasRemoved = await deps.exclusively(async () => {
       if (pack.isRemoved || (!isForced && (pack.isHidden || pack.users > 0 || protections.isProtected(pack.id))))
@@ -232,8 +235,8 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
     return wasRemoved;
   };
   /**
-   * Replaces the record with an entry that makes the next start remove the files. So a discarded pack does not come
-   * back after a crash.
+   * Replaces the pack's record with a tombstone that tells the next startup to delete its files, so that a discarded
+   * pack cannot reappear after a crash.
    */
   const discard: PackRemoval['discard'] = async (pack) => {
     const fate = await deps.exclusively(async (): Promise<DiscardFate> => {

@@ -16,22 +16,23 @@ import { packDirectory, packFile } from './cache-directory.ts';
 
 /**
  * Makes written chunks durable, always in this order:
- *   1. remember which chunks are present now (`markOf`)
- *   2. fdatasync of the files with the chunks; the first time also fsync of the descriptor and of both directories
- *   3. write all records in one synced batch
- * After a crash before step 3, the chunks since the last time are lost. Only this module adds chunks to a record.
+ *   1. Take a snapshot (a "mark") of which chunks are present (`markOf`).
+ *   2. fdatasync the data files. On a pack's first flush, also fsync its descriptor and both parent directories.
+ *   3. Write all pack records in one synced batch.
+ * A crash before step 3 loses the chunks written since the previous flush. Only this module adds chunks to a pack
+ * record.
  */
 export interface PackMarks {
-  /** Reports that the pack has chunks which are not in its record. */
+  /** Notes that the pack has chunks that its record does not list yet. */
   noteWritten(pack: KnownPack): void;
   /**
-   * Resolves to an error if a file could not be synced: its chunks since the last flush are lost. Rejects if only the
-   * records could not be written: nothing is lost.
+   * Resolves to an error if a file could not be synced, in which case the chunks written to it since the last flush are
+   * lost. Rejects if only the records could not be written, in which case nothing is lost.
    */
   flush(): Promise<Error | undefined>;
-  /** Removes chunks from the presence and from the record. Returns how many were present. */
+  /** Marks chunks absent, both in memory and in the pack record. Returns how many of them were present. */
   drop(pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<number>;
-  /** Writes a record again that still names dropped chunks. */
+  /** Rewrites the pack record if it still lists dropped chunks. */
   settle(pack: KnownPack): Promise<void>;
   record(pack: KnownPack, mark: PresenceMark): { readonly key: Uint8Array; readonly value: Uint8Array };
 }
@@ -43,12 +44,12 @@ export interface PackMarksDeps {
   readonly files: HandlePool;
   readonly compared: ComparedChunks;
   readonly descriptors: DescriptorFiles;
-  /** Runs `work` while there is no flush. */
+  /** Runs `work` with no flush in progress. */
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   readonly onAbsent: (pack: PackId) => void;
 }
 
-/** libuv has four threads. The other two read and write. */
+/** libuv's thread pool has four threads, so this leaves two for reads and writes. */
 const SYNCS_AT_ONCE = 2;
 
 export function createPackMarks(deps: PackMarksDeps): PackMarks {
@@ -56,7 +57,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
   const syncing = createSemaphore(SYNCS_AT_ONCE);
   const unmarked = new Set<KnownPack>();
 
-  /** Paths of the cache's own files are relative, because its directory can be moved. */
+  /** Paths inside the cache directory are stored as relative paths, so that the directory can be moved. */
   const recordedSource = (source: PackSource | undefined): PackSource | undefined =>
     source && dirname(source.path) === images
       ? { ...source, path: join(basename(images), basename(source.path)) }
@@ -68,7 +69,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
   const fileOf = ({ id, presence }: KnownPack): string => presence.source?.path ?? packFile(packs, id);
   const syncFiles = async (path: string, together: readonly KnownPack[]): Promise<void> => {
     const unanchored = together.filter((pack) => !pack.isAnchored);
-    for (const pack of unanchored) pack.isAnchored = true; // a pack that gets its own file meanwhile resets this
+    for (const pack of unanchored) pack.isAnchored = true; // reset if its pack file is created meanwhile
     try {
       for (const { id } of unanchored) await descriptors.sync(id);
       for (const file of new Set([path, ...together.map(({ id }) => packFile(packs, id))])) await files.sync(file);
@@ -91,12 +92,13 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
     async flush() {
       const flushed = [...unmarked].filter((pack) => !pack.isRemoved && !pack.isHidden);
       unmarked.clear();
-      // Another thread goes on writing these packs, so a later sync that fails must count for them too.
+      // Another thread is still writing these packs, so keep them dirty: if a later sync fails, the failure must apply
+      // to them too.
       for (const pack of flushed) if (pack.handles?.values().some(({ pieces }) => pieces)) unmarked.add(pack);
       const taken = new Map(flushed.map((pack) => [pack, markOf(pack.presence)]));
       const marks = new Map<KnownPack, PresenceMark>();
       let lost: Error | undefined;
-      /** Several packs can be in the same image file. */
+      /** Syncs one file for all packs stored in it, because several packs can share an image file. */
       const flushFile = async (path: string, together: readonly KnownPack[]): Promise<void> => {
         try {
           await syncFiles(path, together);

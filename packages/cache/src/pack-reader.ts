@@ -15,12 +15,12 @@ import type { RawReader } from './raw-reader.ts';
 import type { SourceFiles } from './source-files.ts';
 
 /**
- * Reads chunks from pack files. The caller is registered as a user of the pack. A read counts only if no chunk of the
- * pack was dropped meanwhile.
+ * Reads chunks from a pack's files. The caller must be registered as a user of the pack. A read is valid only if none
+ * of the pack's chunks were dropped while it ran.
  */
 export interface PackReader extends RawReader {
   /**
-   * Reads consecutive chunks into `into`, which has exactly their plain size.
+   * Reads consecutive chunks into `into`, whose length must equal their total uncompressed size.
    * @throws CacheError CACHE_CHUNK_ABSENT
    */
   read(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<void>;
@@ -38,10 +38,10 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
   const raw = createRawReader({ packs, files, sources });
   const drop = async (pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<void> => {
     await marks.drop(pack, descriptor, chunks).catch(() => {
-      // The record is written before these chunks are overwritten.
+      // Safe to ignore, because the record is rewritten before these chunks can be overwritten.
     });
   };
-  /** Drops chunks after the end of a file that is shorter than its record says. */
+  /** Drops the chunks beyond the end of a file that is shorter than the pack record says. */
   const dropCut = async (pack: KnownPack, descriptor: PackDescriptor, endOfFile: number): Promise<void> => {
     if (pack.isRemoved) return;
     const { source } = pack.presence;
@@ -60,7 +60,10 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
       });
     await drop(pack, descriptor, chunksBehind(pack, descriptor, endOfFile));
   };
-  /** Drops missing chunks and returns undefined, unless chunks were dropped since `lossCount`. */
+  /**
+   * Returns undefined after a short read. The missing chunks are then dropped, unless another drop has happened since
+   * `lossCount` was sampled.
+   */
   const readOnce = async (
     { pack, descriptor, lossCount }: Reading,
     run: ChunkRun,
@@ -81,7 +84,10 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
   };
 }
 
-/** Like `PackReader.read`. Returns the chunks that do not match their digests, or all chunks if one is absent. */
+/**
+ * Like `PackReader.read`, but also verifies the data. Returns the chunks that do not match their digests, or the entire
+ * run if any chunk is absent.
+ */
 export async function readChecked(
   reader: PackReader,
   pack: KnownPack,
@@ -98,21 +104,21 @@ export async function readChecked(
   return findDamaged(descriptor, run, into);
 }
 
-/** Returns the chunks of a run whose plain bytes do not match their digests. */
+/** Returns the chunks of a run whose uncompressed data does not match their digests. */
 export function findDamaged(descriptor: PackDescriptor, run: ChunkRun, bytes: Uint8Array): number[] {
   const startOf = (chunk: number): number => bytesBetween(descriptor, run.first, chunk);
   const digestAt = (chunk: number): Uint8Array => digestOf(bytes.subarray(startOf(chunk), startOf(chunk + 1)));
   return chunksOfRun(run).filter((chunk) => !digestEquals(digestAt(chunk), chunkDigest(descriptor, chunk)));
 }
 
-/** A read, and the number of losses of the pack at its start. */
+/** A read in progress, with the pack's `lossCount` at the time it started. */
 interface Reading {
   readonly pack: KnownPack;
   readonly descriptor: PackDescriptor;
   readonly lossCount: number;
 }
 
-/** Reads again if chunks were dropped meanwhile, because their place may have been a hole during the read. */
+/** Retries the read if chunks were dropped concurrently, because it may have read a hole instead of their data. */
 async function whilePresent<T>(
   pack: KnownPack,
   run: ChunkRun,
@@ -137,7 +143,7 @@ export function absentError(pack: PackId, chunk: number): CacheError {
   });
 }
 
-/** Chunks that do not fit into a file of this size. */
+/** Returns the present chunks that extend beyond `endOfFile`. */
 function chunksBehind({ presence }: KnownPack, descriptor: PackDescriptor, endOfFile: number): ChunkSet {
   const cut = createChunkSet(descriptor.chunkCount);
   for (const chunk of chunksOf(presence.present))

@@ -11,35 +11,36 @@ import {
 import type { DedupScope } from '@quarry/content';
 import type { PackSource } from './pack-source.ts';
 
-/** The durable state of a pack. Chunks are added after their data is on disk. */
+/** The persistent state of a pack. A chunk is added to the record only after its data is on disk. */
 export interface PackRecord {
-  /** Names the pack in the chunk index, with 4 bytes instead of 32. Unique while the cache is open. */
+  /** Identifies the pack in the chunk index with 4 bytes instead of 32. Unique while the cache is open. */
   readonly number: number;
   readonly dedupScope: DedupScope;
-  /** From the descriptor. Undefined if and only if the domain is public. */
+  /** The secret from the pack's descriptor. Undefined if and only if the dedup scope is public. */
   readonly secret: Uint8Array | undefined;
   readonly chunkCount: number;
-  /** Size of the chunks in `bits`. */
+  /** Total size of the chunks listed in `bits`. */
   readonly presentBytes: number;
-  /** End of the last chunk in the pack's own file. If that is shorter, it was truncated. */
+  /** End offset of the last chunk in the pack file. A file shorter than this has been truncated. */
   readonly dataEnd: number;
   /** One bit per chunk, in the layout of ChunkSet. */
   readonly bits: Uint8Array;
-  /** Set if chunks have their places in an image file. */
+  /** Set if some of the chunks are stored in an image file. */
   readonly source?: PackSource | undefined;
 }
 
-/** The first byte of a record: the kind of the pack's source. */
+/** Values of a record's first byte, which gives the type of the pack's source file. */
 const NO_SOURCE = 0;
 const IMAGE_FILE = 2;
 const MAX_PATH_BYTES = 4096;
-/** Position of chunks that the source does not contain. */
+/** Encoded position of chunks that are not stored in the source file. */
 const NO_PLACE = Number.MAX_SAFE_INTEGER;
 const CHECK_BYTES = 8;
 
 /**
- * FORMAT.md, "The pack record", lists the fields.
- * @throws TypeError if a private pack has no secret, or a public pack has one. The decoder would read other fields
+ * Encodes a record as specified in FORMAT.md, "The pack record".
+ * @throws TypeError if a private pack has no secret or a public pack has one, because the decoder would misread the
+ *   remaining fields
  */
 export function encodePackRecord(record: PackRecord): Uint8Array {
   const { secret, source } = record;
@@ -60,8 +61,8 @@ export function encodePackRecord(record: PackRecord): Uint8Array {
 }
 
 /**
- * The digest at the end is necessary because LevelDB does not check what it reads, and a wrong bit could make an absent
- * chunk present.
+ * Decodes a record and verifies its trailing digest. The digest is needed because LevelDB does not verify what it
+ * reads, and a single flipped bit could mark an absent chunk as present.
  * @throws ContentError CONTENT_MALFORMED
  */
 export function decodePackRecord(bytes: Uint8Array): PackRecord {

@@ -1,5 +1,6 @@
-// Where the chunks of a pack lie. A pack can have one image file as its *source*. A chunk that has a place in the
-// source lies there, and any other chunk lies in the pack's own file.
+// Maps the chunks of a pack to their locations on disk. A pack can have one image file as its *source file*. A chunk
+// that has been assigned an offset in the source file is stored there, and all other chunks are stored in the pack
+// file.
 import { chunkLength, chunkOffset, NOWHERE, pieceChunks } from '@quarry/content';
 import type { ChunkRun, PackDescriptor } from '@quarry/content';
 
@@ -7,34 +8,37 @@ export type { ChunkRun };
 
 export interface SourceFile {
   readonly path: string;
-  /** FILLING, or from `finishedState`. */
+  /** Either FILLING or a value from `finishedState`. */
   readonly state: string;
 }
 
 export interface PackSource extends SourceFile {
-  /** In the order of the chunks. The first run starts with chunk 0. */
+  /** Sorted by chunk number. The first run starts at chunk 0. */
   readonly runs: readonly SourceRun[];
-  /** Size of the chunks with a place in the file. */
+  /** Total size of the chunks that have an offset in this file. */
   readonly placedBytes: number;
 }
 
 /**
- * From this chunk to that of the next run, chunks follow each other, starting at `position`. If that is NOWHERE, they
- * lie in the pack's own file.
+ * The chunks from `chunk` up to the start of the next run are stored contiguously in the source file, starting at
+ * offset `position`. If `position` is NOWHERE, they are stored in the pack file instead.
  */
 interface SourceRun {
   readonly chunk: number;
   readonly position: number;
 }
 
-/** Chunks that follow each other in one file, from the byte `position` on. */
+/** Consecutive chunks that are stored contiguously in one file, starting at byte offset `position`. */
 export interface Place extends ChunkRun {
-  /** Undefined for the pack's own file. */
+  /** Undefined if the chunks are in the pack file. */
   readonly source: PackSource | undefined;
   readonly position: number;
 }
 
-/** `state` of an image file that the cache still writes. In any other source, all chunks with a place are present. */
+/**
+ * The `state` of an image file that the cache is still writing. In any other state, every chunk that has an offset in
+ * the file is present.
+ */
 export const FILLING = '';
 
 export function isFilling(source: PackSource | undefined): boolean {
@@ -43,7 +47,7 @@ export function isFilling(source: PackSource | undefined): boolean {
 
 const FINISHED = 'read-only:';
 
-/** `state` of an image file that was finished with this `fileState` and this number of packs. */
+/** Builds the `state` of a finished image file from its `fileState` and its number of packs. */
 export function finishedState(state: string, packCount: number): string {
   return `${FINISHED}${packCount}:${state}`;
 }
@@ -53,14 +57,17 @@ export function isFinished(source: SourceFile | undefined): boolean {
 }
 
 /**
- * Whether a finished source with the `fileState` `now` can still be read. Its time does not count, because Nova sets
- * that at each use.
+ * Whether a finished source file, whose current `fileState` is `now`, is still valid for reading. The mtime is ignored
+ * because Nova updates it on every use.
  */
 export function isUnchanged({ state }: SourceFile, now: string): boolean {
   return state.includes(`:${now.slice(0, now.lastIndexOf('-'))}-`);
 }
 
-/** Describes a pack in an image file that the cache fills. `positions`: the place of each chunk, or NOWHERE. */
+/**
+ * Creates the source for a pack in an image file that is being filled. `positions` holds each chunk's offset in the
+ * file, or NOWHERE.
+ */
 export function imageSource(path: string, descriptor: PackDescriptor, positions: readonly number[]): PackSource {
   if (positions.length !== descriptor.chunkCount)
     throw new TypeError(`${positions.length} places for ${descriptor.chunkCount} chunks`);
@@ -79,7 +86,7 @@ export function isInSource(source: PackSource | undefined, chunk: number): boole
   return source !== undefined && source.runs[runIndexOf(source, chunk)]?.position !== NOWHERE;
 }
 
-/** Returns the places of all chunks of a run, in their order. */
+/** Splits a run of chunks into contiguous file ranges, in chunk order. */
 export function placesOf(source: PackSource | undefined, descriptor: PackDescriptor, run: ChunkRun): Place[] {
   const inOwnFile = ({ first, count }: ChunkRun): Place => ({
     first,
@@ -113,7 +120,7 @@ function runIndexOf({ runs }: PackSource, chunk: number): number {
   return low;
 }
 
-/** Plain size of the chunks from `first` to before `end`. */
+/** Returns the uncompressed size of the chunks from `first` up to, but not including, `end`. */
 export function bytesBetween(descriptor: PackDescriptor, first: number, end: number): number {
   return chunkOffset(descriptor, end) - chunkOffset(descriptor, first);
 }
@@ -126,7 +133,7 @@ export function chunksOfRun({ first, count }: ChunkRun): number[] {
   return Array.from({ length: count }, (_, i) => first + i);
 }
 
-/** Splits a run where a piece ends, so that no part has more than `limits.maxPieceBytes`. */
+/** Splits a run at piece boundaries, so that no part is larger than `limits.maxPieceBytes`. */
 export function splitAtPieces(descriptor: PackDescriptor, run: ChunkRun): ChunkRun[] {
   const parts: ChunkRun[] = [];
   const end = run.first + run.count;

@@ -12,22 +12,25 @@ import { removeStagedFile } from './staged-file.ts';
 import type { StagedFile } from './staged-file.ts';
 import { PRIVATE_FILE } from './cache-directory.ts';
 
-/** Creates the files of stages, and knows which are in use. */
+/** Creates staging files and tracks which of them are in use. */
 interface StagedFiles {
   open(): Promise<StagedFile>;
-  /** The file was deleted, or belongs to a pack now. */
+  /** Stops tracking a staging file that has been deleted or has become a pack file. */
   forget(file: StagedFile): void;
 }
 
 interface DiskPackStage extends PackStage {
-  /** Deletes the file because the cache closes. */
+  /** Deletes the staging file when the cache closes. */
   abandon(): Promise<void>;
 }
 
-/** Writes bytes into the file. */
+/** Writes data to the staging file at `position`. */
 type Put = (handle: FileHandle, position: number) => Promise<void>;
 
-/** Calls `onEnd` when the stage has no files any more. */
+/**
+ * Opens a stage, which collects the chunks of a new pack in a staging file. Calls `onEnd` when the stage no longer owns
+ * that file.
+ */
 async function openStage(
   parts: PackCacheParts,
   calls: Calls,
@@ -41,7 +44,7 @@ async function openStage(
   let end: 'finished' | 'discarded' | undefined;
   let removing: Promise<void> | undefined;
 
-  /** After a failed call all later ones fail, because the file is incomplete. */
+  /** Once a call has failed, all later calls fail too, because the staging file is incomplete. */
   const attempt = async (signal: AbortSignal | undefined, work: () => Promise<void>): Promise<void> => {
     if (failure !== undefined) throw failure;
     if (end) throw new TypeError(`this stage was ${end}. Open another`);
@@ -57,7 +60,7 @@ async function openStage(
       await parts.freeSpace.reserve(bytes);
       await put(file.handle, position);
     } catch (error) {
-      // Set immediately, because `finish` may wait for this write.
+      // Record the failure immediately, because `finish` may be waiting for this write.
       failure ??= ioError(error, 'staging a pack', { position, bytes });
       throw failure;
     }
@@ -126,11 +129,11 @@ function mismatchError(descriptor: PackDescriptor, stagedBytes: number): CacheEr
   );
 }
 
-/** The open stages of a cache and their files. */
+/** Tracks a cache's open stages and their staging files. */
 export interface PackStages {
   open(): Promise<PackStage>;
   hasFile(path: string): boolean;
-  /** Deletes all stages because the cache closes. */
+  /** Deletes all staging files when the cache closes. */
   abandon(): Promise<void>;
 }
 

@@ -7,53 +7,56 @@ import type { PackContent, PresentChunks } from './present-chunks.ts';
 
 export interface PackTable {
   find(id: PackId): KnownPack | undefined;
-  /** Also returns hidden packs. */
+  /** Like `find`, but includes hidden packs. */
   findAny(id: PackId): KnownPack | undefined;
   findByNumber(number: number): KnownPack | undefined;
-  /** Number of packs of a domain that the index may name. Never too small. */
+  /** Number of packs in a dedup scope that the chunk index may refer to. Never an undercount. */
   countIn(dedupScope: DedupScope): number;
   /** @throws CacheError CACHE_PACK_UNKNOWN */
   get(id: PackId): KnownPack;
   /**
-   * Also returns hidden packs.
+   * Like `get`, but includes hidden packs.
    * @throws CacheError CACHE_PACK_UNKNOWN
    */
   getAny(id: PackId): KnownPack;
   all(): Iterable<KnownPack>;
-  /** Packs with chunks in files of the cache. The size of the cache bounds their number. */
+  /** Packs that have chunks on disk. Their number is bounded by the size of the cache. */
   cached(): IteratorObject<KnownPack>;
-  /** Packs with chunks in this file, including hidden ones. */
+  /** Packs whose source file is `path`, including hidden packs. */
   inFile(path: string): KnownPack[];
-  /** The sources of all packs, including hidden ones. */
+  /** The source file paths of all packs, including hidden packs. */
   sourcePaths(): Set<string>;
   /**
-   * Assigns a number to a pack, or its earlier one. The index can name it from now on, but `find` ignores it until
-   * `publish`.
+   * Assigns a pack number, or restores the one in `record`. The chunk index can refer to the pack from now on, but
+   * `find` does not return it until `publish` is called.
    */
   reserve(
     id: PackId,
     record: Pick<KnownPack, 'dedupScope' | 'secret'> & { readonly number?: number },
     presence: PresentChunks,
   ): KnownPack;
-  /** Also makes a hidden pack visible. */
+  /** Makes a reserved or hidden pack visible to `find`. */
   publish(pack: KnownPack): void;
   hide(pack: KnownPack): void;
   /** Removes a reserved or published pack. */
   remove(pack: KnownPack): void;
   touch(pack: KnownPack): void;
-  /** Sets the last use of a pack after a restart. */
+  /** Restores a pack's last-use time after a restart. */
   restoreUse(pack: KnownPack, usedAt: number): void;
-  /** Returns packs that were used since the last call. */
+  /** Returns the packs that have been used since the previous call. */
   takeTouched(): KnownPack[];
   readonly size: number;
-  /** Image files that have another name. Evicting their chunks would free nothing. */
+  /** Image files that have another hard link. Evicting their chunks would not free any space. */
   readonly linked: Set<string>;
-  /** Whether the source of the pack is a `linked` file. */
+  /** Whether the pack's source file is in `linked`. */
   isLinked(pack: KnownPack): boolean;
   presentBytes(): number;
-  /** Disk space of the present chunks of a pack, without those in a `linked` file or in one that a caller fills. */
+  /**
+   * Disk space used by a pack's present chunks, excluding chunks in a `linked` file or in an image file that a caller
+   * is still filling.
+   */
   cachedBytesOf(pack: KnownPack): number;
-  /** The sum of `cachedBytesOf`. */
+  /** The sum of `cachedBytesOf` over all packs. */
   cachedBytes(): number;
 }
 
@@ -67,9 +70,9 @@ export function createPackTable(deps: {
   const byId = new Map<PackId, KnownPack>();
   const hidden = new Map<PackId, KnownPack>();
   const byNumber = new Map<number, KnownPack>();
-  /** The packs of a domain share the string `domain`, to save memory. */
+  /** Packs in the same dedup scope share one `dedupScope` string to save memory. */
   const scopes = new Map<DedupScope, { readonly dedupScope: DedupScope; packs: number }>();
-  /** Includes hidden packs. */
+  /** The totals include hidden packs. */
   const totals = new PackTotals<KnownPack>();
   const touched = new Set<KnownPack>();
   const linked = new Set<string>();
@@ -78,7 +81,8 @@ export function createPackTable(deps: {
   const findAny = (id: PackId): KnownPack | undefined => byId.get(id) ?? hidden.get(id);
   const isLinked = ({ presence: { source } }: KnownPack): boolean => source !== undefined && linked.has(source.path);
   const inFile = (path: string): KnownPack[] => [...(totals.bySource.get(path) ?? [])];
-  // A file that is being filled is about to be linked. If it counted, one large file would evict the whole cache.
+  // An image file that is being filled will be linked soon, so it does not count toward the size limit. Otherwise a
+  // single large image could evict the entire cache.
   const isArriving = ({ id, presence }: KnownPack): boolean => isFilling(presence.source) && deps.isProtected(id);
   const unlinkedBytesOf = (pack: KnownPack): number => {
     const placedBytes = isLinked(pack) || isArriving(pack) ? (pack.presence.source?.placedBytes ?? 0) : 0;
@@ -130,7 +134,7 @@ export function createPackTable(deps: {
       touched.delete(pack);
     },
     touch(pack) {
-      // The clock may be set back, or return the same millisecond twice.
+      // Keep use times strictly increasing, even if the clock is set back or returns the same millisecond twice.
       lastUse = Math.max(deps.wallMs(), lastUse + 1);
       pack.usedAt = lastUse;
       if (pack.isRemoved || pack.isHidden) return;

@@ -1,16 +1,17 @@
 import type { PackContent } from './present-chunks.ts';
 
 /**
- * Sums and indexes that follow each change of a pack. A seeder knows hundreds of thousands of packs, most of them
- * without chunks, so a question about one image or about the used space must not visit them all.
+ * Totals and secondary indexes that are updated incrementally on every change to a pack. A seeder tracks hundreds of
+ * thousands of packs, most of them without chunks, so a query about one image or about space usage must not scan them
+ * all.
  */
 export class PackTotals<Pack> {
   presentBytes = 0;
-  /** The packs that have chunks in files of the cache. */
+  /** Packs that have chunks on disk. */
   readonly cached: Set<Pack> = new Set();
-  /** The packs with places in an image file of the cache. */
+  /** Packs that store chunks in an image file. */
   readonly inImageFiles: Set<Pack> = new Set();
-  /** The packs by the path of their source. */
+  /** Packs grouped by the path of their source file. */
   readonly bySource: Map<string, Set<Pack>> = new Map();
 
   change(pack: Pack, before: PackContent, after: PackContent): void {

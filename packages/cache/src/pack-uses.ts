@@ -1,8 +1,9 @@
 /**
- * The number of image records whose manifest uses each pack. With these counts, deleting one image reads no other one.
+ * Maintains a use count per pack: the number of image records whose manifest uses the pack. The counts make it possible
+ * to delete an image without reading any other image.
  *
- * Damage of the index can take a record, a manifest or a count. So the index also has a checksum of the records that
- * were counted. If that does not fit the records, all manifests are counted again.
+ * Index corruption can destroy a record, a manifest or a count, so the index also stores a checksum of the records that
+ * were counted. If the checksum does not match the records, the counts are rebuilt from all manifests.
  */
 import type { ImageRecord, Manifest, ManifestId, PackId } from '@quarry/content';
 import { namedByPrefix, usesChecksumKey, usesKey, usesPrefix } from './database-keys.ts';
@@ -10,20 +11,23 @@ import type { Database, DatabaseWrite } from './database.ts';
 
 export interface UseChange {
   readonly manifest: Pick<Manifest, 'id' | 'packs'>;
-  /** Number of records that begin to name the manifest. Negative for records that are removed. */
+  /** Change in the number of image records that refer to the manifest. Negative when records are removed. */
   readonly records: number;
 }
 
 const NUMBER_BYTES = 8;
-/** Hex digits of a manifest id that go into the checksum. The sum is exact for 2^25 records. */
+/**
+ * Number of leading hex digits of each manifest ID that are added to the checksum. The sum is exact for up to 2^25
+ * records.
+ */
 const CHECKSUM_DIGITS = 7;
 
-/** Returns one count for each pack, in the same order. */
+/** Returns the use count of each pack, in the same order as `packs`. */
 export async function readUses(database: Database, packs: readonly PackId[]): Promise<number[]> {
   return (await database.findMany(packs.map(usesKey))).map(decodeNumber);
 }
 
-/** Returns the packs of a manifest that a record of another manifest uses too. */
+/** Returns those packs of a manifest that are also used by an image record with a different manifest. */
 export async function findSharedPacks(
   database: Database,
   manifest: ManifestId,
@@ -34,7 +38,10 @@ export async function findSharedPacks(
   return new Set(packs.filter((_, i) => (uses[i] ?? 0) > ownUses));
 }
 
-/** Returns the writes that apply the changes. The caller makes no other change until it has written them. */
+/**
+ * Returns the database writes that apply these changes to the use counts. The caller must not make other changes until
+ * it has written them.
+ */
 export async function changeUses(database: Database, changes: readonly UseChange[]): Promise<DatabaseWrite[]> {
   const added = new Map<PackId, number>();
   let checksum = decodeNumber(await database.find(usesChecksumKey));
@@ -47,7 +54,10 @@ export async function changeUses(database: Database, changes: readonly UseChange
   return [...counts, writeOf(usesChecksumKey, checksum)];
 }
 
-/** Counts again unless the checksum fits `records`, which are all records. Has one manifest in memory at a time. */
+/**
+ * Rebuilds the use counts unless the stored checksum matches `records`, which must be all image records. Holds only one
+ * manifest in memory at a time.
+ */
 export async function repairUses(
   database: Database,
   records: readonly ImageRecord[],
@@ -68,7 +78,7 @@ function checksumOf(id: ManifestId): number {
   return Number.parseInt(id.slice(0, CHECKSUM_DIGITS), 16);
 }
 
-/** Zero has no entry. */
+/** A count of zero is stored by deleting the entry. */
 function writeOf(key: Uint8Array, number: number): DatabaseWrite {
   if (number <= 0) return { key, value: undefined };
   const value = Buffer.alloc(NUMBER_BYTES);

@@ -18,23 +18,25 @@ import { withWritableFiles } from './writable-files.ts';
 import type { WritableFiles } from './writable-files.ts';
 
 /**
- * Writes chunks to pack files. The caller is registered as a user of the pack. Only one call at a time writes the place
- * of a piece.
+ * Writes chunks to a pack's files. The caller must be registered as a user of the pack. Writes to the same piece are
+ * serialized.
  */
 export interface PieceWriter {
-  /** Writes the missing chunks of a piece, with one system call per run. Returns the chunks that are new. */
+  /**
+   * Writes the missing chunks of a piece, with one system call per run. Returns a bitmask of the newly added chunks.
+   */
   write(pack: KnownPack, piece: VerifiedPiece): Promise<number>;
   /**
-   * Searches the pack file for chunks of a piece by their digests, and marks them as present. Returns 0 if one was
-   * present before.
+   * Hashes a piece's data in the pack file, and marks the chunks that match their digests as present. Returns their
+   * bitmask, or 0 if any chunk of the piece was already present.
    */
   recover(pack: KnownPack, descriptor: PackDescriptor, piece: number): Promise<number>;
-  /** Resolves when the calls that write these pieces now have ended. */
+  /** Resolves when the writes currently in progress on these pieces have finished. */
   idle(pack: KnownPack, firstPiece: number, pieceCount: number): Promise<void>;
   /**
-   * Returns undefined if the file can be written. Otherwise returns a promise: the caller waits for it and asks again.
-   * Writing must wait while the file is being replaced, and while the record names chunks that are absent now. After a
-   * crash these would count as present with wrong data.
+   * Returns undefined if the pack can be written now. Otherwise returns a promise, which the caller must await before
+   * checking again. Writes must wait while the file is being replaced, and while the pack record still lists dropped
+   * chunks, because after a crash those chunks would be treated as present although their data is invalid.
    */
   unwritable(pack: KnownPack): Promise<void> | undefined;
 }
@@ -76,7 +78,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     const { first } = pieceChunks(descriptor, piece);
     const places = maskRuns(first, missing).flatMap((run) => placesOf(source, descriptor, run));
     const write = async (open: WritableFiles): Promise<void> => {
-      open.markWritten(); // before the write, because a failed write may have written a part
+      open.markWritten(); // before writing, because a failed write may be partial
       marks.noteWritten(pack);
       for (const place of places) {
         const start = maskedBytes(descriptor, piece, mask & ((1 << (place.first - first)) - 1));
@@ -84,7 +86,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
         await writeFully(open.handleOf(place), bytes, place.position);
         open.noteVerified(place);
       }
-      open.markWritten(); // a flush may have synced the files meanwhile
+      open.markWritten(); // again, because a flush may have run during the write
     };
     await withWritableFiles(deps, pack, places, write).catch((error: unknown) => {
       throw ioError(error, `writing piece ${piece} of pack ${pack.id}`, { pack: pack.id, piece });
@@ -98,7 +100,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     }
     const added = addPresent(presence, descriptor, piece, missing);
     marks.noteWritten(pack);
-    deps.onWritten(maskedBytes(descriptor, piece, added), source !== undefined); // the link of an image file syncs it
+    deps.onWritten(maskedBytes(descriptor, piece, added), source !== undefined); // `linkImage` will wait for this sync
     return added;
   };
 
@@ -113,7 +115,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     const mask = findChunks(descriptor, piece, bytes);
     if (mask === 0 || pack.isRemoved || presence.source || presence.lossCount !== lossCount) return 0;
     addPresent(presence, descriptor, piece, mask);
-    files.markWritten(packFile(packs, pack.id)); // the last process may not have synced it
+    files.markWritten(packFile(packs, pack.id)); // the previous process may not have synced it
     marks.noteWritten(pack);
     deps.onWritten(0);
     return mask;
@@ -132,7 +134,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   };
 }
 
-/** Returns the mask of the chunks of a piece that match their digests. `bytes` may end before the piece does. */
+/** Returns a bitmask of the chunks in a piece that match their digests. `bytes` can be shorter than the piece. */
 function findChunks(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): number {
   const run = pieceChunks(descriptor, piece);
   const damaged = findDamaged(descriptor, run, bytes);

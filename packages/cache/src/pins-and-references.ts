@@ -4,18 +4,21 @@ import { pinKey, pinPrefix, reasonOfKey } from './database-keys.ts';
 import type { Database } from './database.ts';
 
 /**
- * Protects packs from eviction with references and pins. References end with the process, pins do not. Both can name
- * unknown packs.
+ * Protects packs from eviction with references, which last only as long as the process, and pins, which are persistent.
+ * Both can refer to packs that are not in the cache.
  */
 export interface PinsAndReferences {
-  /** A weak pin does not count for `isPinned` and `isProtected`. */
+  /** Weak pins are ignored by `isPinned` and `isProtected`. */
   isWeaklyPinned(id: PackId): boolean;
   isPinned(id: PackId): boolean;
   isReferenced(id: PackId): boolean;
   isProtected(id: PackId): boolean;
-  /** Whether an eviction must leave the descriptor. The owner of a weak pin expects the whole pack to go. */
+  /**
+   * Whether eviction must retain the pack's descriptor. False for a weakly pinned pack, because the pin's owner expects
+   * the entire pack to be removed.
+   */
   keepsDescriptor(id: PackId): boolean;
-  /** The packs with a pin, also a weak one. */
+  /** All pinned packs, including weakly pinned ones. */
   pinnedPacks(): ReadonlySet<PackId>;
   /** See `PackCache.reference`. */
   mayUseReserve(id: PackId): boolean;
@@ -32,7 +35,7 @@ const WEAK_MARK = Uint8Array.of(1);
 export async function openPinsAndReferences(deps: {
   readonly database: Database;
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
-  /** Called when the last reference of a pack has ended. */
+  /** Called when the last reference to a pack is released. */
   readonly onUnleased: (id: PackId) => void;
 }): Promise<PinsAndReferences> {
   const { database, exclusively, onUnleased } = deps;

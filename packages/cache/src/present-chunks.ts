@@ -20,30 +20,32 @@ import type { ChunkRun, PackSource } from './pack-source.ts';
 import { isShared, sharedSet } from './shared-sets.ts';
 
 /**
- * The chunks of a pack that are present, and those that its record on disk names. The functions here only calculate:
- * the caller writes the data.
- *   written → present → (sync of the file) → marked → (write of the record) → durable
- * `present` contains all of `durable`. The record names only chunks in `durable`, except while `isRecordAhead` is true.
- * To save memory, equal sets are the same object, also among packs. Therefore a set must be copied
- * before a change, and must not be stored elsewhere.
+ * Tracks which chunks of a pack are present, and which of them are durable (listed in the pack record on disk). The
+ * functions in this file only update this state, and the caller performs the I/O. A chunk moves through these states:
+ *   written → present → (file synced) → marked → (record written) → durable
+ * `durable` is always a subset of `present`. The record lists only chunks in `durable`, except while `isRecordAhead` is
+ * true. To save memory, equal sets share one object, even across packs, so a set must be copied before it is modified
+ * and must not be stored elsewhere.
  */
 export interface PresentChunks {
   present: ChunkSet;
   durable: ChunkSet;
   readonly presentBytes: number;
   durableBytes: number;
-  /** End of the last chunk in the pack's own file. */
+  /** End offset of the last chunk in the pack file. */
   dataEnd: number;
   /**
-   * Set if chunks have their places in another file. In an image file that the cache still writes, some may be absent.
-   * In other files all that have a place are present, and are dropped together.
+   * Set if some chunks are stored in an image file. While the cache is still filling that file, some of them may be
+   * absent. Once it is finished, all of them are present, and they can only be dropped together.
    */
   readonly source: PackSource | undefined;
-  /** Number of times at which chunks were dropped. A read during a drop may return a hole, or a partial write. */
+  /**
+   * Incremented whenever chunks are dropped. A read that overlaps a drop may return a hole or partially written data.
+   */
   lossCount: number;
   /**
-   * The record still names dropped chunks. Their place must not be written before the record is written again: after a
-   * crash, incomplete data would count as present.
+   * True while the pack record still lists dropped chunks. Their file ranges must not be overwritten until the record
+   * has been rewritten, or partially written data would be treated as present after a crash.
    */
   isRecordAhead: boolean;
   /** Called after each `setContent`. */
@@ -52,7 +54,7 @@ export interface PresentChunks {
 
 export type PackContent = Pick<PresentChunks, 'presentBytes' | 'source'>;
 
-/** Content of a record after the next sync of the file. */
+/** A snapshot of the chunk state to write to the pack record after the file's next sync. */
 export type PresenceMark = Pick<PackRecord, 'bits' | 'presentBytes' | 'dataEnd' | 'source'>;
 
 export function createPresentChunks(chunkCount: number): PresentChunks {
@@ -80,33 +82,33 @@ function presenceOf(durable: ChunkSet, mark: Omit<PresenceMark, 'bits'>): Presen
   };
 }
 
-/** The only way to change these fields, because the totals of the cache depend on them. */
+/** These fields must be changed only through this function, because the cache-wide totals depend on them. */
 export function setContent(presence: PresentChunks, content: Partial<PackContent>): void {
   const { presentBytes, source } = presence;
   Object.assign(presence, content);
   presence.onContent?.({ presentBytes, source });
 }
 
-/** Returns a set of present chunks that can be changed. */
+/** Returns the set of present chunks for modification, copying it first if it is shared. */
 function ownPresent(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;
   if (present === durable || isShared(present)) presence.present = copyChunkSet(present);
   return presence.present;
 }
 
-/** Returns a set of durable chunks that can be changed. */
+/** Returns the set of durable chunks for modification, copying it first if it is shared. */
 function ownDurable(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;
   if (durable === present || isShared(durable)) presence.durable = copyChunkSet(durable);
   return presence.durable;
 }
 
-/** Returns the absent chunks of the mask. */
+/** Returns the bits of `mask` whose chunks are absent. */
 export function absentMask(presence: PresentChunks, descriptor: PackDescriptor, piece: number, mask: number): number {
   return mask & ~pieceMask(presence.present, piece, descriptor.chunksPerPiece);
 }
 
-/** Adds chunks. Returns those that are new. */
+/** Marks the chunks in `mask` as present. Returns a bitmask of those that were not present before. */
 export function addPresent(presence: PresentChunks, descriptor: PackDescriptor, piece: number, mask: number): number {
   const added = absentMask(presence, descriptor, piece, mask);
   if (added === 0) return 0;
@@ -121,24 +123,24 @@ export function addPresent(presence: PresentChunks, descriptor: PackDescriptor, 
   return added;
 }
 
-/** Called when the present chunks of the source are durable in the pack's own file. */
+/** Detaches the source file. Call this once the chunks that it stored are durable in the pack file. */
 export function forgetSource(presence: PresentChunks, descriptor: PackDescriptor): void {
   for (const chunk of chunksOf(presence.present))
     if (isInSource(presence.source, chunk))
       presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, chunk + 1));
   setContent(presence, { source: undefined });
-  presence.lossCount += 1; // a read of the source may fail from now on, which must drop nothing
+  presence.lossCount += 1; // so that a failed read of the old source drops nothing
   presence.isRecordAhead = true;
 }
 
-/** Returns the present chunks that lie in the pack's own file. */
+/** Returns the present chunks that are stored in the pack file. */
 export function chunksInOwnFile({ present, source }: PresentChunks): ChunkSet {
   const own = copyChunkSet(present);
   for (const chunk of chunksOf(present)) if (isInSource(source, chunk)) removeChunk(own, chunk);
   return own;
 }
 
-/** Called before the sync. Data that is written during the sync belongs to the next mark. */
+/** Takes a snapshot of the present chunks before a sync. Data written during the sync belongs to the next snapshot. */
 export function markOf({ present, presentBytes, dataEnd, source }: PresentChunks): PresenceMark {
   return {
     source,
@@ -148,7 +150,7 @@ export function markOf({ present, presentBytes, dataEnd, source }: PresentChunks
   };
 }
 
-/** Called when the record contains `mark`. */
+/** Records that `mark` has been written to the pack record, which makes its chunks durable. */
 export function confirmMark(presence: PresentChunks, mark: PresenceMark): void {
   const { present } = presence;
   const isAll = Buffer.compare(present.bits, mark.bits) === 0;
@@ -158,7 +160,7 @@ export function confirmMark(presence: PresentChunks, mark: PresenceMark): void {
   presence.isRecordAhead = false;
 }
 
-/** Returns the content of a record that needs no sync, for a drop. */
+/** Returns a snapshot of only the durable chunks, which can be written to the record without a sync. Used for drops. */
 export function durableMark(presence: PresentChunks): PresenceMark {
   const { durable, durableBytes, dataEnd, source } = presence;
   return {
@@ -170,8 +172,8 @@ export function durableMark(presence: PresentChunks): PresenceMark {
 }
 
 /**
- * Called when a sync has failed. The state of the data is unknown, so only durable chunks remain. Returns whether
- * chunks were lost.
+ * Reverts to the durable chunks after a failed sync, which leaves the state of all other data unknown. Returns whether
+ * any chunks were lost.
  */
 export function rollBack(presence: PresentChunks): boolean {
   const hasLost = presence.presentBytes !== presence.durableBytes;
@@ -182,7 +184,7 @@ export function rollBack(presence: PresentChunks): boolean {
   return hasLost;
 }
 
-/** Called when the file with the chunks was deleted. */
+/** Marks all chunks absent, after the file that stored them was deleted. */
 export function loseAll(presence: PresentChunks): void {
   presence.present = sharedSet(createChunkSet(presence.present.chunkCount));
   presence.durable = presence.present;
@@ -192,7 +194,10 @@ export function loseAll(presence: PresentChunks): void {
   presence.isRecordAhead = true;
 }
 
-/** A chunk in a source that the cache cannot write drops the whole pack. Returns how many chunks were present. */
+/**
+ * Marks chunks absent and returns how many were present. If one of them is in a finished, and therefore read-only,
+ * source file, the entire pack is dropped.
+ */
 export function dropPresent(presence: PresentChunks, descriptor: PackDescriptor, chunks: ChunkSet): number {
   const { source } = presence;
   if (source && !isFilling(source) && [...chunksOf(chunks)].some((chunk) => isInSource(source, chunk))) {

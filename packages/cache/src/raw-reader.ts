@@ -9,11 +9,11 @@ import { bytesOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { SourceFiles } from './source-files.ts';
 import { packFile } from './cache-directory.ts';
 
-/** Finds the chunks of packs in files. The bytes may be damaged. */
+/** Locates and reads the chunks of a pack without verifying them, so the data may be corrupt. */
 export interface RawReader {
   /**
-   * Reads the cached bytes from the first chunk of the run on, even if they are not marked as present. Returns their
-   * number.
+   * Reads from the start of the run, regardless of whether the chunks are marked present. Returns the number of bytes
+   * read.
    */
   readRaw(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<number>;
 }

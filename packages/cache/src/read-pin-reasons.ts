@@ -4,9 +4,9 @@ import { pinPrefix, reasonOfKey } from './database-keys.ts';
 import { afterPrefix } from './database.ts';
 
 /**
- * The reasons of the pins in a cache that no process has open. Call it as the owner of the cache, because LevelDB
- * starts a new log. Repairs nothing.
- * @throws the error of `level`, also if there is no index
+ * Returns the reason of every pin in a cache that no process has open. Must run as the cache's owner, because LevelDB
+ * creates a new log file on open. Does not repair a corrupt index.
+ * @throws errors from `level`, including when the index does not exist
  */
 export async function readPinReasons(cachePath: string): Promise<string[]> {
   const options = { keyEncoding: 'view', createIfMissing: false };

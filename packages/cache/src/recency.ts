@@ -4,13 +4,10 @@ import { lastUseKey } from './database-keys.ts';
 import type { Database } from './database.ts';
 import type { KnownPack } from './known-pack.ts';
 
-/**
- * Saves when packs were last used. This only affects which packs are evicted first, so it happens late and for many
- * packs together.
- */
+/** Persists the last-use times of packs. They affect only the eviction order, so writes are delayed and batched. */
 export interface Recency {
   noteUse(): void;
-  /** Saves all changes now. */
+  /** Writes all pending last-use times immediately. */
   flush(): Promise<void>;
   close(): void;
 }

@@ -17,16 +17,16 @@ import { chunksInOwnFile, loseAll, recordedPresentChunks } from './present-chunk
 import { fileBytes, descriptorFile, listPackFiles, packFile } from './cache-directory.ts';
 import type { CacheDirectory } from './cache-directory.ts';
 
-/** With fewer packs, reopening the index does not save enough memory. */
+/** Below this number of packs, reopening the index does not free enough memory to be worthwhile. */
 const MANY_PACKS = 256;
 
 /**
- * Loads the pack records of the last process, and corrects them if files contradict:
- *   discarded pack without a record                     →  remove its files
- *   record with a wrong digest or without a descriptor  →  forget the pack
- *   record without a pack file                          →  mark all chunks as absent
- *   pack file that ends before its last chunk           →  hash its chunks again (`cut`)
- *   files without a record                              →  look for chunks in them (`unknown`)
+ * Loads the pack records left by the previous process, and reconciles them with the files on disk:
+ *   discarded pack without a record             →  delete its files
+ *   corrupt record, or missing descriptor       →  delete the record
+ *   record without a pack file                  →  mark all chunks absent
+ *   pack file that ends before its last chunk   →  verify its chunks again (`truncated`)
+ *   files without a record                      →  scan them for valid chunks (`unknown`)
  */
 export async function recoverPacks(deps: {
   readonly directory: CacheDirectory;
@@ -42,7 +42,8 @@ export async function recoverPacks(deps: {
   const cut: KnownPack[] = [];
 
   const restore = (id: PackId, record: PackRecord): void => {
-    // The record of an empty pack is not replaced when the pack leaves a file, which may be finished by now.
+    // Ignore the source file of an empty pack. Its record is not rewritten when the pack is detached from an image
+    // file, and that file may have been finished since.
     const recorded = record.presentBytes > 0 ? record.source : undefined;
     const source = recorded && { ...recorded, path: resolve(directory.path, recorded.path) };
     const pack = known.reserve(id, record, recordedPresentChunks({ ...record, source }));
@@ -52,7 +53,7 @@ export async function recoverPacks(deps: {
   };
   const checkFile = async (pack: KnownPack): Promise<void> => {
     const { presence } = pack;
-    // The other files are checked by the sweep, or when they are read.
+    // Only pack files are checked here. Image files are checked by the sweeper, or when they are read.
     if (isEmpty(presence.source ? chunksInOwnFile(presence) : presence.present)) return;
     const bytes = await fileBytes(packFile(packs, pack.id));
     if (bytes === undefined) {
@@ -80,7 +81,7 @@ export async function recoverPacks(deps: {
     if (pack) known.restoreUse(pack, Buffer.from(value).readDoubleBE());
     else forgotten.push({ key, value: undefined });
   }
-  // LevelDB keeps the records in memory, which are no longer needed: 10 MiB for 1,000 GiB of packs.
+  // Free the records that LevelDB still holds in memory after the scan, which take 10 MiB per 1,000 GiB of packs.
   if (known.size >= MANY_PACKS) await database.reopen();
   if (forgotten.length > 0) await database.write(forgotten, { isDurable: true });
   if (names.others.length > 0)
@@ -92,7 +93,10 @@ export async function recoverPacks(deps: {
   return { cut, unknown: [...new Set(unknown)] };
 }
 
-/** Finishes interrupted removals. If a pack has a record, it was added again later. */
+/**
+ * Completes pack removals that were interrupted. A discarded pack that has a record was added again later, so its files
+ * are retained.
+ */
 async function removeDiscarded(packs: string, database: Database, logger: Logger): Promise<void> {
   const done: DatabaseWrite[] = [];
   for await (const { key } of database.scan(discardedPrefix)) {
@@ -114,18 +118,18 @@ function readRecord(value: Uint8Array): PackRecord | undefined {
   try {
     return decodePackRecord(value);
   } catch {
-    return undefined; // so the record is not used
+    return undefined; // the caller discards the corrupt record
   }
 }
 
-/** Interval for checking the image files. */
+/** Interval between sweeps of the image files. */
 const SWEEP_EVERY_MS = 10_000;
 
-/** The background work of a cache: removes unused packs and image files, and adds packs without a record. */
+/** The cache's background tasks, which remove unused packs and image files and recover packs that have no record. */
 export interface Upkeep {
   /** Resolves when the files of all packs without a record have been checked. */
   readonly recovered: Promise<void>;
-  /** Begins no more work. */
+  /** Stops scheduling new work. */
   stop(): void;
 }
 
@@ -134,7 +138,7 @@ export function startUpkeep(
   calls: Calls,
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
 ): Upkeep {
-  // If the cache is closing, this happens at the next start.
+  // Remove a hidden pack once it is unused. If the cache is closing, the next startup removes it instead.
   parts.onUnused.add((id) => {
     if (calls.isClosing) return;
     void calls.run(undefined, async () => {
@@ -153,21 +157,21 @@ export function startUpkeep(
     });
   };
   sweepLater();
-  // Runs in the background, so that a node with a damaged index can serve Nova immediately with data from peers and
+  // Recover in the background, so that a node with a corrupt index can serve Nova immediately with data from peers and
   // Glance.
   const recovered =
     parts.unknown.length === 0
       ? Promise.resolve()
       : calls
           .run(undefined, () => recoverFiles(parts, parts.unknown, { check: () => calls.check(), logger }))
-          .catch(() => {}); // the cache was closed, and continues at the next start
+          .catch(() => {}); // the cache was closed; recovery resumes at the next startup
   return { recovered, stop: () => stop() };
 }
 
 /**
- * Adds packs whose files have no record, for example after damage of the index. Checks each chunk, and removes files
- * without valid chunks. Works on one pack at a time, so that others can use the disk. Calls `check` between pieces,
- * which throws to stop.
+ * Recovers packs that have files but no record, for example after index corruption. Verifies every chunk, and deletes
+ * files that contain no valid chunks. Processes one pack at a time to leave disk bandwidth for other work. Calls
+ * `check` between pieces, which can throw to cancel.
  */
 async function recoverFiles(
   parts: PackCacheParts,
@@ -194,7 +198,7 @@ async function recoverFiles(
   logger.info('checked the packs without a record', sums);
 }
 
-/** Returns the number of valid bytes, or undefined if the pack was added meanwhile. */
+/** Returns the number of valid bytes recovered, or undefined if the pack was added again in the meantime. */
 async function recoverPack(parts: PackCacheParts, id: PackId, check: () => void): Promise<number | undefined> {
   const { known, lifecycle, writer, directory, onPresent } = parts;
   const descriptor = await parts.descriptors.load(id).catch((error: unknown) => {
@@ -211,7 +215,7 @@ async function recoverPack(parts: PackCacheParts, id: PackId, check: () => void)
   const pack = await lifecycle.enter(descriptor);
   try {
     if (pack.hasFile || !isEmpty(pack.presence.present)) return undefined;
-    pack.hasFile = true; // otherwise a staged pack could replace the file during the check
+    pack.hasFile = true; // stops a staged pack from replacing the file during the scan
     for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
       check();
       const mask = await writer.recover(pack, descriptor, piece);

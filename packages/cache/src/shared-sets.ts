@@ -1,10 +1,13 @@
-/** Most packs are complete or empty. They share one set of chunks for each size, which no caller may change. */
+/**
+ * Most packs are either complete or empty, so they share one full and one empty chunk set per chunk count. Callers must
+ * not modify these sets.
+ */
 import { createChunkSet, fullChunkSet } from '@quarry/content';
 import type { ChunkSet } from '@quarry/content';
 
 const setsBySize = new Map<number, readonly ChunkSet[]>();
 
-/** Returns the common set if all chunks are present, or none. */
+/** Returns the shared instance if `set` is full or empty, and otherwise `set` itself. */
 export function sharedSet(set: ChunkSet): ChunkSet {
   const { chunkCount } = set;
   const common = setsBySize.get(chunkCount) ?? [fullChunkSet(chunkCount), createChunkSet(chunkCount)];

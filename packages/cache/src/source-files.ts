@@ -6,16 +6,16 @@ import type { Clock } from '@quarry/runtime';
 import { readFully } from './handle-pool.ts';
 import { isUnchanged, type SourceFile } from './pack-source.ts';
 
-/** Reads packs in finished image files, which other programs can change, replace or delete. */
+/** Reads pack data from finished image files, which other programs can modify, replace or delete at any time. */
 export interface SourceFiles {
   /**
-   * Calls `work` with the open file. Returns undefined without a call if the file is missing or has changed. The file
-   * can also change during `work`.
+   * Calls `work` with the open file. If the file is missing or has changed, returns undefined without calling `work`.
+   * The file can still change while `work` runs.
    */
   use<T>(file: SourceFile, work: (handle: FileHandle) => Promise<T>): Promise<T | undefined>;
-  /** Fills `into` from the byte `position` on. Returns the number of bytes, or 0 if the file has changed. */
+  /** Fills `into` from file offset `position`. Returns the number of bytes read, or 0 if the file has changed. */
   read(file: SourceFile, position: number, into: Uint8Array): Promise<number>;
-  /** Closes the file after its current uses, so that its deletion frees space. */
+  /** Closes the file once its current users have finished, so that deleting it frees its space. */
   forget(path: string): Promise<void>;
   close(): Promise<void>;
 }
@@ -24,22 +24,22 @@ interface OpenFile {
   readonly path: string;
   readonly opening: Promise<FileHandle | undefined>;
   users: number;
-  /** Whether to close the file after its last use. */
+  /** Whether to close the file when its last user has finished. */
   isOld: boolean;
 }
 
-/** A deleted file uses disk space while it is open. */
+/** Files are kept open only briefly, because a deleted file occupies disk space until it is closed. */
 const KEEP_OPEN_MS = 2000;
 const UNAVAILABLE = new Set(['ENOENT', 'ENOTDIR', 'ESTALE', 'EACCES', 'EPERM']);
 
 export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceFiles {
   const openFiles = new Map<string, OpenFile>();
-  /** The running closes, each with its path. */
+  /** Close operations in progress, each mapped to its file's path. */
   const closing = new Map<Promise<void>, string>();
 
   const closeUnused = (file: OpenFile): void => {
     if (!file.isOld || file.users > 0) return;
-    // The file was only read, and its users got the error of opening it.
+    // Errors can be ignored: the file was only read, and any error from opening it was already reported to its users.
     const closed = file.opening.then((handle) => handle?.close()).catch(() => {});
     closing.set(closed, file.path);
     void closed.then(() => closing.delete(closed));
@@ -59,8 +59,8 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
     return file;
   };
   /**
-   * If `work` returns undefined, the file has changed. If it was open before, the path is opened again, because it may
-   * name another file now.
+   * `work` returns undefined if the file has changed. If the handle was a cached one, the path is then reopened and
+   * `work` is retried, because the path may now refer to a different file.
    */
   const using = async <T>(
     { path }: SourceFile,
@@ -115,7 +115,7 @@ async function openSource(path: string): Promise<FileHandle | undefined> {
   }
 }
 
-/** Whether the open file is neither deleted nor changed. */
+/** Whether the open file still exists and is unchanged. */
 function isSame({ fd }: FileHandle, file: SourceFile): Promise<boolean> {
   return new Promise((resolve, reject) => {
     fstat(fd, { bigint: true }, (error, stats) => {

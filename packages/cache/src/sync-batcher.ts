@@ -2,25 +2,25 @@ import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 
 /**
- * Decides when to sync written data: after a number of bytes or a time, whichever comes first. Only one flush runs at a
- * time. While much data arrives, it waits longer, because a flush needs disk and CPU time. `exclusively` runs changes
- * that must not overlap a flush.
+ * Batches syncs of written data, flushing after a byte threshold or a delay, whichever comes first. Only one flush runs
+ * at a time. Under heavy write load the delay is extended, because each flush costs disk and CPU time. Use
+ * `exclusively` for changes that must not overlap a flush.
  */
 export interface SyncBatcher {
   /**
-   * Reports written bytes that the next flush must include. `isAwaited`: a caller will wait until they are synced. Such
-   * data is flushed after every `busyBytes`, so that the disk works during the transfer and not after it.
+   * Reports written bytes that the next flush must include. Set `isAwaited` if a caller is going to wait for them to be
+   * synced. Such data is flushed every `busyBytes`, so that disk writes overlap the transfer instead of following it.
    */
   noteWritten(bytes: number, isAwaited?: boolean): void;
-  /** Resolves when more unsynced data is allowed. */
+  /** Applies backpressure: resolves once the amount of unsynced data is within the limit. */
   awaitSpace(signal?: AbortSignal): Promise<void>;
   /**
-   * Syncs everything that was written before this call. Also rejects if an earlier flush in the background lost data
-   * and no call has returned that error yet.
+   * Syncs everything written before this call. Also rejects if an earlier background flush lost data and that error has
+   * not been reported to a caller yet.
    */
   sync(): Promise<void>;
   exclusively<T>(work: () => Promise<T>): Promise<T>;
-  /** Flushes for the last time and stops. */
+  /** Performs a final flush and stops the timer. */
   close(): Promise<void>;
   readonly unsyncedBytes: number;
 }
@@ -29,8 +29,8 @@ export interface SyncBatcherDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   /**
-   * Syncs written data; never runs twice at the same time. Resolves to an error if data is lost. Rejects if the flush
-   * can be repeated.
+   * Syncs written data, and is never called concurrently. Resolves to an error if data was lost. Rejects if the flush
+   * failed but can be retried.
    */
   readonly flush: () => Promise<Error | undefined>;
 }
@@ -43,7 +43,7 @@ export interface SyncBatcherOptions {
   readonly maxUnsyncedBytes: number;
 }
 
-/** After a failed flush, the next one waits this number of delays. */
+/** The retry delay after a failed flush, as a multiple of `syncDelayMs`. */
 const RETRY_DELAYS = 10;
 
 export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOptions): SyncBatcher {
@@ -51,7 +51,7 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
   const waiters = new Set<() => void>();
   let unsyncedBytes = 0;
   let writtenBytes = 0;
-  /** Awaited bytes that no flush has begun to sync. */
+  /** Bytes reported with `isAwaited` that no flush has started syncing yet. */
   let awaitedBytes = 0;
   let isUnsynced = false;
   let hasPlanned = false;
@@ -108,7 +108,7 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
       if (isAwaited) awaitedBytes += bytes;
       const isDue = unsyncedBytes >= options.syncBytes || awaitedBytes >= options.busyBytes;
       if (!isDue || hasPlanned) return;
-      hasPlanned = true; // more bytes need no other flush until then
+      hasPlanned = true; // the queued flush also covers bytes written before it starts
       flushInBackground();
     },
     async awaitSpace(signal) {

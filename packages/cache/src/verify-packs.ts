@@ -36,14 +36,14 @@ export interface VerifyPacksDeps {
 
 export interface VerifyPacksOptions {
   readonly totalBytes: number;
-  /** Called between pieces. Throws to stop. */
+  /** Called between pieces. Can throw to cancel the verification. */
   readonly check: () => void;
   readonly onProgress?: ((progress: VerifyProgress) => void) | undefined;
 }
 
 /**
- * Reads and hashes all chunks of some packs, one piece at a time (up to 4 MiB). Drops damaged and unreadable chunks
- * after each pack, so that an interruption loses no results.
+ * Reads and hashes every chunk of the given packs, one piece (up to 4 MiB) at a time. Corrupt and unreadable chunks are
+ * dropped after each pack, so that an interruption does not lose the results so far.
  */
 export async function verifyPacks(
   deps: VerifyPacksDeps,
@@ -64,7 +64,7 @@ export async function verifyPacks(
     const bytesRead = await deps.reader.readRaw(pack, descriptor, run, bytes).catch(countAsUnread);
     return bytesRead === bytes.length && isGood(descriptor, chunk, bytes);
   };
-  /** Returns the bad chunks of a run. */
+  /** Returns the corrupt or unreadable chunks of a run. */
   const verifyRun = async (pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun): Promise<number[]> => {
     const start = chunkOffset(descriptor, run.first);
     const bytes = buffer.subarray(0, chunkOffset(descriptor, run.first + run.count) - start);
@@ -92,7 +92,7 @@ export async function verifyPacks(
       const found: number[] = [];
       for (const run of maskRuns(pieceChunks(descriptor, piece).first, mask))
         found.push(...(await verifyRun(pack, descriptor, run)));
-      // If chunks were dropped during the read, their place may have been a hole.
+      // Retry if chunks were dropped during the read, because it may have read a hole instead of their data.
       if (pack.presence.lossCount !== lossCount) continue;
       for (const chunk of found) addChunk(bad, chunk);
       if (mask === 0) return;
@@ -106,7 +106,8 @@ export async function verifyPacks(
     const bad = createChunkSet(pack.chunkCount);
     const descriptor = await deps.lifecycle.descriptorOf(pack);
     if (!descriptor) {
-      // Without a descriptor the digests are unknown, and the pack is removed.
+      // The chunks cannot be verified without the descriptor's digests, so the pack has been removed and they all count
+      // as bad.
       for (const chunk of chunksOf(pack.presence.present)) badChunks.push({ pack: pack.id, chunk });
       return;
     }
@@ -130,7 +131,10 @@ export async function verifyPacks(
   return { packs: checkedPacks, checkedChunks, checkedBytes, badChunks };
 }
 
-/** A bad sector counts as a bad chunk. But a process that lacks descriptors or memory has learnt nothing about it. */
+/**
+ * Treats a read error, such as a bad sector, as a bad chunk. Running out of file descriptors or memory says nothing
+ * about the chunk, so those errors are rethrown.
+ */
 function countAsUnread(error: unknown): number {
   if (codesOf(error).some((code) => LACK_OF_RESOURCES.has(code))) throw error;
   return 0;
@@ -138,18 +142,18 @@ function countAsUnread(error: unknown): number {
 
 export interface StrayFile {
   readonly path: string;
-  /** The pack with the name of the file. It may be added at any time. */
+  /** The pack ID in the file's name. That pack can be added to the cache at any time. */
   readonly pack: PackId | undefined;
 }
 
 export interface StrayFileUses {
   readonly isPack: (id: PackId) => boolean;
   readonly isStage: (path: string) => boolean;
-  /** Runs `work` while no call can add the pack. Does not run it if the pack exists. */
+  /** Runs `work` while the pack is blocked from being added. Skips `work` if the pack exists. */
   readonly whileUnknown: (id: PackId, work: () => Promise<void>) => Promise<void>;
 }
 
-/** Returns files below `packs` and `stages` that belong to no pack and no open stage, sorted by path. */
+/** Returns the files under `packs` and `stages` that belong to neither a pack nor an open stage, sorted by path. */
 export async function findStrayFiles(
   directory: { readonly packs: string; readonly stages: string },
   uses: StrayFileUses,
@@ -157,13 +161,13 @@ export async function findStrayFiles(
   const { packs, stages } = directory;
   const names = await listPackFiles(packs);
   const staged = (await namesIn(stages)).map((name) => join(stages, name));
-  // Checked after reading the names, because packs may have been added meanwhile.
+  // Check ownership after listing the directories, because packs may have been added during the listing.
   const strays: StrayFile[] = [
     ...[...names.packs].map((pack) => ({ path: packFile(packs, pack), pack })),
     ...[...names.descriptors].map((pack) => ({ path: descriptorFile(packs, pack), pack })),
   ].filter(({ pack }) => !uses.isPack(pack));
   for (const path of [...names.others, ...staged]) if (!uses.isStage(path)) strays.push({ path, pack: undefined });
-  // Checked again while no call can add the pack.
+  // Confirm each candidate while its pack is blocked from being added.
   const found: StrayFile[] = [];
   for (const stray of strays) {
     const addIfExists = async (): Promise<void> => {

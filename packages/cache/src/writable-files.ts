@@ -6,19 +6,19 @@ import type { Place } from './pack-source.ts';
 import type { KnownPack } from './known-pack.ts';
 import { packFile } from './cache-directory.ts';
 
-/** The open files of some places of a pack. */
+/** The open files needed to write a set of chunk ranges of a pack. */
 export interface WritableFiles {
   handleOf(place: Place): FileHandle;
-  /** Makes the next flush sync the files. */
+  /** Marks the files dirty so that the next flush syncs them. */
   markWritten(): void;
-  /** Reports that a place has got verified chunks. */
+  /** Reports that verified chunks have been written to this range. */
   noteVerified(place: Place): void;
 }
 
 /**
- * Opens the files with these places while `work` runs. Creates the pack's own file only if one of the places is in it.
- * The caller is registered as a writer of the pack, or has stopped all writers.
- * @throws TypeError if a place is in a file that the cache must not write
+ * Keeps the files that contain `places` open while `work` runs. Creates the pack file only if one of the ranges is in
+ * it. The caller must be registered as a writer of the pack, or must have stopped all writers.
+ * @throws TypeError if a range is in a finished image file, which the cache must not write to
  */
 export async function withWritableFiles<T>(
   { packs, files, compared }: { readonly packs: string; readonly files: HandlePool; readonly compared: ComparedChunks },
@@ -37,7 +37,7 @@ export async function withWritableFiles<T>(
   const withFile = (path: string, next: () => Promise<T>): Promise<T> =>
     files.use(path, { create: path === ownPath }, (handle) => {
       handles.set(path, handle);
-      if (isNew && path === ownPath) pack.isAnchored = false; // its directory has a new entry
+      if (isNew && path === ownPath) pack.isAnchored = false; // the new directory entry must be synced
       return next();
     });
   const start = async (): Promise<T> => {

@@ -1,4 +1,7 @@
-/** The shared memory in which another thread reports what it has written. `WriteTarget` states the rules. */
+/**
+ * Shared memory through which the transfer thread reports the chunks it has written. `WriteTarget` defines the
+ * protocol.
+ */
 import { pieceChunks } from '@quarry/content';
 import type { WriteTarget, PackDescriptor } from '@quarry/content';
 
@@ -14,7 +17,10 @@ export function createReports(chunkCount: number): Reports {
   };
 }
 
-/** The mask of the written chunks of a piece. `piece` counts within the pack, and `at` within the target. */
+/**
+ * Returns a bitmask of the written chunks in a piece. `piece` is the piece's index in the pack, and `at` is its index
+ * in the write target.
+ */
 export function writtenOf(descriptor: PackDescriptor, reports: Reports, piece: number, at: number): number {
   const { count } = pieceChunks(descriptor, piece);
   let mask = 0;
@@ -22,7 +28,10 @@ export function writtenOf(descriptor: PackDescriptor, reports: Reports, piece: n
   return mask;
 }
 
-/** Calls the listener after each announcement. Returns a function that stops this. */
+/**
+ * Calls `listener` whenever the transfer thread signals that it has written chunks. Returns a function that
+ * unsubscribes.
+ */
 export function onAnnouncement({ announcements }: Reports, listener: () => void): () => void {
   let isListening = true;
   const listen = async (): Promise<void> => {

@@ -12,7 +12,7 @@ import type { Action, ModelStep } from './image-model.ts';
 import { temporaryCache } from './temporary-cache.ts';
 import type { TemporaryCache } from './temporary-cache.ts';
 
-// Packs of 1 to 10 chunks; the second and the third share chunks with the first.
+// Packs of 1 to 10 chunks. The second and third packs share chunks with the first.
 const first = samplePack({ seed: 1, chunkCount: 10 });
 const packs: readonly SamplePack[] = [
   first,
@@ -52,7 +52,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 2, arbitrary: fc.record({ kind: fc.constantFrom('sync', 'reopen') }) },
 ) as fc.Arbitrary<Step>;
 
-/** The result or error code of a call, in a form that two caches can be compared by. */
+/** Returns a call's result or error code in a form that can be compared between two caches. */
 async function outcome(call: () => Promise<unknown>): Promise<unknown> {
   try {
     const value = await call();
@@ -109,7 +109,7 @@ function isPresent(cache: PackCache, id: PackId, chunk: number): boolean {
 
 async function agree(steps: readonly Step[]): Promise<void> {
   const memory = createMemoryPackCache();
-  // With two open files and one descriptor in memory, the cache opens and loads everything again and again.
+  // Allow only two open files and one cached descriptor, which forces the cache to keep reopening and reloading them.
   const temporary: TemporaryCache = await temporaryCache({ maxOpenFiles: 2, descriptorCacheBytes: 600 });
   try {
     for (const each of steps) {
@@ -172,7 +172,7 @@ test.each([0, 1])('a power cut while a private image is deleted is safe, with pa
   const withoutCrash = (each: Action): ModelStep => ({ action: each, crash: undefined });
   for (let instant = 0; instant <= 10; instant += 1) {
     await playSteps([
-      withoutCrash({ kind: 'download', image: 3 }), // its file has chunks of pack 0
+      withoutCrash({ kind: 'download', image: 3 }), // this image's file contains chunks of pack 0
       withoutCrash({ kind: 'pin', pack: pinned }),
       withoutCrash({ kind: 'sync' }),
       { action: { kind: 'delete-snapshot' }, crash: { instant, losesUnsynced: true } },

@@ -26,7 +26,7 @@ describe('the directory of a cache', () => {
     await cache.packs.writePiece(pack.piece(0));
     const modes = new Set<string>();
     for (const name of await readdir(join(directory, 'below'), { recursive: true })) {
-      if (name.startsWith('index/')) continue; // LevelDB's own files; their directory is closed to others
+      if (name.startsWith('index/')) continue; // LevelDB's files, protected by their directory's mode
       const { mode } = await stat(join(directory, 'below', name));
       modes.add((mode & 0o7777777).toString(8));
     }
@@ -192,7 +192,7 @@ describe('the options of a cache', () => {
   });
 });
 
-/** The administrator may write everywhere: steps down for a moment. */
+/** Temporarily drops root privileges, because root bypasses permission checks. */
 async function asOrdinaryUser(work: () => Promise<void>): Promise<void> {
   const nobody = 65534;
   const isRoot = process.geteuid?.() === 0;

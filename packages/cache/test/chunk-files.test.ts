@@ -1,4 +1,4 @@
-// The cache gives its file handles to another thread. Here the test plays that thread.
+// The cache lends its file descriptors to the transfer thread. In these tests, the test code acts as that thread.
 import { writeSync } from 'node:fs';
 import { open, readFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';

@@ -15,7 +15,7 @@ import { createPresentChunks } from '../src/present-chunks.ts';
 import { temporaryCache } from './temporary-cache.ts';
 import type { TemporaryCache } from './temporary-cache.ts';
 
-// The index is only a hint. These tests put wrong entries into it, and the cache must notice.
+// The chunk index is only a hint. These tests insert invalid entries and check that the cache detects them.
 
 let temporary: TemporaryCache;
 beforeEach(async () => {
@@ -28,7 +28,7 @@ async function addWhole(pack: SamplePack): Promise<void> {
   for (const piece of pack.pieces()) await temporary.cache.packs.writePiece(piece);
 }
 
-/** Changes the index while the cache is closed. */
+/** Modifies the index while the cache is closed. */
 async function whileClosed(work: (database: Database) => Promise<void>): Promise<void> {
   await temporary.cache.close();
   const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
@@ -38,7 +38,7 @@ async function whileClosed(work: (database: Database) => Promise<void>): Promise
   await temporary.reopen();
 }
 
-/** Changes an entry of the index, or moves it to another key. */
+/** Modifies a chunk's index entry, or stores it under the key of another dedup scope. */
 async function falsify(
   digest: Uint8Array,
   change: (entry: Uint8Array) => Uint8Array,
@@ -122,7 +122,7 @@ test('what a process that died had not added to the index yet is added by the ne
   });
 });
 
-/** An index with a modified database. */
+/** Creates a standalone chunk index in which `change` overrides some database methods. */
 async function ownIndex(change: (database: Database) => Partial<Database>): Promise<{
   readonly index: ChunkIndex;
   readonly database: Database;
@@ -176,7 +176,7 @@ test('the index is read only where another pack of the domain could be named', a
   expect(reads).toBe(0);
   expect(await request(publicScope)).toEqual({ pack: descriptor.id, chunk: 0 });
   expect(reads).toBe(1);
-  // the second pack has the same chunk, and must not replace the first
+  // The second pack contains the same chunk, and must not overwrite the first pack's location.
   const twin = samplePack({ seed: 1, chunkCount: 1 });
   const second = known.reserve(twin.descriptor.id, twin.descriptor, createPresentChunks(1));
   await index.add(second, twin.descriptor);

@@ -12,7 +12,7 @@ const samples = Array.from({ length: 5 }, (_, i) =>
     chunkBytes: (chunk) => 2000 + 13 * (chunk % 9),
   }),
 );
-/** Errors that a call may cause while other calls evict and drop packs. */
+/** Errors that are expected when other workers evict packs and drop chunks concurrently. */
 const expected = new Set(['CACHE_PACK_UNKNOWN', 'CACHE_CHUNK_ABSENT']);
 
 async function unlessGone(work: () => Promise<unknown>): Promise<void> {
@@ -23,7 +23,7 @@ async function unlessGone(work: () => Promise<unknown>): Promise<void> {
   }
 }
 
-/** Performs one random operation on packs that other workers use too. */
+/** Performs one random operation on packs that are shared with other workers. */
 async function actAtRandom(cache: PackCache, below: (limit: number) => number): Promise<number> {
   const pack = samples[below(samples.length)] ?? samplePack({ seed: 0 });
   const { descriptor } = pack;

@@ -13,10 +13,13 @@ import { propertyRuns } from '../../../test/setup/property-runs.ts';
 const KILLS = propertyRuns(20);
 const seed = Number(process.env.QUARRY_SEED ?? 20_260_101);
 
-/** PresentChunks by pack, in hex, as the killed process said it was durable. */
+/** Maps each pack ID to a hex bitmap of the chunks that the killed process reported as durable. */
 type Durable = Map<string, string>;
 
-/** Starts a process on the directory, and kills it after `lineCount` lines. Returns what must have survived. */
+/**
+ * Starts a writer process on the cache directory and kills it after `lineCount` lines of output. Records in `durable`
+ * and `discarded` the state that must survive the crash.
+ */
 async function workUntilKilled(
   directory: string,
   childSeed: number,

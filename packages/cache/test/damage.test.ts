@@ -31,7 +31,7 @@ function descriptorPath(pack: PackId): string {
   return packPath(temporary.directory, pack).replace(/pack$/, 'descriptor');
 }
 
-/** Closes the cache, does something to its files, opens it again. */
+/** Closes the cache, lets `work` modify its files, and reopens it. */
 async function whileClosed(work: () => Promise<unknown>): Promise<PackCache> {
   await temporary.cache.close();
   await work();
@@ -88,7 +88,7 @@ describe('a pack file', () => {
     expect(presentIn(cache, id)).toEqual([]);
     await expect(cache.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'CACHE_CHUNK_ABSENT' });
     await cache.writePiece(pack.piece(1));
-    // Killed now, or closed, the marks of the lost file must not come back.
+    // Whether the process is killed or closed now, the chunks of the lost file must not reappear as present.
     const reopened = (await temporary.reopen()).packs;
     expect(presentIn(reopened, id)).toEqual([4, 5, 6, 7]);
     expect((await reopened.verify()).badChunks).toEqual([]);
@@ -222,7 +222,7 @@ describe('a damaged index', () => {
     const large = samplePack({ seed: 4, chunkBytes: () => 8192 });
     await temporary.cache.packs.addPack(large.descriptor);
     for (const piece of [0, 1, 2]) await temporary.cache.packs.writePiece(large.piece(piece));
-    await temporary.reopen(); // the first records are in a table now, later ones in the log
+    await temporary.reopen(); // moves the records so far into a table; later ones go to the log
     await temporary.cache.packs.pin([id], 'later');
     const cache = await whileClosed(harm);
     expect(temporary.cache.indexDamage).toBe(damage);
@@ -236,7 +236,7 @@ describe('a damaged index', () => {
     await writeBoth();
     const cache = await whileClosed(async () => {
       await truncateAll(/^MANIFEST/, 0);
-      await mkdir(join(index(), '000001.dbtmp')); // where a repair writes its result
+      await mkdir(join(index(), '000001.dbtmp')); // blocks the repair's output file
     });
     expect(temporary.cache.indexDamage).toBe('replaced');
     expect(await readdir(`${index()}.damaged`)).toContain('CURRENT');
@@ -252,7 +252,7 @@ describe('a damaged index', () => {
       await rm(descriptor);
       await mkdir(descriptor);
     });
-    await cache.verify(); // waits for the recovery
+    await cache.verify(); // waits for background recovery
     expect(await readFile(packPath(temporary.directory, id))).toEqual(Buffer.from(pack.bytes));
   });
 
@@ -273,7 +273,7 @@ test('an index whose log was torn keeps everything before the tear', async () =>
   await temporary.cache.packs.sync();
   const index = join(temporary.directory, 'index');
   await temporary.cache.packs.pin([id], 'the last thing written');
-  // As the disk would be after a power cut: copied while the cache is open, the end of the log missing.
+  // Simulate a power failure by copying the directory while the cache is open and truncating the end of the log.
   const copy = `${temporary.directory}/../${id.slice(0, 16)}-torn`;
   try {
     await mkdir(copy, { mode: 0o700 });

@@ -17,7 +17,7 @@ beforeEach(async () => {
   database = await openDatabase(directory, { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 16, logger: silentLogger });
   const writes = Array.from({ length: COUNT }, (_, i) => ({ key: bytes(`P${i}`), value: new Uint8Array(500).fill(i) }));
   await database.write(writes, { isDurable: false });
-  // what is opened from here on lies in files, not in LevelDB's buffer of writes
+  // Reopen so that the entries are read from table files rather than from LevelDB's write buffer.
   await database.reopen();
 });
 afterEach(async () => {

@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { describeIf } from '../../../test/setup/describe-with.ts';
 import { startChild } from './processes/child.ts';
 
-// Mounts a private disk of 24 MiB in memory. Needs no privileges if the kernel allows user namespaces.
+// Mounts a private 24 MiB tmpfs. This requires no privileges if the kernel allows user namespaces.
 const onSmallDisk = [
   'unshare',
   '--map-root-user',
@@ -49,7 +49,7 @@ describeIf(canMount ? [] : ['permission to mount a small disk'], 'a full disk', 
       expect(withReserve).toEqual({
         filled: { code: 'CACHE_DISK_FULL', pieces },
         staged: 'CACHE_DISK_FULL',
-        kept: 'done', // sync and pin live from the reserve
+        kept: 'done', // sync and pin can use the reserve
         full: { present: pieces * 4, right: pieces * 4 },
         evictedPacks: expect.any(Number),
         again: 'done',

@@ -1,4 +1,4 @@
-// Examples for image files. `agreement.test.ts` draws sequences of calls and crashes.
+// Example-based tests for image files. `agreement.test.ts` covers random sequences of operations and crashes.
 import { execFileSync } from 'node:child_process';
 import { chmod, copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,7 +13,7 @@ import type { TemporaryCache } from './temporary-cache.ts';
 const one = samplePack({ seed: 1, chunkCount: 40 });
 const two = samplePack({ seed: 2, chunkCount: 25 });
 const GAP = 5000;
-/** The image lacks chunk 12 of pack two, as a raw image lacks the tables of its qcow2 file. */
+/** The image omits chunk 12 of pack `two`, just as a raw image omits the metadata tables of its qcow2 file. */
 const image = sampleImage('noble', [[two, 0, 12], GAP, [two, 13, 12], one]);
 const IN_GAP = two.run(0, 12).length + 10;
 const IN_PACK_ONE = image.imageBytes - 10;
@@ -36,7 +36,7 @@ async function fetchAll(): Promise<void> {
   await write(two);
 }
 
-/** Links the image, checks its bytes, and returns the path that its new owner has chosen. */
+/** Links the image file, renames the link as a new owner would, checks its contents, and returns the new path. */
 async function take(): Promise<string> {
   fileCount += 1;
   const path = join(subject.directory, `mine-${fileCount}`);
@@ -173,7 +173,7 @@ test('the cache never writes to a file with another name, whatever its records s
 });
 
 test('a name that cannot be removed, as of an immutable file, stops neither the cache nor a download', async () => {
-  // A directory stands for the immutable file, which only root can make.
+  // Use a directory as a stand-in, because only root can create an immutable file.
   await mkdir(join(subject.directory, 'images', `${image.name}.image`));
   await subject.reopen();
   await fetchAll();

@@ -1,4 +1,5 @@
-// A cache with image files, Nova's names for them, and the promises that must hold after each step.
+// A model of a cache with image files and Nova's hard links to them, with the invariants that must hold after each
+// step.
 import { fstatSync, readFileSync, readSync, statSync, writeSync } from 'node:fs';
 import { mkdir, mkdtemp, rename, rm, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -25,7 +26,7 @@ export const modelPacks = [base, tail, update, secret] as const;
 const snapshot = sampleImage('snapshot', [secret, [base, 2, 5], 900]);
 export const modelImages = [
   sampleImage('qcow2', [base, tail]),
-  // Chunks 0 and 6 are the tables of the qcow2 file. Chunk 3 occurs twice.
+  // Chunks 0 and 6 represent the qcow2 metadata tables, which the raw image omits. Chunk 3 occurs twice.
   sampleImage('rawImage', [[base, 7, 5], 5000, [base, 1, 5], tail, [base, 3, 1], 700]),
   sampleImage('update', [100, update, [base, 4, 4]]),
   snapshot,
@@ -51,7 +52,7 @@ interface Place {
   readonly position: number;
 }
 
-/** The place of each present chunk, by `keyOf`. */
+/** The on-disk location of each present chunk, keyed by `keyOf`. */
 type Places = ReadonlyMap<string, Place>;
 
 interface NovaFile {
@@ -69,7 +70,7 @@ const chunksIn = (image: SampleImage): (readonly [SamplePack, number])[] =>
     Array.from({ length: count }, (_, i) => [sampleOf(descriptor.id), first + i] as const),
   );
 
-/** Runs the steps on a new cache, and checks the promises after each. */
+/** Runs the steps on a new cache, and checks the invariants after each step. */
 export async function playSteps(steps: readonly ModelStep[]): Promise<void> {
   const parent = await mkdtemp(join(parentDirectory(), 'quarry-model-'));
   const root = join(parent, 'host');
@@ -84,7 +85,7 @@ export async function playSteps(steps: readonly ModelStep[]): Promise<void> {
   }
 }
 
-/** Syncs only when it is asked to, and opens its files again and again. */
+/** Opens a cache that syncs only on request, and has to reopen its files frequently. */
 function openCache(root: string): Promise<DiskCache> {
   return createDiskCache(deps, { directory: join(root, 'cache'), maxOpenFiles: 2, syncDelayMs: 3_600_000 });
 }
@@ -96,9 +97,9 @@ class Host {
   #novaFiles: NovaFile[] = [];
   #fileCount = 0;
   #places: Places = new Map();
-  /** Chunks that were present at a sync, and ever since. */
+  /** Chunks that were present at a sync and have been present ever since. */
   #durable = new Set<string>();
-  /** The packs that an image file may have taken. */
+  /** Packs that may have been assigned to an image file. */
   readonly #taken = new Set<PackId>();
 
   constructor(root: string, power: Power, cache: DiskCache) {
@@ -127,7 +128,7 @@ class Host {
     }
   }
 
-  /** Decides which of the present chunks an action must not make absent. */
+  /** Returns a predicate for the present chunks that must still be present after the action. */
   async #mustStay(action: Action): Promise<(key: string) => boolean> {
     const places = this.#places;
     const pinned = new Set([...(await this.cache.packs.pins()).values()].flat());
@@ -196,7 +197,7 @@ class Host {
     await this.cache.packs.beginImage(image);
   }
 
-  /** `receive` writes as the thread of the transfer does. */
+  /** Writes chunks with `writePiece`, or for `receive`, through file descriptors as the transfer thread does. */
   async #write(pack: SamplePack, isWanted: (chunk: number) => boolean, way: 'write' | 'receive'): Promise<void> {
     const { packs } = this.cache;
     const { id, chunkCount, chunksPerPiece } = pack.descriptor;
@@ -229,7 +230,10 @@ class Host {
     this.#novaFiles.push({ path, image, mtimeMs: statSync(path).mtimeMs });
   }
 
-  /** A chunk that is new on the disk is afterwards only in the image, unless another image file has taken its pack. */
+  /**
+   * Downloads an image and checks that each new chunk is stored only in its image file, unless the chunk's pack is
+   * already assigned to another image file.
+   */
   async #download(image: SampleImage): Promise<void> {
     const chunks = chunksIn(image);
     const isNew = ([pack, chunk]: (typeof chunks)[number]): boolean =>
@@ -248,7 +252,7 @@ class Host {
     for (const id of this.#taken) if (!packs.present(id)) this.#taken.delete(id);
     if ((await packs.pins()).size > 0) return;
     expect(keptBytes).toBeLessThanOrEqual(maxBytes);
-    // The budget counts each present chunk in the file of a pack.
+    // Every present chunk in a pack file counts toward the size limit.
     const inodes = new Set(this.#cacheFiles(/\.pack$/).map((path) => statSync(path).ino));
     const inPackFiles = [...(await this.#readPlaces()).values()].filter(({ inode }) => inodes.has(inode));
     expect(inPackFiles.length * base.chunk(0).length).toBeLessThanOrEqual(maxBytes);
@@ -269,13 +273,16 @@ class Host {
   async #deleteSnapshot(): Promise<void> {
     const { pinnedPacks } = await this.cache.packs.discard([secret.descriptor.id], { images: [snapshot.name] });
     if (pinnedPacks.length > 0) return;
-    // A crash can leave a name that ends with `.taken`. The cache removes it after a minute.
+    // Skip `.taken` links, which a crash can leave behind and which the cache deletes after a minute.
     for (const path of this.#cacheFiles(/(?<!\.taken)$/))
       for (const chunk of chunksOf(fullChunkSet(secret.descriptor.chunkCount)))
         expect(readFileSync(path).includes(Buffer.from(secret.chunk(chunk))), `${path} has private bytes`).toBe(false);
   }
 
-  /** Reads each present chunk in both ways, and compares it. */
+  /**
+   * Reads each present chunk through both `readChunks` and `chunkFiles.read`, checks its data, and returns its
+   * location.
+   */
   async #readPlaces(): Promise<Places> {
     const { packs } = this.cache;
     const places = new Map<string, Place>();
@@ -309,7 +316,7 @@ class Host {
     return filesBelow(join(this.#root, 'cache')).filter((path) => name.test(path));
   }
 
-  /** Counts the inodes with the plain bytes of a chunk. */
+  /** Counts the distinct inodes that contain a chunk's uncompressed data. */
   #filesWith(pack: SamplePack, chunk: number): number {
     const paths = [...this.#cacheFiles(/\.(pack|image)$/), ...filesBelow(join(this.#root, 'nova'))];
     const found = paths.filter((path) => readFileSync(path).includes(Buffer.from(pack.chunk(chunk))));

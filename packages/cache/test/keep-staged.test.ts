@@ -14,7 +14,7 @@ import { openCacheDirectory } from '../src/cache-directory.ts';
 import { verifyPacks } from '../src/verify-packs.ts';
 import { deps } from './temporary-cache.ts';
 
-/** More than either call needs to reach the pack's file. */
+/** More microtask steps than either call needs to reach the pack file. */
 const STEPS = 40;
 
 let parts: PackCacheParts;
@@ -25,7 +25,7 @@ beforeEach(async () => {
   const directory = await openCacheDirectory(path);
   const database = await openDatabase(directory.index, { cacheBytes: 1e6, writeBufferBytes: 1e6, logger: deps.logger });
   parts = await openPackCacheParts({ ...deps, database, directory }, cacheSettings({ directory: path }));
-  await parts.freeSpace.reserve(1); // the next are answered at once
+  await parts.freeSpace.reserve(1); // so that later reservations need no statfs call
   close = async () => {
     await parts.batcher.close();
     parts.recency.close();
@@ -46,7 +46,7 @@ async function stagePack(seed: number) {
   return { pack, staged };
 }
 
-// If another call replaces the file at the same time, a piece could be lost, or overwrite present chunks.
+// If a piece is written while another call replaces the pack file, it could be lost or could overwrite present chunks.
 test.each(['before', 'after'])(
   'a piece written up to 40 steps %s a staged file takes its pack’s place',
   async (order) => {

@@ -27,7 +27,10 @@ let events: string[];
 let syncFailure: Error | undefined;
 let writeFailure: Error | undefined;
 
-/** The real parts, with an ear on the two calls whose order is the crash rule, and a way to make them fail. */
+/**
+ * Uses the real components, with hooks that record and can fail the two calls whose order provides crash safety: the
+ * file sync and the record write.
+ */
 beforeEach(async () => {
   path = await mkdtemp(join(tmpdir(), 'quarry-marks-'));
   const directory = await openCacheDirectory(path);
@@ -228,7 +231,7 @@ test('a staged file takes the place of a lost one only when the record does not 
   await write(0);
   await parts.batcher.sync();
   const known = parts.known.get(id);
-  // As the next open finds a pack whose file is gone.
+  // Reproduce the state in which startup recovery leaves a pack whose file is missing.
   parts.files.forget(packFile(parts.directory.packs, id));
   await rm(packFile(parts.directory.packs, id));
   loseAll(known.presence);

@@ -1,5 +1,5 @@
-// Cuts the power of a directory, without a process to kill: the test notes the state of all files at one instant, lets
-// the cache end, and then restores that state. Files keep their inodes and their other names.
+// Simulates a power failure for a directory without killing a process. The test takes a snapshot of all files at one
+// instant, closes the cache, and then restores the snapshot. Inodes and hard links are preserved.
 import {
   chmodSync,
   closeSync,
@@ -22,22 +22,24 @@ import { errorCode } from '@quarry/runtime';
 
 export interface Power extends Disposable {
   /**
-   * Runs `work` and `close`. Afterwards the directory is as it was at one instant of `work`.
-   * @param instant counts the starts and the ends of all syncs. The end of `work` is the last instant
-   * @param losesUnsynced whether packs and images have only their synced bytes. Otherwise only the process has died
+   * Runs `work` and `close`, and then restores the directory to its state at one instant during `work`.
+   * @param instant index of the failure point. Each start and end of a sync is one instant, and the end of `work` is
+   *   the last
+   * @param losesUnsynced whether pack and image files lose their unsynced data. If false, simulates only a process
+   *   crash
    */
   cut(work: () => Promise<void>, close: () => Promise<void>, instant: number, losesUnsynced: boolean): Promise<void>;
 }
 
 const DATA_FILE = /\.(pack|image)$/;
 
-/** Watches all syncs of this process until it is disposed. */
+/** Intercepts every sync in this process until the result is disposed. */
 export async function watchPower(root: string): Promise<Power> {
   await using sample = await open(import.meta.filename);
   const prototype = Object.getPrototypeOf(sample) as Record<'sync' | 'datasync', (this: FileHandle) => Promise<void>>;
   const originals = { sync: prototype.sync, datasync: prototype.datasync };
   const syncedByInode = new Map<number, Buffer>();
-  /** The number of an open inode is not used again. */
+  /** Files are kept open so that their inode numbers are not reused. */
   const descriptors: number[] = [];
   let onInstant = (): void => {};
 
@@ -63,7 +65,7 @@ export async function watchPower(root: string): Promise<Power> {
         instantsLeft -= 1;
       };
       await work().catch((error: unknown) => {
-        if (!restore) throw error; // what happens after the instant does not count
+        if (!restore) throw error; // errors after the simulated failure are irrelevant
       });
       onInstant = () => {};
       restore ??= note();
@@ -84,7 +86,7 @@ export function filesBelow(directory: string): string[] {
   return entries.filter((entry) => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name));
 }
 
-/** Returns a function that restores the present state. */
+/** Takes a snapshot of the files under `root`, and returns a function that restores it. */
 function noteFiles(root: string, syncedByInode: ReadonlyMap<number, Buffer> | undefined): () => void {
   const shadow = `${root}.shadow`;
   const noted: { readonly path: string; readonly bytes: Buffer; readonly mode: number }[] = [];
@@ -100,7 +102,7 @@ function noteFiles(root: string, syncedByInode: ReadonlyMap<number, Buffer> | un
       }
       linkSync(path, copy);
     } catch (error) {
-      if (errorCode(error) === 'ENOENT') continue; // another thread has just deleted it
+      if (errorCode(error) === 'ENOENT') continue; // another thread just deleted it
       throw error;
     }
     const { ino, mode } = statSync(copy);
@@ -110,7 +112,7 @@ function noteFiles(root: string, syncedByInode: ReadonlyMap<number, Buffer> | un
   return () => {
     rmSync(root, { recursive: true });
     renameSync(shadow, root);
-    // The files of the cache come last, because they may be the same inodes as other files.
+    // Restore pack and image files last, because they may share an inode with other files.
     for (const { path, bytes, mode } of noted.sort((a, b) => +DATA_FILE.test(a.path) - +DATA_FILE.test(b.path))) {
       if (!readFileSync(path).equals(bytes)) writeFileSync(path, bytes);
       chmodSync(path, mode);

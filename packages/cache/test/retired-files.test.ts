@@ -1,4 +1,4 @@
-// The packs that other images need outlive the image file in which they have arrived.
+// Packs that other images still need must survive the deletion of the image file that they were downloaded into.
 import { mkdtemp, readdir, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -22,7 +22,7 @@ beforeEach(async () => {
 });
 afterEach(() => subject.dispose());
 
-/** Publishes an image with the first chunk of each pack. */
+/** Publishes an image that consists of the first chunk of each pack. */
 async function publish(ref: string, packs: readonly SamplePack[]): Promise<Manifest> {
   const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
   for (const { descriptor } of packs) builder.addChunk(descriptor.id, 0, fixed64k.maxBytes);
@@ -32,7 +32,7 @@ async function publish(ref: string, packs: readonly SamplePack[]): Promise<Manif
   return manifest;
 }
 
-/** Makes a base file with both packs. On most machines its directory is on another file system than the cache. */
+/** Creates a base file that stores both packs. On most machines it is on a different file system than the cache. */
 async function placeBaseFile() {
   const { packs } = subject.cache;
   const directory = await mkdtemp(join(tmpdir(), 'quarry-base-'));

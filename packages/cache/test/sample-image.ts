@@ -1,7 +1,7 @@
 import type { ImageRun, CachedImage } from '@quarry/content';
 import type { SamplePack } from '@quarry/content/sample-pack';
 
-/** A number of zeros, a whole pack, or `count` chunks of a pack from `first` on. */
+/** Part of an image: a number of zero bytes, an entire pack, or `count` chunks of a pack starting at `first`. */
 type Part = number | SamplePack | readonly [pack: SamplePack, first: number, count: number];
 
 export interface SampleImage extends CachedImage {

@@ -31,7 +31,7 @@ test('a pack that was evicted when it was asked for, and is added again a moment
   const uses = {
     isPack: () => {
       const answer = isKnown;
-      isKnown = true; // added right after the answer
+      isKnown = true; // the pack is added right after this check
       return answer;
     },
     isStage: () => false,

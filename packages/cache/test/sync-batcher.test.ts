@@ -10,7 +10,7 @@ interface Flush {
   reject(error: Error): void;
 }
 
-/** A batcher whose flushes end when the test calls a function. */
+/** Creates a batcher whose flushes complete only when the test resolves or rejects them. */
 function setUp(): { batcher: SyncBatcher; clock: ReturnType<typeof createVirtualClock>; flushes: Flush[] } {
   const clock = createVirtualClock();
   const flushes: Flush[] = [];

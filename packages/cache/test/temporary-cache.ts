@@ -8,7 +8,10 @@ import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import type { DiskCache, CacheOptions } from '@quarry/cache';
 
-/** Caches are in memory if there is room: syncs to a disk would take most of the time, and power cuts are simulated. */
+/**
+ * Puts test caches in memory if there is enough space. Syncing to a real disk would dominate the run time, and is
+ * unnecessary because power failures are simulated.
+ */
 export function parentDirectory(): string {
   if (!existsSync('/dev/shm')) return tmpdir();
   const { bavail, bsize } = statfsSync('/dev/shm');
@@ -17,7 +20,7 @@ export function parentDirectory(): string {
 
 export const deps = { clock: systemClock, logger: silentLogger };
 
-/** A cache in a directory of its own, that can be closed and opened again. */
+/** A cache in its own temporary directory, which can be closed and reopened. */
 export interface TemporaryCache {
   readonly directory: string;
   readonly cache: DiskCache;
@@ -49,7 +52,7 @@ export function packPath(directory: string, id: PackId): string {
   return join(directory, 'packs', id.slice(0, 2), `${id}.pack`);
 }
 
-/** Flips the first byte of a chunk, behind the cache's back. */
+/** Corrupts a chunk by inverting its first byte directly in the pack file, bypassing the cache. */
 export async function damageChunk(directory: string, cache: PackCache, id: PackId, chunk: number): Promise<void> {
   const descriptor = await cache.findPack(id);
   if (!descriptor) throw new TypeError(`no pack ${id}`);

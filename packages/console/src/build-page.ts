@@ -1,4 +1,7 @@
-/** Builds the files of the page. `tools/bundle.ts` stores them beside the daemon, which then does not need esbuild. */
+/**
+ * Builds the console's static files. `tools/bundle.ts` stores them next to the daemon, so that the daemon does not need
+ * esbuild at runtime.
+ */
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -8,28 +11,31 @@ import type { LoadTestReport } from './report.ts';
 export type { Problem, StormOutcome, LoadTestReport } from './report.ts';
 
 export interface PageFile {
-  /** `index.html`, `page.js`, `page.css`. */
+  /** The file name, such as `index.html` or `page.js`. */
   readonly name: string;
   readonly bytes: Uint8Array;
-  /** Absolute paths of the files that were compiled into this one. */
+  /** Absolute paths of the source files that were compiled into this file. */
   readonly sources?: readonly string[];
 }
 
 const folder = join(import.meta.dirname, 'page');
 
-/** Throws the errors of esbuild. */
+/** Rejects with esbuild's errors if compilation fails. */
 export async function buildPage(): Promise<readonly PageFile[]> {
   return [{ name: 'index.html', bytes: await readFile(join(folder, 'index.html')) }, ...(await compile('main.tsx'))];
 }
 
-/** Returns one HTML file. Its content security policy allows only its own script and style, and no request. */
+/**
+ * Builds a load test report as a self-contained HTML file. Its content security policy allows only the inline script
+ * and style, and no network requests.
+ */
 export async function buildReport(report: LoadTestReport): Promise<string> {
   const files = await compile('report-main.tsx');
   const [script, style] = ['page.js', 'look.css'].map((wanted) =>
     new TextDecoder().decode(files.find(({ name }) => name === wanted)?.bytes),
   );
   const hash = (text = ''): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
-  // Without "<", no text in the data can end its element.
+  // Escape "<" so that text in the data cannot close the enclosing script element.
   const data = JSON.stringify(report).replaceAll('<', String.raw`\u003c`);
   return `<!doctype html>
 <html lang="en">
@@ -71,6 +77,6 @@ async function compile(main: string): Promise<readonly PageFile[]> {
       sources: Object.keys(metafile.outputs[basename(path)]?.inputs ?? {}).map((input) => join(folder, input)),
     }));
   } finally {
-    await stop(); // otherwise the process of esbuild keeps running
+    await stop(); // otherwise the esbuild process keeps running
   }
 }

@@ -1,9 +1,12 @@
-/** Counts the bytes of one download by source. Every figure about a download comes from here. */
+/** Counts the bytes of a download by source. All download statistics are derived from this counter. */
 import type { BytesBySource, SourceKind } from './ports/swarm.ts';
 
-/** What has crossed a link for a download: plain bytes. A chunk that several downloads need counts for one of them. */
+/**
+ * Uncompressed bytes that a download has received over the network. A chunk needed by several downloads is counted for
+ * only one of them.
+ */
 export interface DownloadProgress extends Omit<BytesBySource, 'local'> {
-  /** Bytes that have yet to arrive. Undefined: not known yet. */
+  /** Bytes that have not arrived yet, or undefined if that is not known yet. */
   readonly missingBytes: number | undefined;
 }
 
@@ -12,41 +15,45 @@ export interface ProgressSource {
   progress(): DownloadProgress;
 }
 
-/** `local` is the part of the download that needs no link. Together with `missingBytes` they give its size. */
+/**
+ * `bytesBySource.local` is the part of the download that needs no network transfer. The bytes from all sources plus
+ * `missingBytes` add up to the download's size.
+ */
 export interface DownloadBytes {
   readonly bytesBySource: BytesBySource;
   readonly missingBytes: number;
 }
 
 /**
- * `passed`: Glance sent the image directly. `failed-early`: before the first byte, so Nova may try again. `cancelled`:
- * the caller no longer wants the image.
+ * - `passed`: the image came directly from Glance (passthrough).
+ * - `failed-early`: the download failed before its first byte, so Nova can retry.
+ * - `cancelled`: the caller no longer needs the image.
  */
 export type DownloadResult = 'ok' | 'passed' | 'failed' | 'failed-early' | 'cancelled';
 
 export interface DownloadEnd {
   readonly result: DownloadResult;
-  /** Code of the error, or of the trouble that a successful download had. */
+  /** The error code, or for a successful download, the code of a problem that it encountered. */
   readonly reason?: string | undefined;
-  /** Message of the error. */
+  /** The error message. */
   readonly message?: string | undefined;
-  /** Default: the time since the download began. */
+  /** Default: the time elapsed since the download started. */
   readonly durationMs?: number | undefined;
-  /** Time in which the client did not read. */
+  /** Time spent waiting for the client to read. */
   readonly readerMs?: number | undefined;
-  /** Of a prepared disk: whether its data was cloned. */
+  /** For a prepared disk, whether its data was cloned. */
   readonly isCloned?: boolean | undefined;
-  /** Header of a caller that traces its request (W3C Trace Context). */
+  /** The W3C Trace Context header, if the caller traces its request. */
   readonly traceparent?: string | undefined;
 }
 
 export interface ByteCounter {
-  /** Adds what the source receives, also what it has received before. Returns the source. */
+  /** Includes the source's bytes in the count, including those it has already received. Returns the source. */
   readonly follow: <Source extends ProgressSource>(source: Source) => Source;
-  /** Sets the number of bytes that the caller wants. */
+  /** Sets the total number of bytes that the caller requested. */
   readonly setSize: (totalBytes: number) => void;
   readonly bytes: () => DownloadBytes;
-  /** Fixes the figures. An incomplete download has saved nothing, so it has no local bytes. */
+  /** Freezes the counts. An incomplete download reports no local bytes, because it did not avoid any transfer. */
   readonly finish: (isComplete: boolean) => void;
 }
 
@@ -60,7 +67,7 @@ export function createByteCounter(initialBytes = 0): ByteCounter {
     const all = Array.from(sources, (source) => source.progress());
     const received = sumSources(all.map((progress) => ({ ...progress, local: 0 })));
     const restBytes = Math.max(0, totalBytes - totalOf(received));
-    // The sources of one download read the same image, so they lack the same chunks.
+    // All sources of a download read the same image and are missing the same chunks, so these counts are not summed.
     const known = all.flatMap(({ missingBytes }) => missingBytes ?? []);
     const missingBytes = known.length === 0 ? restBytes : Math.min(restBytes, Math.max(...known));
     return { bytesBySource: { ...received, local: restBytes - missingBytes }, missingBytes };
@@ -95,7 +102,7 @@ export function totalOf(bytes: BytesBySource): number {
   return bytes.local + receivedOf(bytes);
 }
 
-/** The bytes that have crossed a link. */
+/** Returns the bytes received over the network. */
 export function receivedOf({ peer, seeder, origin }: Omit<BytesBySource, 'local'>): number {
   return peer + seeder + origin;
 }

@@ -2,14 +2,15 @@ import type { CodedErrorOptions } from '@quarry/runtime';
 import { ContentError } from './limits.ts';
 
 /**
- * `ignoreBOM` keeps a byte order mark as a character. Otherwise two different byte strings would decode to the same
+ * `ignoreBOM` preserves a leading byte order mark. Without it, two different byte strings would decode to the same
  * text.
  */
 const UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /**
- * Reads canonical bytes from front to back. Missing, superfluous and non-minimal bytes cause CONTENT_MALFORMED with the
- * offset. A count is checked against its limit and the remaining bytes before memory is allocated for it.
+ * Sequential reader for the canonical encoding. Truncated input, trailing bytes and non-minimal encodings throw
+ * CONTENT_MALFORMED with the byte offset. Each count is checked against its limit and the remaining input before any
+ * memory is allocated for it.
  */
 export class ByteReader {
   readonly bytes: Uint8Array;
@@ -34,7 +35,7 @@ export class ByteReader {
     return value;
   }
 
-  /** Little-endian, like all fixed-width numbers of the format. */
+  /** Little-endian, like all fixed-width integers in the format. */
   u16(): number {
     const low = this.u8();
     return low | (this.u8() << 8);
@@ -45,7 +46,7 @@ export class ByteReader {
     return low | (this.u8() << 16);
   }
 
-  /** Unsigned LEB128 up to 2^53 - 1. Only the shortest form is valid. */
+  /** Reads an unsigned LEB128 integer of at most 2^53 - 1. Only the shortest encoding is valid. */
   varint(): number {
     const first = this.u8();
     if (first < 0x80) return first;
@@ -60,7 +61,9 @@ export class ByteReader {
     }
   }
 
-  /** Reads a number of items that have at least `itemBytes` each. At most `limit`. */
+  /**
+   * Reads an item count. It must not exceed `limit`, and the remaining input must hold at least `itemBytes` per item.
+   */
   count(name: string, limit: number, itemBytes: number): number {
     const value = this.varint();
     if (value > limit) {
@@ -76,24 +79,24 @@ export class ByteReader {
     return value;
   }
 
-  /** A view, not a copy. */
+  /** Returns the next `length` bytes as a view of the input, without copying. */
   view(length: number): Uint8Array {
     if (length > this.remaining) throw this.malformed('ends too early');
     this.at += length;
     return this.bytes.subarray(this.at - length, this.at);
   }
 
-  /** Reads what `ByteWriter.sized` wrote. A view, not a copy. */
+  /** Reads a length-prefixed field written by `ByteWriter.sized`. Returns a view of the input, without copying. */
   sized(name: string, maxBytes: number): Uint8Array {
     return this.view(this.count(`bytes of ${name}`, maxBytes, 1));
   }
 
-  /** `slice` of a Buffer would return a view. */
+  /** Returns a copy of the next `length` bytes. Avoids `slice`, which returns a view when called on a Buffer. */
   copy(length: number): Uint8Array {
     return new Uint8Array(this.view(length));
   }
 
-  /** Reads one length byte and that many bytes of UTF-8. Invalid UTF-8 is malformed. */
+  /** Reads a one-byte length followed by that many bytes of UTF-8. Invalid UTF-8 throws CONTENT_MALFORMED. */
   text(): string {
     const view = this.view(this.u8());
     try {
@@ -109,7 +112,7 @@ export class ByteReader {
     }
   }
 
-  /** Runs a check that throws another error for a bad value, such as `domain()`. */
+  /** Runs a validator such as `dedupScope()`, and converts any error it throws to CONTENT_MALFORMED. */
   checked<T>(check: () => T): T {
     try {
       return check();
@@ -132,7 +135,7 @@ export class ByteReader {
   }
 }
 
-/** Rejects input that is too long before it is parsed. */
+/** Rejects oversized input with CONTENT_TOO_LARGE before it is parsed. */
 export function checkEncodedBytes(what: string, bytes: Uint8Array, limit: number): void {
   if (bytes.length <= limit) return;
   throw new ContentError('CONTENT_TOO_LARGE', `${what} has ${bytes.length} bytes, but at most ${limit} are allowed`, {
@@ -183,13 +186,13 @@ export class ByteWriter {
     this.#length += bytes.length;
   }
 
-  /** The length as a varint, then the bytes. */
+  /** Writes the length as a varint, followed by the bytes. */
   sized(bytes: Uint8Array): void {
     this.varint(bytes.length);
     this.raw(bytes);
   }
 
-  /** One length byte, then UTF-8. */
+  /** Writes a one-byte length, followed by the text in UTF-8. */
   text(text: string): void {
     const bytes = Buffer.from(text);
     if (bytes.length > 255) throw new TypeError(`text of ${bytes.length} bytes does not fit one length byte`);

@@ -6,8 +6,8 @@ import { isZero } from './chunk-bytes.ts';
 const SECTOR_BYTES = 512;
 
 /**
- * Magic numbers of partition tables and file systems, and their positions. Two bytes are weak evidence, but a wrong
- * choice costs little.
+ * Magic numbers of partition tables and file systems, with their offsets. A two-byte match is weak evidence, but
+ * choosing the wrong chunker costs little.
  */
 const DISK_SIGNATURES: readonly { readonly what: string; readonly at: number; readonly bytes: Uint8Array }[] = [
   signature('MBR, FAT or NTFS', 510, '55aa'),
@@ -25,9 +25,9 @@ const DISK_SIGNATURES: readonly { readonly what: string; readonly at: number; re
 ];
 
 /**
- * Chooses the chunker for an image from its first bytes. Ignores the image's name and the format that an origin states.
- * Reads at most `limits.chunkerHeadBytes` of `head` and never throws: a wrong choice only makes deduplication worse.
- * `head` should have that length, or contain the whole image.
+ * Chooses the chunker for an image from its first bytes, ignoring the image's name and the format that the origin
+ * declares. `head` should contain `limits.chunkerHeadBytes` bytes, or the entire image if it is smaller. Anything
+ * beyond that is ignored. Never throws, because a wrong choice only reduces deduplication.
  */
 export function chooseChunker(head: Uint8Array, imageBytes: number): ChunkerSpec {
   const seen = head.subarray(0, limits.chunkerHeadBytes);
@@ -51,17 +51,17 @@ function ascii(text: string): string {
   return Buffer.from(text, 'latin1').toString('hex');
 }
 
-// Reads just enough of qcow2 (QEMU, docs/interop/qcow2.rst) to choose a chunker. A wrong result only makes deduplication
-// worse. The header points to the L1 table, and this one to the L2 tables. Each entry is a big-endian 64-bit word. An
-// L2 entry with bit 62 set is a compressed cluster, which may begin at any byte of the file. A standard cluster begins
-// at a multiple of the cluster size.
+// The code below parses just enough of qcow2 (QEMU, docs/interop/qcow2.rst) to choose a chunker, so a wrong result only
+// reduces deduplication. The header points to the L1 table, which points to the L2 tables. Each entry is a big-endian
+// 64-bit word. An L2 entry with bit 62 set describes a compressed cluster, which can start at any byte offset, whereas
+// a standard cluster is aligned to the cluster size.
 const MAGIC = 0x514649fb;
 const V2_HEADER_BYTES = 72;
 const ENTRY_BYTES = 8;
 const MIN_CLUSTER_BITS = Math.log2(limits.fixedChunkBytes);
-/** QEMU's own limit: 2 MiB. */
+/** QEMU's maximum cluster size is 2 MiB. */
 const MAX_CLUSTER_BITS = 21;
-/** QEMU writes the header, two clusters of reference counts and the L1 table first. */
+/** QEMU writes the header, two refcount clusters and the L1 table before the first L2 table. */
 const FIRST_L2_CLUSTER = 4;
 const DIRTY = 1;
 const CORRUPT = 2;
@@ -80,7 +80,7 @@ interface Layout {
   readonly clusterBytes: number;
   readonly l1Offset: number;
   readonly l1Entries: number;
-  /** 16 with extended L2 entries: the word and a bitmap of subclusters. */
+  /** 16 with extended L2 entries, which add a subcluster bitmap to the 8-byte word. */
   readonly l2EntryBytes: number;
 }
 
@@ -90,8 +90,8 @@ export function isQcow2(head: Uint8Array): boolean {
 }
 
 /**
- * Whether the clusters are so large that the head cannot show a table of QEMU. Such files are rarely compressed, and
- * only fixed chunks can also be those of their raw image.
+ * Whether the clusters are so large that QEMU's first L2 table lies beyond `head`. Such files are rarely compressed,
+ * and only fixed-size chunks can be shared with their raw image.
  */
 function hasLargeClusters(head: Uint8Array): boolean {
   const clusterBits = head.length < V2_HEADER_BYTES ? 0 : dataViewOf(head).getUint32(20);
@@ -99,8 +99,8 @@ function hasLargeClusters(head: Uint8Array): boolean {
 }
 
 /**
- * Whether the L2 tables within `head` list at least one allocated cluster, and only standard ones. Returns false for
- * anything inconsistent: a table outside `head`, a misaligned offset or a reserved bit.
+ * Whether the L2 tables within `head` list at least one allocated cluster, and only standard (uncompressed) clusters.
+ * Returns false for anything unexpected: a table outside `head`, a misaligned offset or a set reserved bit.
  */
 export function hasUncompressedClusters(head: Uint8Array, imageBytes: number): boolean {
   const view = dataViewOf(head);
@@ -113,8 +113,7 @@ export function hasUncompressedClusters(head: Uint8Array, imageBytes: number): b
     const l1 = entryAt(view, at);
     if (isEmpty(l1)) continue;
     const l2Offset = clusterOffset(l1, layout, imageBytes);
-    // Each L2 table may appear only once. Otherwise a hostile L1 table could make this function read one table 100,000
-    // times.
+    // Reject duplicate L2 tables, or a malicious L1 table could make this function scan the same table 100,000 times.
     if (l2Offset === undefined || tables.has(l2Offset)) return false;
     tables.add(l2Offset);
     const found = countStandard(view, layout, l2Offset, imageBytes);
@@ -125,15 +124,15 @@ export function hasUncompressedClusters(head: Uint8Array, imageBytes: number): b
 }
 
 /**
- * Number of standard clusters in the part of an L2 table that is within `head`; undefined if there is any other
- * cluster.
+ * Counts the standard clusters in the part of an L2 table that lies within `head`. Returns undefined if the table lists
+ * any other kind of cluster.
  */
 function countStandard(view: DataView, layout: Layout, l2Offset: number, imageBytes: number): number | undefined {
   const l2End = Math.min(view.byteLength, l2Offset + layout.clusterBytes);
   let found = 0;
   for (let at = l2Offset; at + ENTRY_BYTES <= l2End; at += layout.l2EntryBytes) {
     const entry = entryAt(view, at);
-    const isReadAsZero = (entry.low & 0x1ff) === 1; // bit 0; the cluster may still be allocated
+    const isReadAsZero = (entry.low & 0x1ff) === 1; // zero flag (bit 0); the cluster may still be allocated
     const standard = isReadAsZero ? { high: entry.high, low: (entry.low & ~1) >>> 0 } : entry;
     if (isEmpty(standard)) continue;
     if (clusterOffset(standard, layout, imageBytes) === undefined) return undefined;
@@ -160,8 +159,8 @@ function readLayout(view: DataView): Layout | undefined {
 }
 
 /**
- * The incompatible features; none in version 2. Undefined if a feature is unknown or moves the clusters to another
- * file.
+ * Returns the incompatible feature bits, which are 0 for version 2. Returns undefined if a feature is unknown or the
+ * image uses an external data file.
  */
 function readFeatures(view: DataView): number | undefined {
   if (view.getUint32(4) === 2) return 0;
@@ -181,12 +180,12 @@ function isEmpty({ high, low }: Entry): boolean {
 }
 
 /**
- * The offset of the cluster in a standard L1 or L2 entry: bits 9 to 55. Bit 63 means "used once". All other bits must
- * be 0.
+ * Returns the cluster offset (bits 9 to 55) of a standard L1 or L2 entry, or undefined if the entry is invalid. Bit 63
+ * means that the refcount is 1, and all other bits must be 0.
  */
 function clusterOffset({ high, low }: Entry, { clusterBytes }: Layout, imageBytes: number): number | undefined {
   if ((high & 0x7f000000) !== 0 || (low & 0x1ff) !== 0) return undefined;
-  // Exact in a double: the lowest 9 of the 56 bits are 0.
+  // The 56-bit offset fits exactly in a double, because its lowest 9 bits are 0.
   const offset = (high & 0x00ffffff) * 2 ** 32 + low;
   return offset > 0 && offset % clusterBytes === 0 && offset < imageBytes ? offset : undefined;
 }

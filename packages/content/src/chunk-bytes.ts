@@ -1,13 +1,13 @@
 /**
- * The functions that worker threads need. Loading this file takes a few milliseconds, much less than the whole package.
+ * A lightweight entry point for worker threads. It loads in a few milliseconds, much faster than the entire package.
  */
 export { digestOf } from './digest.ts';
 
 const ZEROS = Buffer.alloc(64 * 1024);
 
 /**
- * Whether every byte is 0; true for an empty array. Returns at the first byte that is not 0, and compares at memory
- * speed otherwise.
+ * Whether every byte is 0 (true for an empty array). Stops at the first nonzero byte, and otherwise runs at memory
+ * speed.
  */
 export function isZero(bytes: Uint8Array): boolean {
   const length = bytes.length;
@@ -21,13 +21,13 @@ export function isZero(bytes: Uint8Array): boolean {
 }
 
 /**
- * Frees the memory of a buffer immediately. The garbage collector counts only the small object, and would leave
- * hundreds of megabytes allocated. Frees the whole buffer even if the bytes are only a part of it, so no other code
- * may use any of it. Ignores shared memory and small buffers.
+ * Frees a buffer's memory immediately. The garbage collector sees only the small wrapper object, and would leave
+ * hundreds of megabytes allocated. The entire underlying buffer is freed even if the argument is a view of part of it,
+ * so no other code may be using any of it. Shared memory and small buffers are ignored.
  */
 export function freeBytes({ buffer }: Uint8Array): void {
   if (buffer instanceof ArrayBuffer && buffer.byteLength > LARGEST_POOL_BYTES) buffer.transfer(0);
 }
 
-/** Node allocates small buffers as parts of a shared one (8 KiB by default). */
+/** Node.js allocates small buffers from a shared pool (8 KiB by default), which must not be freed. */
 const LARGEST_POOL_BYTES = 64 * 1024;

@@ -10,11 +10,11 @@ import type { PackDescriptor } from './pack-descriptor.ts';
 import { ZEROS } from './extents.ts';
 
 /**
- * Which chunks of which packs the image needs; packs in the manifest's order. Every caller that writes an image must
- * use this function, because only here the manifest is checked against its packs: the chunks add up to exactly the
- * image.
- * @throws ContentError CONTENT_MALFORMED if an extent names a missing chunk, a length is wrong, or the image may not
- * use a pack (see packMisuse), and any error of `descriptorOf`
+ * Returns the chunks that the image needs from each pack, with the packs in manifest order. Every caller that writes an
+ * image must use this function, because it is the only place that validates a manifest against its packs, ensuring that
+ * the chunks add up to exactly the image.
+ * @throws ContentError CONTENT_MALFORMED if an extent refers to a nonexistent chunk, a length is invalid, or the image
+ *   is not allowed to use a pack (see `packMisuse`). Errors from `descriptorOf` are propagated.
  */
 export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => PackDescriptor): Map<PackId, ChunkSet> {
   const used = manifest.packs.map((pack) => usePack(manifest, pack, descriptorOf(pack)));
@@ -45,8 +45,9 @@ export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => P
 }
 
 /**
- * Describes why this image may not use the pack; undefined if it may. All nodes see the locators of private packs, so a
- * publisher that knows only the locator has not proved that it may use the chunks.
+ * Returns the reason why the image is not allowed to use the pack, or undefined if it is allowed. The locator of a
+ * private pack is visible to all nodes, so a publisher must know the pack's secret to prove that it has access to the
+ * chunks.
  */
 export function packMisuse(manifest: Manifest, descriptor: PackDescriptor): string | undefined {
   const { id, dedupScope } = descriptor;
@@ -62,7 +63,7 @@ export function packMisuse(manifest: Manifest, descriptor: PackDescriptor): stri
 interface UsedPack {
   readonly descriptor: PackDescriptor;
   readonly needed: ChunkSet;
-  /** Entry `i`: how many of the chunks before `i` have a length that the manifest's chunker does not produce. */
+  /** Prefix sums: entry `i` counts the chunks before chunk `i` whose length the manifest's chunker cannot produce. */
   readonly oddBefore: Uint16Array;
 }
 
@@ -83,7 +84,7 @@ function usePack(manifest: Manifest, pack: PackId, descriptor: PackDescriptor): 
   return { descriptor, needed: createChunkSet(descriptor.chunkCount), oddBefore };
 }
 
-/** Describes why chunks [first, end) of a pack do not fit an extent; undefined if they fit. */
+/** Returns the reason why chunks [first, end) of a pack do not match an extent, or undefined if they match. */
 function misfit(
   chunker: ChunkerSpec,
   { descriptor, oddBefore }: UsedPack,
@@ -91,7 +92,7 @@ function misfit(
 ): string | undefined {
   const { first, end } = extent;
   if (end > descriptor.chunkCount) return `names chunk ${end - 1} of ${descriptor.chunkCount}`;
-  // Only the last chunk of the image may be shorter than the chunker's smallest chunk.
+  // Only the last chunk of the image can be shorter than the chunker's minimum chunk size.
   const mayBeShort = extent.isLast && chunkLength(descriptor, end - 1) <= chunker.maxBytes;
   const checkedEnd = mayBeShort ? end - 1 : end;
   if (oddBefore[checkedEnd] !== oddBefore[first]) return `has chunks of lengths that ${chunker.name} does not make`;

@@ -1,8 +1,8 @@
 import { limits } from './limits.ts';
 
 /**
- * A set of chunks of one pack: one bit per chunk, chunk 0 in the lowest bit of the first byte, ceil(chunkCount / 8)
- * bytes. It describes which chunks a node has or needs. A piece is present if all its chunks are present.
+ * A bitmap of the chunks of one pack, used to describe which chunks a node has or needs. It takes ceil(chunkCount / 8)
+ * bytes, with chunk 0 in the lowest bit of the first byte. A piece is present if all of its chunks are present.
  */
 export interface ChunkSet {
   readonly chunkCount: number;
@@ -30,17 +30,20 @@ export function hasChunk(set: ChunkSet, chunk: number): boolean {
   return (((set.bits[chunk >> 3] ?? 0) >> (chunk & 7)) & 1) === 1;
 }
 
-/** The first chunk from `first` on that is not in the set, or else `end`. */
+/** Returns the first chunk in [first, end) that is not in the set, or `end` if there is none. */
 export function endOfRun(set: ChunkSet, first: number, end: number): number {
   return skipEqual(set, first, end, 0xff);
 }
 
-/** The first chunk from `first` on that is in the set, or else `end`. */
+/** Returns the first chunk in [first, end) that is in the set, or `end` if there is none. */
 export function endOfGap(set: ChunkSet, first: number, end: number): number {
   return skipEqual(set, first, end, 0);
 }
 
-/** Skips whole bytes that have this value. */
+/**
+ * Returns the first chunk whose bit differs from `byte` (0x00 or 0xff), or `end`. Skips a byte at a time where
+ * possible.
+ */
 function skipEqual({ bits }: ChunkSet, first: number, end: number, byte: number): number {
   for (let chunk = first; chunk < end; ) {
     const differing = (bits[chunk >> 3] ?? 0) ^ byte;
@@ -58,7 +61,10 @@ export function removeChunk(set: ChunkSet, chunk: number): void {
   set.bits[chunk >> 3] = (set.bits[chunk >> 3] ?? 0) & ~(1 << (chunk & 7));
 }
 
-/** Sets whole bytes at a time: a manifest may have millions of runs of a whole pack. */
+/**
+ * Adds consecutive chunks a byte at a time, because a manifest can contain millions of runs that each span an entire
+ * pack.
+ */
 export function addRun(set: ChunkSet, first: number, count: number): void {
   const end = first + count;
   let chunk = first;
@@ -71,7 +77,7 @@ export function addAll(set: ChunkSet, other: ChunkSet): void {
   for (let i = 0; i < set.bits.length; i += 1) set.bits[i] = (set.bits[i] ?? 0) | (other.bits[i] ?? 0);
 }
 
-/** The chunks that are in `set` and not in `other`. */
+/** Returns the chunks that are in `set` but not in `other`. */
 export function minus(set: ChunkSet, other: ChunkSet): ChunkSet {
   const bits = new Uint8Array(set.bits);
   for (let i = 0; i < bits.length; i += 1) bits[i] = (bits[i] ?? 0) & ~(other.bits[i] ?? 0);
@@ -82,7 +88,7 @@ export function intersect(set: ChunkSet, other: ChunkSet): ChunkSet {
   return minus(set, minus(set, other));
 }
 
-/** Adds all of `other`. Both have a set for each pack. */
+/** Merges `other` into `sets`, pack by pack. */
 export function addPackSets<Pack>(sets: Map<Pack, ChunkSet>, other: ReadonlyMap<Pack, ChunkSet>): void {
   for (const [pack, chunks] of other) {
     const set = sets.get(pack);
@@ -91,7 +97,7 @@ export function addPackSets<Pack>(sets: Map<Pack, ChunkSet>, other: ReadonlyMap<
   }
 }
 
-/** The chunks that are in `sets` and not in `other`, without empty sets. */
+/** Returns the chunks that are in `sets` but not in `other`, omitting packs with no chunks left. */
 export function minusPackSets<Pack>(
   sets: ReadonlyMap<Pack, ChunkSet>,
   other: ReadonlyMap<Pack, ChunkSet>,
@@ -115,7 +121,7 @@ export function isEmpty(set: ChunkSet): boolean {
   return set.bits.every((byte) => byte === 0);
 }
 
-/** The chunks of `set` in ascending order. */
+/** Yields the chunks of `set` in ascending order. */
 export function* chunksOf(set: ChunkSet): Generator<number> {
   for (let i = 0; i < set.bits.length; i += 1) {
     const byte = set.bits[i] ?? 0;
@@ -125,8 +131,8 @@ export function* chunksOf(set: ChunkSet): Generator<number> {
 }
 
 /**
- * The chunks of piece `piece` as a mask of at most 16 bits, with its first chunk in the lowest bit. `chunksPerPiece` is
- * 4, 8 or 16, so a piece never extends over more than two bytes.
+ * Returns the set's bits for one piece as a mask of at most 16 bits, with the piece's first chunk in the lowest bit.
+ * `chunksPerPiece` is 4, 8 or 16, so a piece never spans more than two bytes of the bitmap.
  */
 export function pieceMask(set: ChunkSet, piece: number, chunksPerPiece: number): number {
   const first = piece * chunksPerPiece;

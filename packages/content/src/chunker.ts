@@ -2,22 +2,22 @@ import { isZero } from './chunk-bytes.ts';
 import { digestOf } from './digest.ts';
 
 /**
- * Cuts the stream of one image. The cuts do not depend on how the stream is split into buffers. A chunk within one
- * buffer is a view of that buffer, so the caller must not overwrite it before it has processed the chunks. A chunk from
- * several buffers is a copy.
+ * Splits the byte stream of one image into chunks. Chunk boundaries do not depend on how the stream is divided into
+ * buffers. A chunk that lies within one buffer is returned as a view, so the caller must process the chunks before
+ * overwriting that buffer. A chunk that spans several buffers is copied.
  */
 export interface Chunker {
-  /** Returns the chunks that `bytes` completes, in order; often none. */
+  /** Returns the chunks completed by `bytes`, in order. The result is often empty. */
   push(bytes: Uint8Array): readonly Uint8Array[];
-  /** Returns the last chunk, if bytes are left. No `push` may follow. */
+  /** Returns the final chunk, if any bytes remain. `push` must not be called afterward. */
   end(): readonly Uint8Array[];
 }
 
-/** Finds the end of the current chunk. Keeps its state between calls until it has found the end. */
+/** Finds the end of the current chunk, keeping state across calls when the chunk spans several buffers. */
 interface BoundaryFinder {
   /**
-   * Continues at `at`. Returns the index in `bytes` after the chunk's last byte, or -1 if the chunk does not end in
-   * `bytes`.
+   * Resumes scanning at `at`. Returns the index in `bytes` just past the chunk's last byte, or -1 if the chunk does not
+   * end in `bytes`.
    */
   find(bytes: Uint8Array, at: number): number;
 }
@@ -82,13 +82,13 @@ function createContentFinder({ minBytes, meanBytes, maxBytes }: ChunkerSpec): Bo
   let seen = 0;
   const rolling = new Int32Array(1);
   const find = (bytes: Uint8Array, at: number): number => {
-    const start = at - seen; // where the chunk begins; negative if it began in an earlier buffer
+    const start = at - seen; // start of the chunk; negative if in an earlier buffer
     const limit = Math.min(bytes.length, start + maxBytes);
-    // Zeros never cause a cut (a test checks this property of the gear table), so a run of zeros is skipped at memory
-    // speed.
+    // Zeros never produce a chunk boundary (a test checks this property of the gear table), so a run of zeros can be
+    // skipped without hashing.
     if (seen === 0 && limit - at === maxBytes && isZero(bytes.subarray(at, limit))) return limit;
-    // The hash decides at byte number L whether the chunk has L bytes. So hashing begins with the last byte of the
-    // smallest chunk.
+    // The hash after the Lth byte decides whether the chunk has length L, so hashing starts at the last byte of a
+    // minimum-size chunk.
     const first = Math.max(at, start + minBytes - 1);
     const early = Math.min(limit, start + meanBytes - 1);
     if (first < early) {
@@ -110,9 +110,9 @@ function createContentFinder({ minBytes, meanBytes, maxBytes }: ChunkerSpec): Bo
 }
 
 /**
- * Adds bytes to the rolling hash until it is 0 under `mask`. Returns the index after that byte, or -1 at `end`. The
- * loop is unrolled 16 times on purpose: V8's middle compiler (Maglev) would inline a short loop into its caller. The
- * loop is then never optimised fully, and runs at 300 MB/s instead of 1,000 to 1,600 MB/s.
+ * Feeds bytes to the rolling hash until its bits under `mask` are all 0. Returns the index after that byte, or -1 on
+ * reaching `end`. The loop is deliberately unrolled 16 times. V8's mid-tier compiler (Maglev) would inline a short loop
+ * into its caller, where it is never fully optimized and runs at 300 MB/s instead of 1,000 to 1,600 MB/s.
  */
 function scan(bytes: Uint8Array, at: number, end: number, mask: number, rolling: Int32Array): number {
   const gear = GEAR;
@@ -163,18 +163,20 @@ function scan(bytes: Uint8Array, at: number, end: number, mask: number, rolling:
 
 // FastCDC: Xia et al., "FastCDC: a Fast and Efficient Content-Defined Chunking Approach for Data Deduplication", USENIX
 // ATC 2016; "The Design of Fast Content-Defined Chunking for Data Deduplication Based Storage Systems", IEEE TPDS
-// 31(9), 2020. This implementation uses the gear hash, cut-point skipping and normalised chunking level 2. The hash has
-// 32 bits, which JavaScript adds without allocating. The masks test the top bits, because most bytes have affected
-// them. FORMAT.md has the details.
+// 31(9), 2020. This implementation uses the gear hash, cut-point skipping and level 2 normalized chunking. The hash is
+// 32 bits wide so that JavaScript can update it without allocating. The masks test the high bits, because those depend
+// on the most input bytes. See FORMAT.md for details.
 
 /**
- * For a mean of 2^16 bytes. Normalised chunking level 2 tests 2 bits more before the mean, and 2 bits fewer after it.
+ * Boundary masks for a mean chunk size of 2^16 bytes. Level 2 normalized chunking tests 2 more bits before the mean
+ * size is reached, and 2 fewer bits after it.
  */
 export const EARLY_MASK: number = -1 << 14;
 export const LATE_MASK: number = -1 << 18;
 
 /**
- * 256 pseudo-random words: word `b` is the little-endian word `b % 8` of BLAKE3("quarry cdc-64k gear\0" ‖ byte(b / 8)).
+ * The gear table of 256 pseudorandom words. Word `b` is little-endian word `b % 8` of BLAKE3("quarry cdc-64k gear\0" ‖
+ * byte(b / 8)).
  */
 export const GEAR: Int32Array = createGear();
 
@@ -190,9 +192,9 @@ function createGear(): Int32Array {
 }
 
 /**
- * How an image is cut into chunks. `fixed-64k`: 64 KiB each, for raw images and uncompressed qcow2, whose clusters are
- * aligned to 64 KiB. `cdc-64k`: content-defined chunks, for compressed qcow2 and unknown formats. The manifest contains
- * these parameters too.
+ * The chunking algorithm and its parameters, which are also stored in the manifest.
+ * - `fixed-64k`: fixed 64 KiB chunks, for raw images and uncompressed qcow2, whose clusters are aligned to 64 KiB.
+ * - `cdc-64k`: content-defined chunking, for compressed qcow2 and unknown formats.
  */
 export interface ChunkerSpec {
   readonly name: 'fixed-64k' | 'cdc-64k';

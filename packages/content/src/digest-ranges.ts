@@ -3,9 +3,10 @@ import type { FileRange } from '@quarry/runtime';
 import { digestOf, isZero } from './chunk-bytes.ts';
 
 /**
- * Reads ranges of open files, and resolves to the digest of each, one after another. A range has 32 zero bytes instead
- * if it has only zeros, or if its file ends early. Uses no descriptor after it has settled.
- * @throws the system's errors
+ * Reads ranges of open files and resolves to their concatenated digests. A range that contains only zeros, or extends
+ * past the end of its file, yields 32 zero bytes instead of a digest. The file descriptors are not used after the
+ * promise has settled.
+ * @throws the system error if a read fails
  */
 export type DigestRanges = (ranges: readonly FileRange[]) => Promise<Uint8Array>;
 
@@ -13,7 +14,7 @@ const DIGEST_BYTES = 32;
 
 let scratch = new Uint8Array();
 
-/** Does the work of `DigestRanges` on this thread, which waits for the disk. */
+/** Synchronous version of `DigestRanges`. Blocks the calling thread on disk I/O. */
 export function digestRangesSync(ranges: readonly FileRange[]): Uint8Array {
   const digests = new Uint8Array(ranges.length * DIGEST_BYTES);
   for (const [i, range] of ranges.entries()) {
@@ -23,7 +24,9 @@ export function digestRangesSync(ranges: readonly FileRange[]): Uint8Array {
   return digests;
 }
 
-/** The bytes are valid until the next call. Undefined if the file ends early. */
+/**
+ * Reads a range into a scratch buffer that is valid until the next call. Returns undefined if the file is too short.
+ */
 function readRange({ fd, position, length }: FileRange): Uint8Array | undefined {
   if (scratch.length < length) scratch = new Uint8Array(length);
   for (let done = 0; done < length; ) {

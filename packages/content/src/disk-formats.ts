@@ -1,4 +1,4 @@
-/** Formats that Nova's inspection or qemu-img recognises, with the place of their signature. */
+/** Disk formats that Nova's format inspector or qemu-img recognizes, with the offset of each signature. */
 const SIGNATURES: readonly (readonly [format: string, offset: number, text: string])[] = [
   ['qcow2', 0, 'QFI\xfb'],
   ['qed', 0, 'QED\0'],
@@ -15,15 +15,18 @@ const SIGNATURES: readonly (readonly [format: string, offset: number, text: stri
   ['iso', 32_769, 'CD001'],
   ['iso', 32_769, 'NSR0'],
 ];
-/** A VMDK descriptor is text without a fixed beginning. It can name any file of the host. */
+/** A VMDK descriptor is a text file with no fixed header. It can refer to any file on the host. */
 const VMDK_DESCRIPTOR = /^version=\d|createtype=/im;
-/** Nova and qemu-img look for a descriptor in this many bytes at most. */
+/** Nova and qemu-img search at most this many bytes for a VMDK descriptor. */
 const PROBED_BYTES = 4096;
 
-/** All signatures lie in this many bytes at the start of a file. */
+/** All format signatures lie within this many bytes from the start of a file. */
 export const SIGNATURE_BYTES = 36_864;
 
-/** The formats whose signatures the start of a file has. A raw disk has none, and a hostile file can have several. */
+/**
+ * Returns the formats whose signatures appear in `head`. A raw disk matches none, and a malicious file can match
+ * several.
+ */
 export function findFormats(head: Buffer): readonly string[] {
   const text = head.toString('latin1', 0, SIGNATURE_BYTES);
   const formats = SIGNATURES.filter(([, offset, signature]) => text.startsWith(signature, offset)).map(

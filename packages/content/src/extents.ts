@@ -2,15 +2,21 @@ import { isFixed } from './chunker.ts';
 import { limits } from './limits.ts';
 import type { ChunkerSpec } from './chunker.ts';
 
-/** Value in ExtentTable.packs for a run of zeros. */
+/** Marks a run of zeros in `ExtentTable.packs`. */
 export const ZEROS = -1;
 
-/** Whether only the last extent of an image may have this length. Zeros are counted in whole chunks too. */
+/**
+ * Whether this length is allowed only for the last extent of an image. Like data, runs of zeros must otherwise consist
+ * of complete chunks.
+ */
 export function isShort(chunker: ChunkerSpec, length: number, isZeros: boolean): boolean {
   return length < chunker.minBytes || (isZeros && isFixed(chunker) && length % chunker.maxBytes !== 0);
 }
 
-/** Describes why an extent is invalid for a chunker; undefined if it is valid. `chunkCount` is 0 for zeros. */
+/**
+ * Returns the reason why an extent is invalid for the chunker, or undefined if it is valid. `chunkCount` is 0 for a run
+ * of zeros.
+ */
 export function extentProblem(
   chunker: ChunkerSpec,
   extent: {

@@ -3,11 +3,15 @@ import { digestEquals } from './digest.ts';
 import { limits } from './limits.ts';
 import { chunkDigest, type PackDescriptor } from './pack-descriptor.ts';
 
-/** The chunks whose digest in `digests` is not that of the descriptor. `digests` has 32 bytes for each of `chunks`. */
+/**
+ * Returns the chunks whose digest in `digests` does not match the descriptor. `digests` contains 32 bytes for each
+ * entry of `chunks`.
+ */
 export function findDiffering(descriptor: PackDescriptor, chunks: readonly number[], digests: Uint8Array): number[] {
   return chunks.filter((chunk, i) => {
     const digest = digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes);
-    // Zeros stand for bytes without a digest. A false descriptor could contain them.
+    // An all-zero digest means that none was computed. It must never match, even if a forged descriptor contains the
+    // same value.
     return isZero(digest) || !digestEquals(digest, chunkDigest(descriptor, chunk));
   });
 }

@@ -1,54 +1,67 @@
-/** The one parser for Glance's image records. Users write most of their fields, so these may contain anything. */
+/** The only parser for Glance image metadata. Most fields are user-controlled, so they can contain anything. */
 import { dedupScope, imageRef, publicScope, type DedupScope, type ImageRef } from './ids.ts';
 import { parseGlanceHash, type ImageHash } from './image-key.ts';
 
-/** The record of an image (`GET /v2/images/{id}`). */
+/** The metadata of an image, as returned by `GET /v2/images/{id}`. */
 export interface GlanceMetadata {
   readonly ref: ImageRef;
   readonly name: string;
-  /** `queued`, `saving`, `active`, `deactivated`, … It is `unknown` if the record has none. */
+  /** `queued`, `saving`, `active`, `deactivated` and so on, or `unknown` if the metadata has no status. */
   readonly status: string;
   /** Undefined if the image has no data yet. */
   readonly imageBytes: number | undefined;
   readonly hash: ImageHash | undefined;
-  /** MD5 of the image in lower case. Glance repeats it in answers with data. It shows changes, but is no proof. */
+  /**
+   * The image's MD5 in lowercase hex, which Glance also sends with the image data. It can reveal a change, but cannot
+   * prove integrity.
+   */
   readonly checksum: string | undefined;
   readonly format: string | undefined;
   /**
-   * `public` if all users can see the image, otherwise that of the owner. An image without an owner is private, too.
-   * Undefined if the owner is invalid.
+   * `public` if all users can see the image, and otherwise the owning project's scope. An image without an owner is
+   * also private. Undefined if the owner is invalid.
    */
   readonly dedupScope: DedupScope | undefined;
   readonly tags: readonly string[];
   readonly createdAt: string;
   readonly visibility: string | undefined;
-  /** As in OriginImage. */
+  /** See `OriginImage.isOfUser`. */
   readonly isOfUser: boolean;
-  /** Id of the project. */
+  /** ID of the owning project. */
   readonly owner: string | undefined;
-  /** The text fields of the record, including those that users have added. Very long ones may be truncated or missing. */
+  /**
+   * All string fields of the metadata, including user-defined properties. Very long ones may be truncated or omitted.
+   */
   readonly properties: Readonly<Record<string, string>>;
-  /** The property `base_image_ref`, if it is an id in lower case. That image has most of the data of a snapshot. */
+  /**
+   * The `base_image_ref` property, if it is a lowercase image ID. A snapshot shares most of its data with that image.
+   */
   readonly baseImage: ImageRef | undefined;
-  /** The property `instance_uuid`. */
+  /** The `instance_uuid` property. */
   readonly instance: string | undefined;
   /** Whether the image has a signature (`img_signature`) that Nova may verify. */
   readonly isSigned: boolean;
-  /** Unix milliseconds of Glance's clock, in whole seconds. */
+  /** Unix time in milliseconds according to Glance's clock, with a resolution of one second. */
   readonly createdAtMs: number | undefined;
   readonly updatedAtMs: number | undefined;
   /** Why the image cannot be used, for example because of an invalid size or owner. */
   readonly problem: string | undefined;
 }
 
-/** Limits of all tags and all properties of one record. A seeder has the records of all images in memory. */
+/**
+ * Limits on the total size of an image's tags and of its properties, because a seeder keeps the metadata of every image
+ * in memory.
+ */
 const MAX_TAG_CHARACTERS = 1024;
 const MAX_TEXT_CHARACTERS = 8192;
 
-/** An error message quotes this many characters of an owner. */
+/** An invalid owner is truncated to this length in error messages. */
 const MAX_QUOTED_CHARACTERS = 100;
 
-/** Undefined if `json` is not an object with the id of an image. The caller compares that id with the one it wanted. */
+/**
+ * Returns undefined if `json` is not an object with a valid image ID. The caller must check that this is the ID it
+ * requested.
+ */
 export function parseGlanceMetadata(json: unknown): GlanceMetadata | undefined {
   if (typeof json !== 'object' || json === null) return undefined;
   const record = json as Readonly<Record<string, unknown>>;
@@ -76,7 +89,7 @@ export function parseGlanceMetadata(json: unknown): GlanceMetadata | undefined {
     isOfUser: text('visibility') !== 'public',
     owner: text('owner'),
     properties: Object.fromEntries(shortest(texts, ([key, value]) => key.length + value.length, MAX_TEXT_CHARACTERS)),
-    // These three do not come from `properties`, because a user could displace them from there.
+    // Read these three fields directly, because a user could push them out of the size-limited `properties`.
     baseImage: baseImageOf(text('base_image_ref')),
     instance: text('instance_uuid'),
     isSigned: text('img_signature') !== undefined,
@@ -86,7 +99,7 @@ export function parseGlanceMetadata(json: unknown): GlanceMetadata | undefined {
   return { ...fields, problem: findProblem(fields, size ?? null) };
 }
 
-/** Ids of Glance are UUIDs. Other text must not become part of a path or URL. */
+/** Glance IDs are UUIDs. Any other text must not be used in a path or URL. */
 export function isGlanceId(text: string): boolean {
   return /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(text);
 }
@@ -100,7 +113,7 @@ function findProblem(record: Omit<GlanceMetadata, 'problem'>, size: unknown): st
   return `its owner ${JSON.stringify(owner?.slice(0, MAX_QUOTED_CHARACTERS))} is not a project id`;
 }
 
-/** Returns all items if they fit into `maxSize`. Otherwise it omits the largest ones. */
+/** Returns the items, dropping the largest ones as needed to keep the total size within `maxSize`. */
 function shortest<Item>(items: readonly Item[], sizeOf: (item: Item) => number, maxSize: number): readonly Item[] {
   const fitting = new Set<Item>();
   let size = 0;
@@ -122,7 +135,7 @@ function dedupScopeOf(visibility: string | undefined, owner: string | undefined)
   try {
     return dedupScope(`project:${owner ?? 'unowned'}`);
   } catch {
-    return undefined; // the owner cannot be part of a domain name, which `problem` reports
+    return undefined; // the owner is not valid in a dedup scope name; reported as `problem`
   }
 }
 

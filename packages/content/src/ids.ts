@@ -4,20 +4,21 @@ declare const brand: unique symbol;
 type Branded<Name extends string> = string & { readonly [brand]: Name };
 
 /**
- * BLAKE3-256 digest of a public pack's descriptor, or the locator of a private pack (FORMAT.md, "Private packs"). 64
- * lower-case hex digits.
+ * The BLAKE3-256 digest of a public pack's descriptor, or the locator of a private pack (FORMAT.md, "Private packs"),
+ * as 64 lowercase hex digits.
  */
 export type PackId = Branded<'PackId'>;
-/** BLAKE3-256 digest of a manifest's canonical bytes, 64 lower-case hex digits. */
+/** The BLAKE3-256 digest of a manifest's canonical encoding, as 64 lowercase hex digits. */
 export type ManifestId = Branded<'ManifestId'>;
-/** `public` or `project:<id>`. Images share chunks only within a domain, and with `public`. */
+/** `public` or `project:<id>`. An image can share chunks only within its own dedup scope and with `public`. */
 export type DedupScope = Branded<'DedupScope'>;
 /**
- * The name of an image for operators: a Glance id, or a file name in a directory. 1 to 255 UTF-8 bytes without control
- * characters. Another image may get the same name later; see ImageHash.
+ * The name by which operators refer to an image: a Glance ID, or a file name in a directory. It consists of 1 to 255
+ * bytes of UTF-8 without control characters. A name can later be reused for a different image, so see `ImageHash` for
+ * identifying content.
  */
 export type ImageRef = Branded<'ImageRef'>;
-/** The identity of a node as text, at most 128 characters. The network verifies it for each connection. */
+/** A node's identity as a string of at most 128 characters. The network layer authenticates it on every connection. */
 export type PeerId = Branded<'PeerId'>;
 
 const HEX_ID = /^[0-9a-f]{64}$/;
@@ -55,7 +56,7 @@ export function imageRef(text: string): ImageRef {
   return text as ImageRef;
 }
 
-/** The 32 bytes of the id. */
+/** Returns the ID in its 32-byte binary form. */
 export function idBytes(id: PackId | ManifestId): Uint8Array {
   return Buffer.from(id, 'hex');
 }
@@ -76,7 +77,7 @@ function hasControlCharacter(text: string): boolean {
   return false;
 }
 
-/** The text for an error message, shortened and printable. */
+/** Truncates and escapes text for use in an error message. */
 function quoted(text: string): string {
   return JSON.stringify(text.length > 80 ? `${text.slice(0, 80)}…` : text);
 }

@@ -3,8 +3,9 @@ import { digestHex } from './digest.ts';
 import { imageRef, type ImageRef } from './ids.ts';
 
 /**
- * Identifies an image and its content. Each listing of the origin shows these values, so they open nothing: see
- * `deriveImageSecret`. Nodes refer to a private image by its locator, which reveals nothing to nodes without the key.
+ * Identifies an image and its content. These values appear in every image listing of the origin, so they grant no
+ * access (see `deriveImageSecret`). Nodes refer to a private image by its locator, which reveals nothing to nodes that
+ * do not have the key.
  */
 export interface ImageKey {
   readonly ref: ImageRef;
@@ -13,14 +14,14 @@ export interface ImageKey {
 }
 
 declare const brand: unique symbol;
-/** Identifies a private image to nodes that know its key: 64 lower-case hex digits. Not a secret. */
+/** Identifies a private image to nodes that know its key. It consists of 64 lowercase hex digits and is not secret. */
 export type ImageLocator = string & { readonly [brand]: 'ImageLocator' };
 
 const LOCATOR = Buffer.from('quarry image locator v2\0', 'latin1');
 
 /**
- * The canonical bytes: reference, size, hash.
- * @throws TypeError if the hash has the wrong form
+ * Returns the canonical encoding of the key's reference, size and hash.
+ * @throws TypeError if the hash is malformed
  */
 export function encodeImageKey(key: ImageKey): Uint8Array {
   const writer = new ByteWriter();
@@ -45,7 +46,7 @@ export function imageLocator(key: ImageKey): ImageLocator {
   return digestHex(Buffer.concat([LOCATOR, encodeImageKey(key)])) as ImageLocator;
 }
 
-/** The key of the image in a record; undefined if the record has no hash. */
+/** Returns the key of the image that a record describes, or undefined if the record has no hash. */
 export function imageKeyOf(image: {
   readonly ref: ImageRef;
   readonly imageBytes: number;
@@ -55,10 +56,10 @@ export function imageKeyOf(image: {
   return hash && { ref, imageBytes, hash };
 }
 
-/** Glance's os_hash_algo and os_hash_value. The hash and the size identify the content of an image; its id does not. */
+/** Glance's os_hash_algo and os_hash_value. An image's content is identified by its hash and size, not by its ID. */
 export interface ImageHash {
   readonly algorithm: 'sha512' | 'sha256' | 'sha384' | 'blake2b512';
-  /** Lower-case hex digits. */
+  /** Lowercase hex digits. */
   readonly value: string;
 }
 
@@ -76,16 +77,18 @@ const FORMS: readonly HashForm[] = [
   { algorithm: 'blake2b512', code: 4, bytes: 64 },
 ];
 
-/** Reads `os_hash_algo` and `os_hash_value`. Undefined if the algorithm is not supported or the value is invalid. */
+/**
+ * Parses `os_hash_algo` and `os_hash_value`. Returns undefined if the algorithm is unsupported or the value is invalid.
+ */
 export function parseGlanceHash(name: string | undefined, text: string | undefined): ImageHash | undefined {
-  // Glance uses the names of Python's hashlib.
+  // Glance uses the algorithm names from Python's hashlib.
   const form = FORMS.find(({ algorithm }) => name === (algorithm === 'blake2b512' ? 'blake2b' : algorithm));
   const value = text?.toLowerCase();
   if (!form || value?.length !== 2 * form.bytes || !/^[0-9a-f]+$/.test(value)) return undefined;
   return { algorithm: form.algorithm, value };
 }
 
-/** @throws TypeError for an unknown algorithm, or a value that is not lower-case hex of its length */
+/** @throws TypeError if the algorithm is unknown, or the value is not lowercase hex of the algorithm's length */
 export function writeImageHash(writer: ByteWriter, hash: ImageHash | undefined): void {
   if (hash === undefined) return writer.u8(NO_HASH);
   const form = FORMS.find(({ algorithm }) => algorithm === hash.algorithm);

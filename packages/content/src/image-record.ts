@@ -10,9 +10,9 @@ import { authorityOf, checkKeyBytes, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYT
 import type { Signer } from './signature.ts';
 
 /**
- * A publisher's signed statement: "the image `ref` has this size and hash, and this manifest describes it". The record
- * names the manifest by its BLAKE3 digest, so the signature covers the manifest and its name. Two images with equal
- * content share one manifest and have two records.
+ * A publisher's signed statement that the image `ref` has a given size, hash and manifest. The record refers to the
+ * manifest by its BLAKE3 digest, so the signature covers both the manifest's content and the image name. Two images
+ * with identical content share one manifest, but each has its own record.
  */
 export interface ImageRecord {
   readonly ref: ImageRef;
@@ -20,23 +20,29 @@ export interface ImageRecord {
   readonly imageBytes: number;
   readonly hash: ImageHash | undefined;
   readonly manifest: ManifestId;
-  /** Only for a private image. A host that has it can read the image. See `deriveImageSecret`. */
+  /** Set only for a private image. Any host that knows this secret can read the image. See `deriveImageSecret`. */
   readonly secret?: Uint8Array;
-  /** Unix milliseconds; of two records of one publisher for one ref the later counts. */
+  /** Unix time in milliseconds. If a publisher has several records for the same ref, the latest one wins. */
   readonly publishedAtMs: number;
-  /** Raw Ed25519 public key, 32 bytes: the publisher's node identity. */
+  /** The publisher's node identity, as a raw 32-byte Ed25519 public key. */
   readonly publisher: Uint8Array;
-  /** The raw Ed25519 key that has signed: the cluster key for a seeder, and else the publisher itself. */
+  /**
+   * The raw Ed25519 public key that signed the record: the cluster key if the publisher is a seeder, and otherwise the
+   * publisher's own key.
+   */
   readonly authority: Uint8Array;
-  /** Ed25519 over the record's canonical bytes without this field, after a context string (FORMAT.md). 64 bytes. */
+  /**
+   * The 64-byte Ed25519 signature over a context string followed by the canonical encoding of the other fields
+   * (FORMAT.md).
+   */
   readonly signature: Uint8Array;
 }
 
 const MAGIC = 'QIR2';
-/** Stands before the signed bytes, so that no signature made for something else is ever one of a record. */
+/** Domain separation prefix, so that a signature created for another purpose is never valid for a record. */
 const CONTEXT = Buffer.from('quarry image record v1\0', 'latin1');
 
-/** The fields of a record that the publisher states. The signature adds the others. */
+/** The record fields that the publisher supplies. `signImageRecord` adds the rest. */
 export type ImageRecordFields = Omit<ImageRecord, 'secret' | 'publisher' | 'authority' | 'signature'>;
 
 export function encodeImageRecord(record: ImageRecord): Uint8Array {
@@ -48,7 +54,7 @@ export function encodeImageRecord(record: ImageRecord): Uint8Array {
 }
 
 /**
- * Copies the bytes it needs. Does not check the signature: `verifyImageRecord` does.
+ * Decodes a record without retaining `bytes`. Does not check the signature: use `verifyImageRecord` for that.
  * @throws ContentError CONTENT_TOO_LARGE, CONTENT_MALFORMED
  */
 export function decodeImageRecord(bytes: Uint8Array): ImageRecord {
@@ -93,7 +99,7 @@ export async function signImageRecord(fields: ImageRecordFields, signer: Signer)
 }
 
 /**
- * Checks the signature. The caller decides whether to trust the authority.
+ * Verifies the record's signature. The caller must decide whether to trust the signing key in `authority`.
  * @throws ContentError CONTENT_BAD_SIGNATURE
  */
 export function verifyImageRecord(record: ImageRecord): void {
@@ -112,7 +118,7 @@ function signedBytes(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   return Buffer.concat([CONTEXT, statementOf(record)]);
 }
 
-/** The bytes of a record before its signature. */
+/** Encodes all fields of a record except the signature. */
 function statementOf(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   const writer = new ByteWriter();
   writer.magic(MAGIC);
@@ -133,12 +139,15 @@ interface ImageContent {
   readonly hash?: ImageHash | undefined;
 }
 
-/** Selects the records of an image by its size and hash: an id may have been used for another image before. */
+/**
+ * Returns a predicate that matches an image's records by size and hash, because the same ID may previously have
+ * belonged to a different image.
+ */
 export function isOfImage(image: ImageContent): (other: ImageContent) => boolean {
   return ({ imageBytes, hash }) => imageBytes === image.imageBytes && hash?.value === image.hash?.value;
 }
 
-/** Whether this host has signed the record, in the cluster to which it belongs now. */
+/** Whether this host published the record while it was a member of its current cluster. */
 export function isOwnRecord(signer: Signer, { publisher, authority }: ImageRecord): boolean {
   const isPublisher = Buffer.compare(publisher, signer.publicKey) === 0;
   return isPublisher && Buffer.compare(authority, authorityOf(signer).publicKey) === 0;

@@ -1,4 +1,4 @@
-/** The secret of a private image opens its records and manifests at other hosts. See FORMAT.md. */
+/** The secret of a private image grants access to its records and manifests on other hosts. See FORMAT.md. */
 import { timingSafeEqual } from 'node:crypto';
 import { ByteWriter } from './bytes.ts';
 import { digestOf } from './digest.ts';
@@ -13,8 +13,9 @@ const SECRET = Buffer.from('quarry image secret v2\0', 'latin1');
 const PROOF = Buffer.from('quarry image proof v1\0', 'latin1');
 
 /**
- * 32 bytes that look random to all who lack the key of the signer's authority. So all seeders of a cluster derive the
- * same secret, and no other host can. An image and its raw image have one secret.
+ * Derives a 32-byte secret that is unpredictable without the private key of the signer's authority. All seeders of a
+ * cluster therefore derive the same secret, and no other host can derive it. An image and its raw image share one
+ * secret.
  */
 export async function deriveImageSecret(
   signer: Signer,
@@ -25,13 +26,13 @@ export async function deriveImageSecret(
   writer.text(asImage(image).ref);
   writer.varint(image.imageBytes);
   writeImageHash(writer, image.hash);
-  // Ed25519 signs deterministically. This signature is never sent.
+  // Ed25519 signatures are deterministic, so this one can serve as key material. It is never transmitted.
   return new Uint8Array(digestOf(await authorityOf(signer).sign(writer.finish())));
 }
 
 /**
- * Proves to `server` that `requester` knows the secret: 32 bytes, valid for these two nodes only. The proof does not
- * reveal the secret.
+ * Returns a 32-byte proof to `server` that `requester` knows the secret. The proof is valid only for this pair of
+ * nodes, and does not reveal the secret.
  */
 export function makeImageProof(secret: Uint8Array, requester: string, server: string): Uint8Array {
   const writer = new ByteWriter();
@@ -40,7 +41,7 @@ export function makeImageProof(secret: Uint8Array, requester: string, server: st
   return digestOf(Buffer.concat([PROOF, secret, writer.finish()]));
 }
 
-/** Compares in constant time. */
+/** Verifies a proof created by `makeImageProof`, using a constant-time comparison. */
 export function isImageProof(proof: Uint8Array, secret: Uint8Array, requester: string, server: string): boolean {
   const expected = makeImageProof(secret, requester, server);
   return proof.length === expected.length && timingSafeEqual(proof, expected);

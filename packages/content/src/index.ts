@@ -1,8 +1,4 @@
-/**
- * The data model. A chunker divides an image into chunks, a pack contains chunks, a manifest lists the chunks of an
- * image in order, and a signed image record names the manifest. FORMAT.md describes every byte. `ports/` has the
- * interfaces that the packages cache, origin, tracker, transfer and download implement.
- */
+/** Quarry's content-addressed data model, its codecs, and the interfaces between packages. See ../README.md. */
 export * from './byte-counter.ts';
 export { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 export { cdc64k, fixed64k, createChunker } from './chunker.ts';

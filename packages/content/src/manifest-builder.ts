@@ -12,30 +12,31 @@ import { packLocator } from './pack-secret.ts';
 const FIRST_EXTENTS = 64;
 
 /**
- * Takes the chunks of an image in order, and merges neighbouring ones into extents. Only the last chunk may be shorter
- * than the smallest chunk of the chunker.
+ * Builds a manifest from an image's chunks, which must be added in order. Adjacent chunks are merged into extents. Only
+ * the last chunk can be shorter than the chunker's minimum size.
  * @throws TypeError for a chunk that the chunker cannot produce, and CONTENT_TOO_LARGE if the image exceeds 16 TiB or
- * the limits of a manifest
+ *   the manifest limits
  */
 export interface ManifestBuilder {
-  /** Adds a run of zeros: whole chunks, or the end of the image. */
+  /** Adds a run of zeros, which must consist of complete chunks unless it ends the image. */
   addZeros(length: number): void;
-  /** Adds chunk number `chunk` of `pack`, which has `length` bytes. */
+  /** Adds chunk number `chunk` of `pack`. `length` is the chunk's size in bytes. */
   addChunk(pack: PackId, chunk: number, length: number): void;
-  /** Adds consecutive chunks of `pack`, which have `length` bytes together. */
+  /** Adds consecutive chunks of `pack`. `length` is their total size in bytes. */
   addChunks(
     pack: PackId,
     run: { readonly firstChunk: number; readonly chunkCount: number; readonly length: number },
   ): void;
   /**
-   * Sets the secret of a private pack, before or after its chunks are added. Ignored if no chunk of the pack is added.
+   * Sets the secret of a private pack, either before or after its chunks are added. The secret is ignored if the
+   * manifest uses no chunk of that pack.
    */
   addSecret(pack: PackId, secret: Uint8Array): void;
   /** Bytes added so far. */
   readonly imageBytes: number;
   /**
-   * Returns a manifest of everything added so far. May be called several times. `hash` is usually known only at the
-   * end.
+   * Returns a manifest of everything added so far, and can be called repeatedly. `hash` can be passed here because it
+   * is usually known only after the entire image has been read.
    */
   build(options?: { readonly hash?: ImageHash | undefined }): Manifest;
 }
@@ -53,7 +54,7 @@ export function createManifestBuilder(options: {
   let imageBytes = 0;
   let hasEnded = false;
 
-  // All checks come before the first change, so a rejected call changes nothing.
+  // Validate before changing any state, so that a rejected call has no effect.
   const checkSpace = (length: number): void => {
     if (hasEnded) throw new TypeError(`the chunk before byte ${imageBytes} is too short to be followed by another`);
     if (imageBytes + length > limits.maxImageBytes) throw tooLarge('bytes', imageBytes + length, limits.maxImageBytes);
@@ -117,7 +118,7 @@ export function createManifestBuilder(options: {
 }
 
 interface Columns {
-  /** Adds a run of chunks or of zeros at `offset`, and merges it into the last extent if it continues that extent. */
+  /** Appends a run of chunks or zeros at `offset`, merging it into the last extent if the two are contiguous. */
   append(offset: number, pack: number, chunk: number, chunkCount: number): void;
   table(imageBytes: number): ExtentTable;
 }

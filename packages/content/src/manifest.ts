@@ -10,11 +10,11 @@ import { readImageHash, writeImageHash } from './image-key.ts';
 import { packLocator } from './pack-secret.ts';
 import type { ImageHash } from './image-key.ts';
 
-// An extent begins with a tag. For zeros the length follows. For chunks these fields follow: the distance from the last
-// chunk used in this pack, the number of chunks minus one and, if the chunker does not fix it, the length. Most extents
-// need 3 bytes (FORMAT.md).
+// Each encoded extent starts with a tag. For a run of zeros, the tag is followed by the length. For chunks, it is
+// followed by the distance from the last chunk used in that pack, the chunk count minus one and, unless chunks have a
+// fixed size, the length. Most extents take 3 bytes (FORMAT.md).
 const MAGIC = 'QMF1';
-/** A manifest with at least one private pack, which is listed with its secret. */
+/** Magic number of a manifest that lists at least one private pack by its secret. */
 const PRIVATE_MAGIC = 'QMF3';
 const KIND_ID = 0;
 const KIND_SECRET = 1;
@@ -28,7 +28,10 @@ const CHUNKERS: readonly { readonly code: number; readonly spec: ChunkerSpec }[]
   { code: 2, spec: cdc64k },
 ];
 
-/** The canonical bytes, whose BLAKE3 digest is the manifest's id. Takes manifests from the builder or the decoder. */
+/**
+ * Returns the canonical encoding, whose BLAKE3 digest is the manifest's ID. Expects a manifest produced by the builder
+ * or the decoder.
+ */
 export function encodeManifest(manifest: Omit<Manifest, 'id'>): Uint8Array {
   const { chunker, extents, packs, secrets, imageBytes } = manifest;
   const writer = new ByteWriter(256 + packs.length * (limits.digestBytes + 1) + extents.count * 4);
@@ -68,9 +71,9 @@ export function encodeManifest(manifest: Omit<Manifest, 'id'>): Uint8Array {
 }
 
 /**
- * Allocates at most 10 times the size of `bytes`.
+ * Decodes and validates a manifest, allocating at most 10 times the size of `bytes`.
  * @throws ContentError CONTENT_DIGEST_MISMATCH if the bytes do not match `expectedId`, CONTENT_TOO_LARGE,
- * CONTENT_MALFORMED
+ *   CONTENT_MALFORMED
  */
 export function decodeManifest(bytes: Uint8Array, expectedId?: ManifestId): Manifest {
   checkEncodedBytes('manifest', bytes, limits.maxManifestBytes);
@@ -212,39 +215,40 @@ function unzigzag(value: number): number {
 }
 
 /**
- * Describes how packs make up an image. Immutable. Its id is the BLAKE3 digest of its canonical bytes
- * (`encodeManifest`).
+ * Describes how an image is assembled from the chunks of packs. A manifest is immutable, and its ID is the BLAKE3
+ * digest of its canonical encoding (`encodeManifest`).
  */
 export interface Manifest {
   readonly id: ManifestId;
   readonly imageBytes: number;
-  /** The domain of the image. Its packs belong to this domain or to `public`. */
+  /** The image's dedup scope. Each of its packs belongs to this scope or to `public`. */
   readonly dedupScope: DedupScope;
   readonly chunker: ChunkerSpec;
-  /** The hash of the whole image, if the ingest computed one. */
+  /** The hash of the entire image, if one was computed during ingest. */
   readonly hash: ImageHash | undefined;
-  /** Each pack once, in the order in which the extents use them. */
+  /** The distinct packs, in order of first use by the extents. */
   readonly packs: readonly PackId[];
   /**
-   * The secrets of private packs, in the order of `packs`, 32 bytes each. A node must know the secret to request the
-   * pack. Empty for a public image.
+   * The 32-byte secrets of the private packs, in the order of `packs`. A node needs the secret to request such a pack.
+   * Empty for a public image.
    */
   readonly secrets: ReadonlyMap<PackId, Uint8Array>;
   readonly extents: ExtentTable;
 }
 
 /**
- * The extents in image order without gaps. An image of 20 GB can have 300,000 extents, so they are stored as columns.
- * Extent `i` covers the image's bytes from offsets[i] to offsets[i + 1]. The last extent ends at imageBytes.
+ * The image's extents, in order and without gaps. They are stored in columnar form because a 20 GB image can have
+ * 300,000 of them. Extent `i` covers bytes offsets[i] to offsets[i + 1] of the image, and the last extent ends at
+ * imageBytes.
  */
 export interface ExtentTable {
   readonly count: number;
-  /** count + 1 entries. The last one is imageBytes. Integers below 2^44. */
+  /** Has count + 1 entries, the last of which is imageBytes. The values are integers below 2^44. */
   readonly offsets: Float64Array;
   /** Index into the manifest's packs, or -1 for a run of zeros. */
   readonly packs: Int32Array;
-  /** First chunk within the pack; 0 for zeros. */
+  /** Index of the first chunk within the pack, or 0 for a run of zeros. */
   readonly firstChunks: Uint16Array;
-  /** Number of consecutive chunks; 0 for zeros. */
+  /** Number of consecutive chunks, or 0 for a run of zeros. */
   readonly chunkCounts: Uint16Array;
 }

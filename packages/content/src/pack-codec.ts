@@ -7,22 +7,22 @@ import { chunksPerPieceFor } from './pack-descriptor.ts';
 import type { PackDescriptor } from './pack-descriptor.ts';
 import { packLocator } from './pack-secret.ts';
 
-/** A public pack. */
+/** Magic number of a public pack. */
 const MAGIC = 'QPK1';
-/** A private pack with a salt. */
+/** Magic number of a private pack, which has a salt. */
 const PRIVATE_MAGIC = 'QPK3';
-/** Every chunk but the last has 64 KiB. Only the length of the last chunk follows. */
+/** Length mode in which all chunks except the last are 64 KiB, so only the last chunk's length is encoded. */
 const UNIFORM = 0;
-/** The length of each chunk follows. */
+/** Length mode in which every chunk's length is encoded. */
 const TABLE = 1;
 
 /**
- * Creates the descriptor of a new pack. `digests` has 32 bytes for each of `lengths`, in the order of the chunks in the
- * pack. A private pack needs a salt (`packSalt`), so that its id cannot be guessed from its content. A
- * public pack has no salt.
- * @throws TypeError if the lengths do not match, there are 0 or more than 4,096 chunks, a length is not 1 to 256 KiB,
- * or the salt does not match the domain
- * @throws ContentError CONTENT_MALFORMED if one digest appears twice
+ * Creates the descriptor of a new pack. `digests` contains 32 bytes for each entry of `lengths`, in chunk order. A
+ * private pack requires a salt (`packSalt`) so that its ID cannot be guessed from its content, and a public pack must
+ * not have one.
+ * @throws TypeError if `digests` and `lengths` do not match, there are 0 or more than 4,096 chunks, a length is not
+ *   between 1 byte and 256 KiB, or the salt does not match the dedup scope
+ * @throws ContentError CONTENT_MALFORMED if a digest appears twice
  */
 export function createPackDescriptor(parts: {
   readonly dedupScope: DedupScope;
@@ -55,7 +55,10 @@ export function createPackDescriptor(parts: {
   return { ...namesOf(encodePackDescriptor(unnamed), salt !== undefined), ...unnamed };
 }
 
-/** The canonical bytes, whose BLAKE3 digest identifies the pack. At most `limits.maxDescriptorBytes`. */
+/**
+ * Returns the canonical encoding, whose BLAKE3 digest identifies the pack. It is at most `limits.maxDescriptorBytes`
+ * long.
+ */
 export function encodePackDescriptor(descriptor: Omit<PackDescriptor, 'id' | 'secret'>): Uint8Array {
   const { chunkCount, digests, offsets, salt } = descriptor;
   const uniform = isUniform(offsets, chunkCount);
@@ -73,9 +76,9 @@ export function encodePackDescriptor(descriptor: Omit<PackDescriptor, 'id' | 'se
 }
 
 /**
- * Copies the bytes it needs, so the descriptor does not keep `bytes` in memory.
+ * Decodes and validates a descriptor. The result holds copies, so it does not keep `bytes` in memory.
  * @throws ContentError CONTENT_DIGEST_MISMATCH if the bytes do not match `expectedId`, CONTENT_TOO_LARGE,
- * CONTENT_MALFORMED
+ *   CONTENT_MALFORMED
  */
 export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): PackDescriptor {
   checkEncodedBytes('pack descriptor', bytes, limits.maxDescriptorBytes);
@@ -154,7 +157,7 @@ function lengthAt(offsets: Uint32Array, chunk: number): number {
 }
 
 /**
- * A Set of strings is safe here: V8 seeds its string hash per process, so a hostile descriptor cannot cause collisions.
+ * A Set of strings is safe from hash flooding by a malicious descriptor, because V8 seeds its string hash per process.
  */
 function hasRepeatedDigest(digests: Uint8Array, count: number): boolean {
   const buffer = Buffer.from(digests.buffer, digests.byteOffset, digests.byteLength);

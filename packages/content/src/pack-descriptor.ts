@@ -4,17 +4,17 @@ import type { DedupScope, PackId } from './ids.ts';
 import { limits } from './limits.ts';
 
 /**
- * The digest and length of each chunk of a pack, in order. Immutable. The id of a public pack is the BLAKE3 digest of
- * its canonical bytes (`encodePackDescriptor`); the id of a private pack is the locator derived from that digest. A
- * node with the descriptor does not necessarily have the chunks.
+ * Lists the digest and length of each chunk in a pack, in order, and is immutable. A public pack's ID is the BLAKE3
+ * digest of the descriptor's canonical encoding (`encodePackDescriptor`), and a private pack's ID is the locator
+ * derived from that digest. A node that has the descriptor does not necessarily have the chunks.
  */
 export interface PackDescriptor {
   readonly id: PackId;
   readonly dedupScope: DedupScope;
-  /** Random-looking bytes that make the id of a private pack unguessable. Undefined for a public pack. */
+  /** Pseudorandom bytes that make a private pack's ID unguessable. Undefined for a public pack. */
   readonly salt: Uint8Array | undefined;
   /**
-   * A node that knows the secret may read the pack (FORMAT.md, "Private packs"). 32 bytes; undefined for a public
+   * The 32-byte secret that grants read access to a private pack (FORMAT.md, "Private packs"). Undefined for a public
    * pack.
    */
   readonly secret: Uint8Array | undefined;
@@ -22,31 +22,34 @@ export interface PackDescriptor {
   readonly chunkCount: number;
   /** chunkCount × 32 bytes. */
   readonly digests: Uint8Array;
-  /** chunkCount + 1 entries: chunk `i` has the bytes offsets[i] to offsets[i + 1] of the pack. */
+  /** Has chunkCount + 1 entries. Chunk `i` occupies bytes offsets[i] to offsets[i + 1] of the pack. */
   readonly offsets: Uint32Array;
-  /** 4, 8 or 16: the smallest number for which the pack has at most 256 pieces. Derived from chunkCount. */
+  /** The smallest of 4, 8 and 16 that gives the pack at most 256 pieces. Derived from chunkCount. */
   readonly chunksPerPiece: number;
   /** 1 to 256. */
   readonly pieceCount: number;
 }
 
-/** Which nodes may read a pack from this node: all nodes, or those that prove that they know its secret. */
+/** Who can read a pack from this node: any node, or only nodes that prove they know the pack's secret. */
 export type PackAccess = { readonly kind: 'open' } | { readonly kind: 'secret'; readonly secret: Uint8Array };
 
 const OPEN: PackAccess = Object.freeze({ kind: 'open' });
 
-/** Each private pack has a secret: the decoders of descriptors and of the cache's records reject one without. */
+/**
+ * A pack without a secret can safely be treated as open, because the decoders for descriptors and cache records reject
+ * a private pack that has none.
+ */
 export function packAccess({ secret }: Pick<PackDescriptor, 'secret'>): PackAccess {
   return secret ? { kind: 'secret', secret } : OPEN;
 }
 
-/** 4, 8 or 16. Small packs get small pieces, so that many peers can each send some of them. */
+/** Returns 4, 8 or 16. Small packs use small pieces so that the transfer can be spread across many peers. */
 export function chunksPerPieceFor(chunkCount: number): number {
   if (chunkCount <= 4 * limits.maxPiecesPerPack) return 4;
   return chunkCount <= 8 * limits.maxPiecesPerPack ? 8 : 16;
 }
 
-/** The size of the whole pack in plain bytes. */
+/** Returns the uncompressed size of the entire pack. */
 export function packBytes(descriptor: PackDescriptor): number {
   return descriptor.offsets[descriptor.chunkCount] ?? 0;
 }
@@ -69,7 +72,7 @@ export function plainBytesOf(descriptor: PackDescriptor, set: ChunkSet): number 
   return bytes;
 }
 
-/** First chunk and number of chunks of a piece. The last piece may have fewer chunks. */
+/** Returns the first chunk and the chunk count of a piece. The last piece can have fewer chunks than the others. */
 export function pieceChunks(
   descriptor: PackDescriptor,
   piece: number,
@@ -78,12 +81,12 @@ export function pieceChunks(
   return { first, count: Math.min(descriptor.chunksPerPiece, descriptor.chunkCount - first) };
 }
 
-/** The mask with all chunks of the piece. */
+/** Returns the mask that selects every chunk of the piece. */
 export function fullPieceMask(descriptor: PackDescriptor, piece: number): number {
   return (1 << pieceChunks(descriptor, piece).count) - 1;
 }
 
-/** Plain bytes of the masked chunks of a piece. */
+/** Returns the uncompressed size of the piece's chunks that `mask` selects. */
 export function maskedBytes(descriptor: PackDescriptor, piece: number, mask: number): number {
   const { first, count } = pieceChunks(descriptor, piece);
   let bytes = 0;

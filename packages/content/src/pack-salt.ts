@@ -1,8 +1,9 @@
 /**
- * The salt of a private pack. It makes the id unguessable, and it proves which other packs its author may read.
+ * The salt of a private pack makes the pack's ID unguessable, and proves which other packs its creator can read.
  *
- * A host fills a pack from other private packs on its disk only with such a proof. Otherwise any host could send a
- * descriptor with the digest of a guessed block, and watch whether the receiver still asks for that block.
+ * A host fills a pack from other private packs on its own disk only if the salt contains such a proof. Otherwise, any
+ * host could send a descriptor with the digest of a guessed block, and learn whether the receiver has that block by
+ * watching whether it is requested.
  */
 import { digestEquals, digestOf } from './digest.ts';
 import type { DedupScope, ImageRef } from './ids.ts';
@@ -15,7 +16,10 @@ const SOURCE_CONTEXT = Buffer.from('quarry pack source v1\0', 'latin1');
 const PROOF_BYTES = 8;
 const MAX_SOURCES = (limits.saltBytes - limits.digestBytes) / PROOF_BYTES;
 
-/** The value from which a signer derives the salts of one image. The signature and the seed are never sent. */
+/**
+ * Returns the seed from which a signer derives the pack salts of one image. Neither the seed nor the signature behind
+ * it is ever transmitted.
+ */
 export async function saltSeed(
   signer: Pick<Signer, 'sign'>,
   { dedupScope, ref }: { readonly dedupScope: DedupScope; readonly ref: ImageRef },
@@ -24,8 +28,9 @@ export async function saltSeed(
 }
 
 /**
- * The salt of a pack with these digests. `sources` are the secrets of packs with some of the same chunks, best first;
- * 28 are used. Unused places look like proofs, so the salt does not show whether there are such packs.
+ * Computes the salt for a pack with the given digests. `sources` lists the secrets of packs that contain some of the
+ * same chunks, best first, and at most 28 are used. Unused slots are filled with values that look like proofs, so the
+ * salt does not reveal whether such packs exist.
  */
 export function packSalt(seed: Uint8Array, digests: Uint8Array, sources: readonly Uint8Array[]): Uint8Array {
   const content = digestOf(digests);
@@ -34,12 +39,12 @@ export function packSalt(seed: Uint8Array, digests: Uint8Array, sources: readonl
   return Buffer.concat([filler(0), ...proofs]);
 }
 
-/** Whether two salts come from the same seed and the same digests. Their sources may differ. */
+/** Whether two salts were derived from the same seed and digests, regardless of their source proofs. */
 export function isSameOwnSalt(a: Uint8Array, b: Uint8Array): boolean {
   return digestEquals(a.subarray(0, limits.digestBytes), b.subarray(0, limits.digestBytes));
 }
 
-/** Returns a test of whether the author of a pack knew the secret of another pack. */
+/** Returns a predicate that tests whether this pack's creator knew a given secret of another pack. */
 export function provenSources({ salt, digests }: PackDescriptor): (secret: Uint8Array) => boolean {
   if (!salt) return () => false;
   const content = digestOf(digests);
@@ -47,7 +52,7 @@ export function provenSources({ salt, digests }: PackDescriptor): (secret: Uint8
   return (secret) => proofs.includes(Buffer.from(proofOf(secret, content)));
 }
 
-/** The proof is bound to the digests, so a reader of the pack cannot use it for a pack of guesses. */
+/** The proof is bound to the pack's digests, so that a reader cannot replay it in a pack of guessed chunks. */
 function proofOf(secret: Uint8Array, content: Uint8Array): Uint8Array {
   return digestOf(Buffer.concat([SOURCE_CONTEXT, secret, content])).subarray(0, PROOF_BYTES);
 }

@@ -8,8 +8,8 @@ const CONTEXT = Buffer.from('quarry pack proof v1\0', 'latin1');
 const MAX_NAME_BYTES = 255;
 
 /**
- * Peer ids of the node that asks and the node that answers, as text of 1 to 255 bytes. The connection has authenticated
- * both.
+ * The peer IDs of the requesting and the responding node, each a string of 1 to 255 bytes. Both have been authenticated
+ * by the connection.
  */
 export interface ProofPeers {
   readonly requester: string;
@@ -17,8 +17,8 @@ export interface ProofPeers {
 }
 
 /**
- * Proves to `server` that `requester` knows a secret, without revealing the secret. The proof is valid for these two
- * nodes only, so neither the server nor an eavesdropper can use it with another node. 32 bytes.
+ * Returns a 32-byte proof to `server` that `requester` knows a secret, without revealing the secret. The proof is valid
+ * only for this pair of nodes, so neither the server nor an eavesdropper can replay it to another node.
  */
 export function makePackProof(secret: Uint8Array, { requester, server }: ProofPeers): Uint8Array {
   if (secret.length !== limits.digestBytes) {
@@ -27,7 +27,7 @@ export function makePackProof(secret: Uint8Array, { requester, server }: ProofPe
   return new Uint8Array(digestOf(Buffer.concat([CONTEXT, secret, named(requester), named(server)])));
 }
 
-/** Compares in constant time. */
+/** Verifies a proof created by `makePackProof`, using a constant-time comparison. */
 export function checkPackProof(proof: Uint8Array | undefined, secret: Uint8Array, peers: ProofPeers): boolean {
   const expected = makePackProof(secret, peers);
   return proof?.length === expected.length && timingSafeEqual(proof, expected);
@@ -43,7 +43,7 @@ function named(peer: string): Uint8Array {
 
 const LOCATOR_CONTEXT = Buffer.from('quarry pack locator v1\0', 'latin1');
 
-/** Derives the public id of a private pack from its secret. The id does not reveal the secret. */
+/** Derives the public ID of a private pack from its secret. The ID does not reveal the secret. */
 export function packLocator(secret: Uint8Array): PackId {
   if (secret.length !== limits.digestBytes) {
     throw new TypeError(`a pack's secret has ${limits.digestBytes} bytes, not ${secret.length}`);

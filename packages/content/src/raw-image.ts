@@ -1,7 +1,8 @@
 /**
- * The raw image is what a guest reads from an image, cut every 64 KiB. It has a record and a manifest of its own. The
- * record has the size and the hash of the image in the origin, so that the key of an image gives the key of its raw
- * image. The manifest has the size that the guest sees, and no hash. Only the signature of a seeder connects the two.
+ * A raw image is an image's content as the guest sees it, split into 64 KiB chunks. It has its own record and manifest.
+ * The record carries the size and hash of the original image in the origin, so that the raw image's key can be derived
+ * from the original's key. The manifest carries the guest-visible size and no hash. Only a seeder's signature ties the
+ * two together.
  */
 import { imageRef, type ImageRef } from './ids.ts';
 import type { ImageKey } from './image-key.ts';
@@ -9,7 +10,7 @@ import { ContentError } from './limits.ts';
 
 const PREFIX = 'raw-image:';
 
-/** @throws as `imageRef`, if the reference gets too long */
+/** @throws the same error as `imageRef` if the prefixed reference is too long */
 export function rawImageRef(image: ImageRef): ImageRef {
   return imageRef(PREFIX + image);
 }
@@ -18,33 +19,36 @@ export function rawImageKey({ ref, imageBytes, hash }: ImageKey): ImageKey {
   return { ref: rawImageRef(ref), imageBytes, hash };
 }
 
-/** Whether the reference is reserved for raw images. No origin or user may give it to an image. */
+/** Whether the reference is reserved for raw images. Origins and users must not assign such a reference to an image. */
 export function isRawImage(ref: string): boolean {
   return ref.startsWith(PREFIX);
 }
 
-/** The reference of the raw image, if the image can have one: it is no raw image, and its reference is short enough. */
+/** Returns the raw image's reference, or undefined if the image is itself a raw image or its reference is too long. */
 export function possibleRawImageRef(image: ImageRef): ImageRef | undefined {
   return isRawImage(image) || Buffer.byteLength(PREFIX + image) > 255 ? undefined : rawImageRef(image);
 }
 
-/** The key of the raw image, if the image can have one. */
+/** Returns the raw image's key, or undefined if the image cannot have a raw image. */
 export function possibleRawImageKey(image: ImageKey): ImageKey | undefined {
   return possibleRawImageRef(image.ref) && rawImageKey(image);
 }
 
-/** The image whose raw image has this reference. Undefined for any other reference. */
+/** Returns the reference of the original image, or undefined if `ref` does not refer to a raw image. */
 export function imageOfRawImage(ref: ImageRef): ImageRef | undefined {
   return ref.startsWith(PREFIX) && ref !== PREFIX ? imageRef(ref.slice(PREFIX.length)) : undefined;
 }
 
-/** Operators and origins know only images. Gives the record or key of a raw image the reference of its image. */
+/**
+ * Replaces the reference in a raw image's record or key with that of the original image, because operators and origins
+ * do not know about raw images.
+ */
 export function asImage<T extends { readonly ref: ImageRef }>(item: T): T {
   const ref = imageOfRawImage(item.ref);
   return ref ? { ...item, ref } : item;
 }
 
-/** @throws ContentError CONTENT_BAD_NAME if the name of an image is reserved for raw images */
+/** @throws ContentError CONTENT_BAD_NAME if the image name is reserved for raw images */
 export function refuseRawImageName(name: string): void {
   if (isRawImage(name))
     throw new ContentError('CONTENT_BAD_NAME', `names that begin with "${PREFIX}" are reserved. Use another name`);

@@ -1,27 +1,27 @@
 import { createPublicKey, verify } from 'node:crypto';
 
-/** Signs with a node's identity. The private key stays inside the implementation. */
+/** Signs data with a node's identity key, without exposing the private key. */
 export interface Signer {
   /** Raw Ed25519 public key, 32 bytes. */
   readonly publicKey: Uint8Array;
   sign(bytes: Uint8Array): Promise<Uint8Array>;
-  /** Signs records and tombstones in the place of this identity. A seeder has the cluster key here. */
+  /** If set, signs records and tombstones on behalf of this identity. On a seeder, this is the cluster key. */
   readonly authority?: Signer | undefined;
 }
 
-/** The key that signs the records and tombstones of a host. */
+/** Returns the signer for a host's records and tombstones. */
 export function authorityOf(signer: Signer): Signer {
   return signer.authority ?? signer;
 }
 
 export const PUBLIC_KEY_BYTES = 32;
 export const SIGNATURE_BYTES = 64;
-/** The DER encoding of an Ed25519 SubjectPublicKeyInfo, up to the key itself (RFC 8410, section 4). */
+/** The DER prefix of an Ed25519 SubjectPublicKeyInfo, which precedes the raw key (RFC 8410, section 4). */
 const SPKI_PREFIX = Buffer.from('302a300506032b6570032100', 'hex');
 
 /**
- * Whether the holder of this raw Ed25519 key (32 bytes) signed these bytes. Returns false if the key or the signature
- * has another length.
+ * Verifies an Ed25519 signature against a raw 32-byte public key. Returns false if the key or the signature has the
+ * wrong length.
  */
 export function isSignedBy(publicKey: Uint8Array, bytes: Uint8Array, signature: Uint8Array): boolean {
   if (publicKey.length !== PUBLIC_KEY_BYTES || signature.length !== SIGNATURE_BYTES) return false;
@@ -29,7 +29,7 @@ export function isSignedBy(publicKey: Uint8Array, bytes: Uint8Array, signature: 
   return verify(null, bytes, key, signature);
 }
 
-/** @throws TypeError where a signer gave something else than Ed25519 */
+/** @throws TypeError if a signer's key or signature does not have the length required for Ed25519 */
 export function checkKeyBytes(publicKey: Uint8Array, signature: Uint8Array): void {
   if (publicKey.length !== PUBLIC_KEY_BYTES || signature.length !== SIGNATURE_BYTES) {
     throw new TypeError(

@@ -6,21 +6,25 @@ import { authorityOf, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './si
 import type { Signer } from './signature.ts';
 
 /**
- * An author's signed statement that an image was deleted. The signature covers the image's key, which is not sent.
- * So the bytes name no image, and only a host with the image's key can make or verify them.
+ * A signed statement that an image was deleted. The signature covers the image's key, but the key is not transmitted. A
+ * tombstone therefore does not reveal which image it refers to, and only a host that has the image's key can create or
+ * verify it.
  */
 export interface Tombstone {
   /** Raw Ed25519 public key. */
   readonly author: Uint8Array;
-  /** Unix milliseconds on the author's clock. */
+  /** Unix time in milliseconds according to the author's clock. */
   readonly deletedAtMs: number;
-  /** Whether an operator has purged the image. Hosts then keep no pack for the instances that use it. */
+  /**
+   * Whether an operator purged the image. If so, hosts do not retain its packs even for instances that still use the
+   * image.
+   */
   readonly isPurge: boolean;
   /** The encoded tombstone. */
   readonly signed: Uint8Array;
 }
 
-/** Time for which a tombstone is valid. */
+/** How long a tombstone remains valid. */
 export const TOMBSTONE_MS: number = 24 * 3_600_000;
 
 const MAGIC = 'QTS2';
@@ -44,7 +48,10 @@ export async function signTombstone(
   return { author: signer.publicKey, deletedAtMs, isPurge, signed: Buffer.concat([statement, signature]) };
 }
 
-/** Returns undefined unless the bytes are a tombstone of this image with a valid signature. Copies the bytes. */
+/**
+ * Decodes and verifies a tombstone, copying `bytes`. Returns undefined unless it is a validly signed tombstone for this
+ * image.
+ */
 export function openTombstone(bytes: Uint8Array, key: ImageKey): Tombstone | undefined {
   try {
     const reader = new ByteReader(bytes, 'tombstone');

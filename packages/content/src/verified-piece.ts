@@ -6,25 +6,25 @@ import type { PackDescriptor } from './pack-descriptor.ts';
 declare const verified: unique symbol;
 
 /**
- * Chunks of one piece whose digests have been checked against the descriptor. Only the functions of this file create
- * one, and a cache accepts nothing else. So unverified bytes from a peer cannot get into the cache.
+ * Chunks of one piece that have been verified against the descriptor's digests. Only the functions in this file can
+ * create this type, and caches accept nothing else, so unverified data from a peer cannot enter the cache.
  */
 export interface VerifiedPiece {
   readonly descriptor: PackDescriptor;
   readonly piece: number;
-  /** The chunks of the piece that `bytes` contains; bit 0 is its first chunk. Never 0. */
+  /** Selects the piece's chunks that `bytes` contains, with the first chunk in bit 0. Never 0. */
   readonly mask: number;
-  /** Plain size of the masked chunks. */
+  /** Uncompressed size of the selected chunks. */
   readonly plainBytes: number;
-  /** The masked chunks, plain, in ascending order. */
+  /** The uncompressed data of the selected chunks, in ascending order. */
   readonly bytes: Uint8Array;
   readonly [verified]: true;
 }
 
 /**
- * Checks the digest of every masked chunk of `bytes`.
- * @throws ContentError CONTENT_MALFORMED if the length or mask does not fit, CONTENT_DIGEST_MISMATCH with the first bad
- * chunk
+ * Verifies each chunk in `bytes`, as selected by `mask`, against its digest.
+ * @throws ContentError CONTENT_MALFORMED if the length or mask does not match the piece, or CONTENT_DIGEST_MISMATCH for
+ *   the first corrupt chunk
  */
 export function verifyPiece(descriptor: PackDescriptor, piece: number, mask: number, bytes: Uint8Array): VerifiedPiece {
   checkShape(descriptor, piece, mask, bytes);
@@ -47,14 +47,20 @@ export function verifyPiece(descriptor: PackDescriptor, piece: number, mask: num
   return { descriptor, piece, mask, plainBytes: bytes.length, bytes } as VerifiedPiece;
 }
 
-/** Only for a whole piece that the ingest has just hashed. Checks the length, and does not hash again. */
+/**
+ * Marks a complete piece as verified after checking only its length. Use this only for data that ingest has just
+ * hashed.
+ */
 export function hashedPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): VerifiedPiece {
   const mask = piece >= 0 && piece < descriptor.pieceCount ? fullPieceMask(descriptor, piece) : 0;
   checkShape(descriptor, piece, mask, bytes);
   return { descriptor, piece, mask, plainBytes: bytes.length, bytes } as VerifiedPiece;
 }
 
-/** Only for chunks that a `Transfer` has just verified into memory. Checks the length, and does not hash again. */
+/**
+ * Marks chunks as verified after checking only their length. Use this only for data that a `Transfer` has just verified
+ * in memory.
+ */
 export function receivedPiece(
   descriptor: PackDescriptor,
   piece: number,
@@ -75,7 +81,7 @@ function checkPiece(descriptor: PackDescriptor, piece: number): void {
 function checkShape(descriptor: PackDescriptor, piece: number, mask: number, bytes: Uint8Array): void {
   const details = { pack: descriptor.id, piece, mask, bytes: bytes.length };
   checkPiece(descriptor, piece);
-  // A numeric comparison, because bitwise operators ignore all bits above bit 31.
+  // Compare numerically, because bitwise operators ignore all bits above bit 31.
   if (!Number.isInteger(mask) || mask <= 0 || mask > fullPieceMask(descriptor, piece)) {
     throw new ContentError('CONTENT_MALFORMED', `mask ${mask} does not fit piece ${piece} of pack ${descriptor.id}`, {
       details,

@@ -33,12 +33,12 @@ export const anyHash: fc.Arbitrary<ImageHash | undefined> = fc.option(
   { nil: undefined },
 );
 
-/** `count` different digests. */
+/** Returns `count` distinct digests, concatenated. */
 export function digests(count: number, salt: number = 0): Uint8Array {
   return Buffer.concat(Array.from({ length: count }, (_, i) => digestOf(Buffer.from(`${salt} ${i}`))));
 }
 
-/** Lengths as both modes of the descriptor know them, and around the edges between the two. */
+/** Chunk lengths that cover both length modes of a descriptor and the boundary cases between them. */
 const anyLengths: fc.Arbitrary<number[]> = fc.oneof(
   fc
     .tuple(fc.nat(40), fc.integer({ min: 1, max: 65536 }))
@@ -49,7 +49,7 @@ const anyLengths: fc.Arbitrary<number[]> = fc.oneof(
   }),
 );
 
-/** A public pack, or that of a project. */
+/** The descriptor of a public or private pack. */
 export const anyDescriptor: fc.Arbitrary<PackDescriptor> = fc
   .record({ dedupScope: anyScope, lengths: anyLengths, seed: fc.nat() })
   .map(({ dedupScope: owner, lengths, seed }) => packOf(owner, lengths, seed));
@@ -59,7 +59,7 @@ function packOf(owner: DedupScope, lengths: readonly number[], seed: number): Pa
   return createPackDescriptor({ dedupScope: owner, lengths, digests: digests(lengths.length, seed), salt });
 }
 
-/** A manifest and the packs it fits. */
+/** A manifest together with the descriptors of its packs. */
 export interface Fitting {
   readonly manifest: Manifest;
   readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
@@ -125,7 +125,7 @@ export const anyRecordFields: fc.Arbitrary<ImageRecordFields> = fc.record({
   publishedAtMs: fc.nat({ max: Number.MAX_SAFE_INTEGER }),
 });
 
-/** Valid bytes with a few bytes changed, taken away or put in. */
+/** Corrupts a valid encoding by changing, deleting or inserting a few bytes, or by truncating it. */
 export function damaged(encoded: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> {
   const edit = fc.record({ at: fc.nat(), value: fc.nat(255), kind: fc.constantFrom('set', 'drop', 'insert', 'cut') });
   return fc.tuple(encoded, fc.array(edit, { minLength: 1, maxLength: 3 })).map(([bytes, edits]) => {

@@ -11,7 +11,10 @@ const noise = (seed: number = 1): Uint8Array => createSeededRandom(seed).bytes(H
 const COPIED = 1n << 63n;
 const COMPRESSED = 1n << 62n;
 
-/** A head as qemu-img writes it: header, L1 in the fourth cluster, L2 in the fifth, data behind. */
+/**
+ * Builds the start of a qcow2 file as qemu-img lays it out: the header, L1 in the fourth cluster, L2 in the fifth, then
+ * data.
+ */
 function qcow2(
   change: {
     readonly version?: number;

@@ -20,7 +20,7 @@ import {
 import type { ChunkSet } from '../src/chunk-set.ts';
 import { chunksPerPieceFor } from '../src/pack-descriptor.ts';
 
-/** A set and the same as a Set: the one that is tested, and the one that is believed. */
+/** Two random subsets of a pack's chunks as plain Sets, which serve as the reference model for ChunkSet. */
 const anyPair = fc
   .integer({ min: 1, max: 4096 })
   .chain((chunkCount) =>
@@ -62,7 +62,7 @@ describe('a chunk set', () => {
         addAll(union, b);
         expect([...chunksOf(union)]).toEqual(ascending([...new Set([...left, ...right])]));
         expect([...chunksOf(minus(a, b))]).toEqual(ascending(without(left, right)));
-        expect([...chunksOf(a)]).toEqual(ascending(left)); // copies and differences are new sets
+        expect([...chunksOf(a)]).toEqual(ascending(left)); // copying and subtracting leave the input unchanged
         expect(isEmpty(minus(a, union))).toBe(true);
         expect(countChunks(minus(fullChunkSet(chunkCount), a))).toBe(chunkCount - left.size);
       }),

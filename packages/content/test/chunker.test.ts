@@ -9,7 +9,9 @@ import { propertyRuns } from '../../../test/setup/property-runs.ts';
 const KiB = 1024;
 const specs = [fixed64k, cdc64k];
 
-/** Noise with holes and repeats, so that boundaries fall early, late and not at all. */
+/**
+ * Random data mixed with runs of zeros and repeated bytes, so that chunk boundaries occur early, late or not at all.
+ */
 function sampleImage(bytes: number, seed: number): Uint8Array {
   const random = createSeededRandom(seed);
   const out = new Uint8Array(bytes);
@@ -39,7 +41,7 @@ function* portions(bytes: Uint8Array, sizes: readonly number[]): Generator<Uint8
 
 const lengths = (chunks: readonly Uint8Array[]): number[] => chunks.map((chunk) => chunk.length);
 
-/** FORMAT.md's loop, word for word. */
+/** A literal implementation of the chunking pseudocode in FORMAT.md. */
 function referenceLengths(image: Uint8Array): number[] {
   const found: number[] = [];
   for (let start = 0; start < image.length; ) {
@@ -162,7 +164,7 @@ describe('cutting by content', () => {
       expect(hash & LATE_MASK).not.toBe(0);
       expect(hash & EARLY_MASK).not.toBe(0);
     }
-    // After 32 zeros the hash stays what it is.
+    // After 32 zero bytes, the hash reaches a fixed point.
     expect(hash).toBe(-(GEAR[0] ?? 0) | 0);
     const zeros = new Uint8Array(1_000_000);
     const expected = [262144, 262144, 262144, 213568];

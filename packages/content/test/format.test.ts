@@ -1,4 +1,4 @@
-// Holds FORMAT.md to the code: its limits are compared, its examples decoded and encoded again.
+// Checks FORMAT.md against the code by comparing its limits, and by decoding and re-encoding its examples.
 import { createPrivateKey, sign } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

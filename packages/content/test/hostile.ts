@@ -1,7 +1,7 @@
 import { ContentError } from '../src/limits.ts';
 import type { ContentErrorCode } from '../src/limits.ts';
 
-/** Runs what must fail as a ContentError and nothing else; gives its code. */
+/** Runs a function that must throw a ContentError, and returns the error code. Other errors are rethrown. */
 export function refusal(run: () => unknown): ContentErrorCode {
   try {
     run();
@@ -12,7 +12,7 @@ export function refusal(run: () => unknown): ContentErrorCode {
   throw new Error('was not refused');
 }
 
-/** What `run` gives, or undefined where it refused; any error but a ContentError passes through. */
+/** Returns the result of `run`, or undefined if it throws a ContentError. Other errors are rethrown. */
 export function unlessRefused<T>(run: () => T): T | undefined {
   try {
     return run();
@@ -24,7 +24,10 @@ export function unlessRefused<T>(run: () => T): T | undefined {
 
 const COLUMNS = ['Float64Array', 'Int32Array', 'Uint32Array', 'Uint16Array'] as const;
 
-/** The bytes of all columns that `run` allocates by a number: what a declared count can make a decoder take. */
+/**
+ * Returns the total size of the typed arrays that `run` allocates by length, which measures how much memory a declared
+ * count can make a decoder allocate.
+ */
 export function allocatedBytes(run: () => unknown): number {
   let bytes = 0;
   const originals = COLUMNS.map((name) => [name, globalThis[name]] as const);

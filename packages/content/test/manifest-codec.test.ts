@@ -59,9 +59,9 @@ describe('a manifest', () => {
   });
 });
 
-/** A manifest by hand: what the builder never makes. */
+/** Encodes a manifest by hand, to create input that the builder would never produce. */
 function forged(parts: {
-  /** Of the form that names private packs; a project's then. */
+  /** If set, encodes a project's manifest in the private format, with these pack entry kinds. */
   readonly kinds?: readonly number[];
   readonly owner?: string;
   readonly chunker?: typeof fixed64k;

@@ -118,7 +118,8 @@ describe('the descriptor of a project’s pack', () => {
 describe('a pack descriptor that is not one', () => {
   const good = encodePackDescriptor(pack([65536, 70000, 3]));
   const id = pack([65536, 70000, 3]).id;
-  // "QPK1", 6 public, then the count at 11, the mode at 13, the lengths at 14 and the digests at 23.
+  // Layout: "QPK1" and the length-prefixed "public", then the count at offset 11, the mode at 13, the lengths at 14 and
+  // the digests at 23.
   const changed = (at: number, ...bytes: number[]): Uint8Array => {
     const out = good.slice();
     out.set(bytes, at);

@@ -16,7 +16,7 @@ import {
 import { hashedPiece, verifyPiece } from '../src/verified-piece.ts';
 import { refusal } from './hostile.ts';
 
-// 10 chunks: pieces of 4, 4 and 2.
+// A pack of 10 chunks, which form pieces of 4, 4 and 2 chunks.
 const chunks = Array.from({ length: 10 }, (_, i) => createSeededRandom(i).bytes(100 + i));
 const descriptor = createPackDescriptor({
   dedupScope: publicScope,

@@ -1,4 +1,4 @@
-/** All settings and metrics: those of the core, and those that each feature declares. */
+/** Catalogs of all settings and metrics, combining the core declarations with those of each feature. */
 import type { ConfigKey, SettingCatalog } from './config/config.ts';
 import { coreSettings } from './config/settings.ts';
 import type { Setting } from './config/value-kind.ts';
@@ -6,7 +6,7 @@ import { features } from './features/index.ts';
 import { coreMetrics } from './metrics/core-metrics.ts';
 import type { MetricTable } from './metrics/core-metrics.ts';
 
-/** Every setting by its key. Validation, `--help` and docs/reference/settings.md are generated from this table. */
+/** All settings, indexed by key. Validation, `--help` and docs/reference/settings.md are generated from this table. */
 export const settingCatalog = new Map([
   ...Object.entries<Setting<unknown>>(coreSettings),
   ...features.flatMap(({ name, settings: own }) =>
@@ -20,10 +20,10 @@ export function settingOf(key: ConfigKey): Setting<unknown> {
   return settingCatalog.get(key) as Setting<unknown>;
 }
 
-/** Every metric. The registry and docs/reference/metrics.md are generated from this table, so they cannot disagree. */
+/** All metrics. Both the registry and docs/reference/metrics.md are generated from this table, so they stay in sync. */
 export const metricCatalog: MetricTable = Object.assign({}, coreMetrics, ...features.map(({ metrics }) => metrics));
 
-/** The text of docs/reference/metrics.md. */
+/** Generates the contents of docs/reference/metrics.md. */
 export function metricDocs(): string {
   const rows = Object.entries(metricCatalog).map(
     ([name, { type, help, labels }]) =>

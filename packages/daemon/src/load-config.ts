@@ -9,17 +9,17 @@ import type { Config, ConfigKey } from './config/config.ts';
 import { parseHostAndPort } from './config/value-kind.ts';
 
 interface ConfigSources {
-  /** TOML file. Settings in `dropInsOf` it win over it, and flags over both. */
+  /** The TOML file. Its drop-in files (see `dropInsOf`) override it, and flags override both. */
   readonly file?: string | undefined;
-  /** Values as the command line gave them, by key. */
+  /** Raw flag values from the command line, indexed by setting key. */
   readonly flags?: Readonly<Partial<Record<ConfigKey, unknown>>> | undefined;
-  /** Settings from `--set`, as `key=value`. They win over all others. */
+  /** `key=value` settings from `--set`, which override all other sources. */
   readonly set?: readonly string[] | undefined;
 }
 
 /**
- * Merges the defaults, the file and the flags; later values win. Rejects an incomplete origin and unknown keys, for
- * which it suggests the nearest known key.
+ * Merges the defaults, the configuration file and the flags, in increasing order of precedence. Rejects an incomplete
+ * origin configuration, and rejects unknown keys with a suggestion of the closest known key.
  * @throws ConfigError
  */
 export function loadConfig(sources: ConfigSources = {}): Config {
@@ -85,10 +85,10 @@ function nested(values: ReadonlyMap<ConfigKey, unknown>): Config {
 
 const MAX_ZONE_BYTES = 64;
 
-/** Computes defaults that depend on other settings, and rejects settings that contradict each other. */
+/** Computes the defaults that depend on other settings, and rejects conflicting settings. */
 function finish(config: Config): Config {
   const dataDirectory = resolve(config.node.dataDirectory);
-  // A tracker refuses a host whose description it cannot decode.
+  // Validate the zone here, because a tracker refuses a host whose member record it cannot decode.
   if (Buffer.byteLength(config.node.zone) > MAX_ZONE_BYTES || /\p{Cc}/u.test(config.node.zone))
     throw badValue('node.zone', `node.zone must be one line of at most ${MAX_ZONE_BYTES} bytes`);
   const { kind, path } = config.origin;
@@ -135,7 +135,9 @@ function finish(config: Config): Config {
   };
 }
 
-/** Size of the file system in bytes. Uses the nearest parent if the directory does not exist yet. */
+/**
+ * Returns a quarter of the file system's size, in bytes. Uses the nearest parent if the directory does not exist yet.
+ */
 function quarterOfDisk(directory: string): number {
   try {
     const { blocks, bsize } = statfsSync(directory);
@@ -146,7 +148,7 @@ function quarterOfDisk(directory: string): number {
   }
 }
 
-/** One port higher than `network.listen`. Port 0 (any free port) stays 0. */
+/** Defaults the data port to the `network.listen` port plus one. Port 0 (any free port) remains 0. */
 function bulkListenOf({ bulkListen, listen }: Config['network']): readonly string[] {
   if (bulkListen.length > 0) return bulkListen;
   return listen.map((address) =>
@@ -175,21 +177,23 @@ function incomplete(key: ConfigKey, because: string): ConfigError {
 }
 
 /**
- * Service catalogs name Glance as `http://controller:9292/v2` or `…/v2/`; requests to Glance have the version in their
- * path.
+ * Strips the API version from a Glance URL. Service catalogs list Glance as `http://controller:9292/v2` or `…/v2/`, but
+ * request paths already include the version.
  */
 function withoutVersion(glanceUrl: string): string {
   return glanceUrl.trim().replace(/(\/v\d+(\.\d+)?)?\/*$/, '');
 }
 
-/** `because`: why the setting must not be empty. */
+/** Requires an HTTP or HTTPS URL. `because` explains in the error message why the setting must not be empty. */
 function checkUrl(key: ConfigKey, url: string, because: string): void {
   if (url === '') throw incomplete(key, because);
   if (/^https?:$/.test(URL.parse(url)?.protocol ?? '')) return;
   throw badValue(key, `${key} is ${JSON.stringify(url)}, but must be a URL that begins with http:// or https://`);
 }
 
-/** The key with the smallest edit distance (Levenshtein, 1966), if at most a quarter of the letters differ. */
+/**
+ * Returns the key with the smallest edit distance (Levenshtein, 1966), if at most a quarter of the characters differ.
+ */
 function findSimilar(word: string): ConfigKey | undefined {
   const distances = configKeys.map((key) => ({ key, distance: editDistance(word, key) }));
   const [best] = distances.sort((a, b) => a.distance - b.distance);

@@ -1,5 +1,8 @@
 #!/usr/bin/env node
-/** The `quarry` command. Ctrl-C or SIGTERM begins a clean stop. A second one ends the process at once. */
+/**
+ * Entry point of the `quarry` command. Ctrl-C or SIGTERM starts a graceful shutdown, and a second signal exits
+ * immediately.
+ */
 import { systemClock } from '@quarry/runtime';
 import { exitCodes } from './cli/exit-codes.ts';
 import { checkOutput, prepareStandardStreams, waitForWrites } from './cli/standard-streams.ts';
@@ -8,13 +11,13 @@ import { reportError, runCli } from './program/run-cli.ts';
 
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
-// Every user can read the arguments of a process. A new title overwrites them.
+// Any user can read a process's arguments, so mask the secrets in them by overwriting the process title.
 const words = process.argv.slice(2);
 const displayed = words.map((word) => word.replace(/qjoin\d_\S+|(?<=:\/\/).*(?=@)/gs, '*'));
 if (displayed.join() !== words.join()) process.title = ['quarry', ...displayed].join(' ');
 
 const stop = createCleanStop(systemClock, () => {
-  // `exit` waits for file operations that hang. Without listeners, another signal kills the process then.
+  // `exit` blocks on hung file operations. Remove the listeners, so that another signal can still kill the process.
   for (const name of STOP_SIGNALS) process.removeAllListeners(name);
   process.stderr.write('quarry: stopped before everything was closed\n');
   process.exit(exitCodes.interrupted.code);
@@ -29,5 +32,5 @@ try {
   process.exitCode = reportError(error, { isJson: words.includes('--json') });
 }
 await waitForWrites(process.stderr);
-// The process does not wait for open handles, or for the time limit of the stop.
+// Exit explicitly instead of waiting for open handles or the shutdown timer.
 process.exit();

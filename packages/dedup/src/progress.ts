@@ -1,4 +1,4 @@
-/** How much of its input a scan or a compaction has read. */
+/** How much of its input a scan or compaction has read so far. */
 interface Progress {
   readonly step: 'scanning' | 'compacting';
   readonly image?: string;

@@ -1,11 +1,11 @@
-/** The short digest of a chunk that has only zeros. */
+/** The short digest of an all-zero chunk. */
 export const ZEROS = 0;
 
 const DIGEST_BYTES = 32;
 
 /**
- * 53 bits of one of the digests from `Compute.digests`: more are no exact number. That is enough to count equal chunks,
- * but it does not prove that two are equal.
+ * Returns 53 bits of one of the digests from `Compute.digests`, the most that a number can represent exactly. That is
+ * enough for counting duplicate chunks, but does not prove that two chunks are identical.
  */
 export function shortDigestAt(digests: Uint8Array, index: number): number {
   const view = new DataView(digests.buffer, digests.byteOffset + index * DIGEST_BYTES);

@@ -1,4 +1,6 @@
-/** The side of a download that has a manifest. The driver compares it with the origin. */
+/**
+ * Options for the cluster side of a download, which requires a manifest. The driver switches between it and the origin.
+ */
 import { totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
 import { createDescriptorCache, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
@@ -16,15 +18,18 @@ export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCo
   readonly range: ImageRange;
   readonly origin: LimitedOrigin | undefined;
   readonly tuning: Pick<DownloadTuning, 'searchMs' | 'retryMs' | 'idleTimeoutMs' | 'originStallMs'>;
-  /** Called when the fill fails. */
+  /** Called when filling the range fails. */
   readonly onChange: () => void;
 }
 
-/** Unfinished bytes beyond this are no progress, so that a peer gains nothing by breaking off its segments. */
+/**
+ * Maximum number of received but not yet cached bytes that count as progress. Without this cap, a peer could keep a
+ * download alive by sending segments that it never completes.
+ */
 const MAX_UNFINISHED_BYTES = 64 * 2 ** 20;
 const SKIPPED = new Error('Glance has sent these bytes');
 
-/** Fills a range of an `ImageFile`, again after each failure, and reads it meanwhile. */
+/** Reads a range of an `ImageFile` while filling it in the background. A failed fill is retried. */
 export class ClusterRead implements ClusterSource {
   spreads = 0;
   waits = 0;
@@ -59,7 +64,10 @@ export class ClusterRead implements ClusterSource {
     this.#signal = AbortSignal.any([options.signal, this.#closing.signal]);
   }
 
-  /** Resolves when the descriptors of the range are here, and the fill has begun. @throws as `ImageFile.describe` */
+  /**
+   * Resolves once the pack descriptors for the range are available and the fill has started.
+   * @throws the errors of `ImageFile.describe`
+   */
   static async open(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions): Promise<ClusterRead> {
     const { range, signal } = options;
     const opened = new ClusterRead(deps, found, options);
@@ -80,7 +88,7 @@ export class ClusterRead implements ClusterSource {
     const { value: bytes } = await reading.blocks.next();
     if (!bytes) throw new TypeError(`byte ${at} is not in the range that is read`);
     reading.at += bytes.length;
-    // The fill reports its last counts a moment after the last chunk is present.
+    // Wait for the fill, which reports its final byte counts shortly after the last chunk becomes readable.
     if (reading.at === range.to && !this.#hasReadOrigin && this.#file.has(range)) await this.#filling;
     return { offset: at, length: bytes.length, bytes };
   }
@@ -120,13 +128,13 @@ export class ClusterRead implements ClusterSource {
     return this.#reading;
   }
 
-  /** Fills again after a failure, with growing pauses, and whenever the cache loses chunks of the image. */
+  /** Repeats the fill after a failure (with exponential backoff), and whenever the cache loses chunks of the image. */
   async #keepFilling(): Promise<void> {
     const { cache, clock } = this.#deps;
     const { tuning, onChange } = this.#options;
     const signal = this.#signal;
     let onLoss = (): void => {};
-    // The packs of a deleted image stay readable, so they are no loss.
+    // The packs of a deleted image remain readable, so discarding them does not count as data loss.
     const isDamaged = (pack: PackId): boolean => this.#file.manifest.packs.includes(pack) && !isDiscarded(cache, pack);
     const stopListening = cache.onAbsent((pack) => isDamaged(pack) && onLoss());
     try {
@@ -145,7 +153,7 @@ export class ClusterRead implements ClusterSource {
     }
   }
 
-  /** Never rejects: an error is saved in `failure`. */
+  /** Runs one fill attempt. Never rejects: any error is stored in `failure`. */
   async #fillOnce(): Promise<void> {
     const { range: whole, onCounts } = this.#options;
     const pass = this.origin?.pass;

@@ -18,9 +18,11 @@ export interface DownloadDeps
     Omit<ManifestDeps, 'swarm' | 'cache'>,
     Pick<DriverDeps, 'originLimit'> {
   readonly swarm: Swarm;
-  /** The limit on reads from an origin. A download with an origin needs it. */
+  /** The limiter for origin reads. Required for downloads that have an origin. */
   readonly reads?: ImageReads | undefined;
-  /** Whether the cache has room for a part of an image of this size, if necessary after eviction. Default: it has. */
+  /**
+   * Whether the cache has space for part of an image of this size, after eviction if necessary. Default: always true.
+   */
   readonly hasSpace?: ((imageBytes: number) => Promise<boolean>) | undefined;
 }
 
@@ -29,27 +31,34 @@ export interface OpenOptions
     Pick<SignatureWait, 'client'>,
     Pick<FetchListener, 'onCounts'>,
     Pick<DriverDeps, 'onTrouble' | 'cacheLoss'> {
-  /** The origin as the caller may read it. The download applies the limit. Default: only the cluster is used. */
+  /**
+   * The origin, accessed with the caller's permissions. The download applies the rate limit. Default: use only the
+   * cluster.
+   */
   readonly origin?: OriginReader | undefined;
-  /** If no seeder has signed the image, ask one to read it, and wait for that. Default: read the origin at once. */
+  /**
+   * If the image is not signed yet, asks a seeder to read it and waits for the signature. Default: read from the origin
+   * immediately.
+   */
   readonly awaitsSeeder?: boolean | undefined;
-  /** Called at once with the source of the download's figures. See `ByteCounter`. */
+  /** Called immediately with the source of the download's progress statistics. See `ByteCounter`. */
   readonly follow?: ((source: ProgressSource) => void) | undefined;
-  /** Looks for the manifest once. Default: `findManifest`. */
+  /** Performs a single manifest lookup. Default: `findManifest`. */
   readonly find?: ((abortOptions: Abortable) => Promise<FoundManifest | undefined>) | undefined;
 }
 
 export interface OpenedDownload extends OpenedImage {
-  /** Buffers must not be changed. */
+  /** The caller must not modify the buffers. */
   readonly bytes: AsyncIterableIterator<Uint8Array>;
 }
 
 export interface Download {
   /**
-   * Returns a range of an image from the cache, the swarm or the origin: see `states.ts`. `image` is the origin's
-   * current description. Resolves when the first bytes are ready. Fetched chunks, the record and the manifest are kept.
-   * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_ORIGIN_MISMATCH; the
-   * origin's errors; without an origin also those of the cache and the swarm; the signal's reason
+   * Opens a range of an image for reading from the cache, the swarm or the origin (see `states.ts`), and resolves once
+   * the first bytes are available. `image` is the origin's current metadata. Fetched chunks, the image record and the
+   * manifest are stored on this host.
+   * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_ORIGIN_MISMATCH; the origin's errors;
+   *   cache and swarm errors if there is no origin; the signal's reason
    */
   open(
     image: OriginImage,
@@ -73,7 +82,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadTunin
         (async (abortOptions) =>
           key && findManifest(deps, { ...key, dedupScope: image.dedupScope }, { ...abortOptions, searchMs: 0 }));
       const awaitSignature = async (wantedKey: ImageKey, abortOptions: Abortable): Promise<boolean> => {
-        // A host that cannot cache the image gains nothing from a seeder.
+        // Waiting for a seeder is pointless if this host has no space to cache the image.
         if ((await deps.hasSpace?.(image.imageBytes)) === false) return false;
         const wait = { stallMs: tuning.originStallMs, client: options.client, limitBytesPerSecond: originLimit?.() };
         await deps.swarm.awaitSignature(wantedKey, { ...abortOptions, ...wait });
@@ -96,7 +105,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadTunin
   };
 }
 
-/** Resolves when the driver has the first bytes. */
+/** Wraps a driver as an opened download. Resolves once the first bytes are available. */
 export async function openDriver(driver: Driver): Promise<OpenedDownload> {
   async function* read(): AsyncGenerator<Uint8Array, void, undefined> {
     try {
@@ -113,7 +122,7 @@ export async function openDriver(driver: Driver): Promise<OpenedDownload> {
   };
 }
 
-/** Reads the first buffer now. `stop` ends a read that is under way when the caller ends the iteration. */
+/** Reads the first buffer eagerly. If the caller ends the iteration early, `stop` cancels any read in progress. */
 async function withFirstBlock(
   bytes: AsyncGenerator<Uint8Array, void, undefined>,
   stop: () => Promise<void>,
@@ -132,8 +141,8 @@ async function withFirstBlock(
 }
 
 /**
- * Finds the signed manifest of the image on this host or at a peer. Records of peers for another domain are ignored.
- * Undefined if no host knows it within `searchMs`.
+ * Finds the signed manifest of an image, locally or on a peer. Peer records for a different dedup scope are ignored.
+ * Returns undefined if no host provides the manifest within `searchMs`.
  */
 export async function findManifest(
   deps: ManifestDeps,
@@ -145,8 +154,9 @@ export async function findManifest(
 }
 
 /**
- * Asks the seeders to sign the image and to make its raw image, and finds the raw image then. Undefined: there is none.
- * @throws as `Swarm.awaitSignature`
+ * Asks the seeders to sign the image and build its raw image, and then looks up the raw image. Returns undefined if the
+ * image has no raw image.
+ * @throws the errors of `Swarm.awaitSignature`
  */
 export async function findRawImageWhenSigned(
   deps: ManifestDeps & { readonly swarm: Pick<Swarm, 'awaitSignature'> },
@@ -159,8 +169,8 @@ export async function findRawImageWhenSigned(
 }
 
 /**
- * Finds the raw image that a seeder has signed for exactly this reference, size and hash. With `searchMs: 0`
- * an image without a raw image costs one request to the tracker. The size of the raw image is `manifest.imageBytes`.
+ * Finds the raw image that a seeder has signed for exactly this reference, size and hash. With `searchMs: 0`, looking
+ * up an image that has no raw image costs one tracker request. The raw image's size is `manifest.imageBytes`.
  */
 export async function findRawImage(
   deps: ManifestDeps,
@@ -171,7 +181,7 @@ export async function findRawImage(
   return key && (await findManifest(deps, { ...key, dedupScope: image.dedupScope }, options));
 }
 
-/** Like `findRawImage`, for a public image of which the caller knows only the reference. Asks the tracker once. */
+/** Like `findRawImage`, but for a public image that the caller knows only by reference. Sends one tracker query. */
 export async function findPublicRawImage(
   deps: ManifestDeps,
   image: ImageRef,

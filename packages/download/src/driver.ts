@@ -15,19 +15,21 @@ export interface DriverDeps {
   readonly clock: Clock;
   readonly tuning: DownloadTuning;
   readonly signal: AbortSignal | undefined;
-  /** The limit on reads from the origin in bytes per second, if it is known. */
+  /** The origin rate limit in bytes per second, if known. */
   readonly originLimit?: (() => number) | undefined;
-  /** The result is aborted while the cache cannot be used. A download then does not wait for the cache. */
+  /**
+   * Returns a signal that is aborted while the cache is unavailable, in which case downloads do not wait for the cache.
+   */
   readonly cacheLoss?: (() => AbortSignal) | undefined;
-  /** Called with the reason why a source failed or was left: a code, or `unknown-image`. */
+  /** Called when a source fails or is abandoned. The reason is an error code or `unknown-image`. */
   readonly onTrouble?: ((reason: string) => void) | undefined;
 }
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
-/** Maximum distance by which a read of the origin may lag behind the download. A new read replaces it then. */
+/** Maximum distance by which an origin read can lag behind the download position before a new read replaces it. */
 const MAX_BEHIND_BYTES = 8 * 2 ** 20;
 
-/** Runs the states of one download: takes each next byte from the cache or from the origin, whichever has it. */
+/** Runs the state machine of one download, taking each block from the cache or the origin, whichever can provide it. */
 export class Driver {
   readonly #deps: DriverDeps;
   readonly #range: ImageRange;
@@ -68,7 +70,7 @@ export class Driver {
     return this.#resolver.source;
   }
 
-  /** Whether any bytes so far came from the cache. */
+  /** Whether any of the data delivered so far came from the cache. */
   get isFromCluster(): boolean {
     return this.#meter.cacheBytes > 0;
   }
@@ -82,7 +84,7 @@ export class Driver {
     return { peer, seeder, origin, missingBytes };
   }
 
-  /** The next bytes; undefined at the end. One call at a time. */
+  /** Returns the next buffer, or undefined at the end of the range. Must not be called concurrently. */
   async next(): Promise<Uint8Array | undefined> {
     const { clock, signal, tuning } = this.#deps;
     for (let waitedMs = 0; ; ) {
@@ -105,7 +107,7 @@ export class Driver {
     }
   }
 
-  /** Ends all work. */
+  /** Cancels all pending reads and lookups. */
   close(): Promise<void> {
     if (this.#closed) return this.#closed;
     this.#onChange();
@@ -120,7 +122,7 @@ export class Driver {
 
   readonly #onAbort = (): void => void this.close();
 
-  /** Deferred, so that a change that `next` itself causes wakes the wait that follows. */
+  /** Deferred to a microtask so that a change caused by `next` itself still wakes its subsequent wait. */
   readonly #onChange = (): void => queueMicrotask(() => this.#wake());
 
   #adopt(source: ClusterSource): void {
@@ -139,15 +141,15 @@ export class Driver {
     const pass = this.source?.origin?.pass;
     const isQueued = this.#direct?.isQueued === true || pass?.cursor.isQueued === true;
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
-    // Without an origin there is nothing else to try, so it is no stall to wait behind other downloads of this host.
+    // Without an origin there is no fallback, so queuing behind this host's other downloads does not count as a stall.
     const waits = this.source?.waits ?? 0;
     if (!origin && waits > this.#waits) this.#meter.silentMs = 0;
     this.#waits = waits;
     const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
-    // While the fetch waits for the origin, a direct read would be no quicker.
+    // While the fetch itself is waiting for the origin, a direct read would be no faster.
     const lateMs = pass?.isFilling ? 0 : waitedMs;
     this.#state = nextState(this.#state, { ...seen, ...known, waitedMs: lateMs }, clock.wallMs(), tuning);
-    // Without ranges, a second request would begin at the first byte again.
+    // Without range support, a second request would restart from the first byte.
     const isLastRequest = this.#direct?.hasBytes === true && origin?.canRange(image) === false;
     if (this.#state.name !== 'direct' && this.#direct && !isLastRequest) this.#closeDirect();
     pass?.setDirect(this.#direct !== undefined);
@@ -157,7 +159,7 @@ export class Driver {
   #leaveLostCache(): void {
     const loss = this.#deps.cacheLoss?.();
     if (!loss?.aborted) return;
-    // A source that still delivers may stay, unless its chunks take room that Nova needs.
+    // Keep a source that is still delivering data, unless its chunks would use disk space that Nova needs.
     const isDelivering = this.source !== undefined && this.#meter.silentMs < this.#deps.tuning.trialMs;
     if (isDelivering && errorCode(loss.reason) !== 'CACHE_DISK_FULL') return;
     if (this.source) this.#drop(loss.reason);
@@ -203,7 +205,9 @@ export class Driver {
     return step;
   }
 
-  /** Whether a read of the origin may continue. If not, it prepares what follows. */
+  /**
+   * Whether the direct read can continue. If it has failed or stalled, reports that and prepares the retry or fallback.
+   */
   #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
     const { origin, image, tuning } = this.#deps;
     if (direct.failure) this.#noteFailure(direct.failure.error, offer);
@@ -217,11 +221,12 @@ export class Driver {
 
   #noteFailure(error: unknown, offer: Observations['source']): void {
     const { clock, tuning, onTrouble } = this.#deps;
-    // The origin can still be read without the manifest, whose parts are in the cache.
+    // The manifest's descriptors are stored in the failed cache, but the origin can still be read without the manifest.
     if (this.source && isOfCache(error)) return this.#drop(error);
     onTrouble?.(errorCode(error) ?? 'unknown');
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
-    // Before the first byte the caller can report the origin's error, and its client can try again.
+    // Do not wait if no data has been delivered yet: the caller can still report the origin's error, and its client can
+    // retry.
     const mayWait = this.#at > this.#range.from && clock.now() - sinceMs < tuning.originStallMs;
     const mayRetry = errorCode(error) === 'ORIGIN_NO_RANGE' || (isTemporary(error) && (mayWait || offer === 'swarm'));
     const retryAtMs = mayRetry ? clock.now() + tuning.retryMs : Infinity;
@@ -277,7 +282,7 @@ function isOfCache(error: unknown): boolean {
   return code.startsWith('CACHE_') || (error instanceof ImageError && !isOfOrigin);
 }
 
-/** Errors of this host's cache, and bytes that differ, are not the origin's to repair. */
+/** Whether retrying the origin may help. It does not help with local cache errors or data mismatches. */
 function isTemporary(error: unknown): boolean {
   return isCodedError(error) && error.canRetry && !(error instanceof ImageError);
 }

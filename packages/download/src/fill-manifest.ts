@@ -1,4 +1,4 @@
-/** Gets the chunks of a manifest into the cache, without a record and without a reader. Seeders and offers use this. */
+/** Caches the chunks of a manifest without requiring an image record or a reader. Used by seeders and for offers. */
 import { asImage, chunkNeeds } from '@quarry/content';
 import type { ImageRef, Manifest, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import { dataBytesOf, imageSteps } from '@quarry/image';
@@ -12,7 +12,7 @@ import { missingBytesOf, runFetch, type ChunkCounts } from './file/run-fetch.ts'
 import type { Downloads } from './records/download-port.ts';
 import { addPacks } from './resolving/descriptors.ts';
 
-/** A manifest with the descriptors of all its packs. The caller keeps the packs from eviction. */
+/** A manifest with the descriptors of all its packs. The caller must protect the packs from eviction. */
 export interface DescribedManifest {
   readonly manifest: Manifest;
   readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
@@ -26,9 +26,9 @@ interface FillDeps {
 type FetchOptions = Abortable & Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress' | 'origin' | 'label'>;
 
 /**
- * Takes the missing chunks from other packs of this host, and from other hosts. `onBytes` counts both. The download of
- * `ref` gets a record.
- * @throws ContentError CONTENT_MALFORMED; ImageError IMAGE_CHUNKS_ABSENT; the errors of the cache
+ * Caches the missing chunks from other local packs and from other hosts. `onBytes` counts both sources. The transfer is
+ * recorded in the download table as a download of `ref`.
+ * @throws ContentError CONTENT_MALFORMED; ImageError IMAGE_CHUNKS_ABSENT; cache errors
  */
 export async function fillFromSwarm(
   deps: FillDeps & { readonly swarm: Pick<Swarm, 'fetch'>; readonly downloads: Downloads },
@@ -53,8 +53,9 @@ export async function fillFromSwarm(
 }
 
 /**
- * Copies the missing chunks that this host has for another manifest of the same image. Others stay absent.
- * @throws ContentError CONTENT_MALFORMED; the errors of the cache
+ * Copies missing chunks from the local packs of another manifest of the same image. Chunks that are not found there
+ * remain missing.
+ * @throws ContentError CONTENT_MALFORMED; cache errors
  */
 export async function fillFromManifest(
   deps: FillDeps,
@@ -68,7 +69,7 @@ export async function fillFromManifest(
   try {
     await addPacks(deps, image.descriptors.values(), { signal });
     const sameImage = new Set(source.packs);
-    // Plans one pack at a time, because a plan has two objects for each chunk.
+    // Plan one pack at a time to limit memory use, because a plan allocates two objects per chunk.
     for (const need of needs) {
       const plan = await planFetch(deps, new Map([need]), descriptorOf, { signal, sameImage });
       for (const copies of plan.copies)
@@ -80,9 +81,9 @@ export async function fillFromManifest(
 }
 
 /**
- * Compares each chunk and each run of zeros of the manifest with `blocks`, which are the whole image in order. A block
- * without bytes is a hole. Caches the missing chunks.
- * @throws ImageError IMAGE_ORIGIN_MISMATCH; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the cache
+ * Verifies every chunk and zero run of the manifest against `blocks`, and caches the missing chunks. `blocks` must
+ * yield the entire image in order. A block without bytes is a hole.
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; ContentError CONTENT_MALFORMED; the errors of `blocks` and the cache
  */
 export async function fillFromBlocks(
   deps: Pick<FillDeps, 'cache'>,

@@ -1,22 +1,28 @@
 import type { Observations } from './states.ts';
 import type { ClusterSource } from './resolver.ts';
 
-/** Less than this does not end a silence, so that a peer that sends single bytes cannot keep a caller waiting. */
+/**
+ * Minimum amount of data that resets the idle timer, so that a peer cannot keep a caller waiting by trickling single
+ * bytes.
+ */
 const MOVE_BYTES = 16 * 1024;
 
-/** Counts what the sources of one download bring, and how long the download waits for them. */
+/** Measures how much data each source of a download delivers, and how long the download waits for it. */
 export class Meter {
-  /** Bytes delivered from the cache, and bytes received from the origin without a manifest. */
+  /** Bytes delivered from the cache. `originBytes` counts bytes received from the origin without a manifest. */
   cacheBytes = 0;
   originBytes = 0;
-  /** Time waited without data from any source, without data from the origin, and for the limit. */
+  /**
+   * Time spent waiting without data from any source (`silentMs`), without data from the origin (`originMs`), and on the
+   * origin rate limit (`queuedMs`).
+   */
   silentMs = 0;
   originMs = 0;
   queuedMs = 0;
   #localBytes = 0;
   #seen = { swarmBytes: 0, originBytes: 0, spreads: 0 };
 
-  /** Returns what has happened since the last call. Bytes that the cache had before count for the swarm. */
+  /** Returns the activity since the last call. Data that was already cached is attributed to the swarm. */
   observe(
     sources: readonly ClusterSource[],
     { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },

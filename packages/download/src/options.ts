@@ -1,21 +1,26 @@
 import { stateDefaults, type StateTuning } from './states.ts';
 
 export interface DownloadTuning extends StateTuning {
-  /** Pause before the manifest is looked up again, and before a failed read of the origin or fetch is repeated. */
+  /** Delay before retrying a manifest lookup, a failed origin read or a failed fetch. */
   readonly retryMs: number;
   /**
-   * How long the origin may send nothing in the middle of a read, and how long it may fail again and again. A seeder
-   * that reads the origin for this host gets the same time.
+   * How long the origin can stall in the middle of a read, and how long it can fail repeatedly. The same timeout
+   * applies to a seeder that reads the origin on behalf of this host.
    */
   readonly originStallMs: number;
   /**
-   * Time without data from any source after which a download fails. It is long because a full link can starve a
-   * connection (RFC 6298), and an aborted download is a failed unshelve.
+   * A download fails after this long without data from any source. The timeout is generous because a saturated link can
+   * starve a connection (RFC 6298), and an aborted download makes the unshelve fail.
    */
   readonly idleTimeoutMs: number;
-  /** How long a download that has begun may wait for the limit on reads from the origin, beside `idleTimeoutMs`. */
+  /**
+   * How long a download in progress can wait on the origin rate limit. This is counted separately from `idleTimeoutMs`.
+   */
   readonly queueMs: number;
-  /** How long peers are asked for a record, manifest or descriptor: a node that starts has no peers yet. */
+  /**
+   * How long to keep querying peers for a record, manifest or descriptor. A node that has just started has no peers
+   * yet.
+   */
   readonly searchMs: number;
 }
 

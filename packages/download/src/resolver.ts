@@ -5,31 +5,43 @@ import type { Observations } from './states.ts';
 import type { KnownOrigin } from './direct/direct-read.ts';
 import type { OriginPass } from './file/origin-pass.ts';
 
-/** An image whose manifest is known. Its missing chunks arrive while it is read. */
+/** An image whose manifest is known. Its missing chunks are fetched while it is being read. */
 export interface ClusterSource extends ProgressSource {
   readonly origin?: (KnownOrigin & { readonly pass: OriginPass }) | undefined;
-  /** Resolves to the block with byte `at` when it has arrived. `at` must not decrease. May reject if it is skipped. */
+  /**
+   * Resolves to the block containing byte `at` once it has arrived. `at` must not decrease between calls. A pending
+   * read can reject if a later call skips past it.
+   */
   read(at: number): Promise<VerifiedStep>;
-  /** Whether byte `at` is known to be on this host. */
+  /** Whether byte `at` is known to be cached on this host. */
   has(at: number): boolean;
   /** See `ImageFile.recycle`. */
   recycle(bytes: Uint8Array): void;
-  /** Bytes that have arrived, in any order, or are about to be complete. Bytes from the origin do not count. */
+  /**
+   * Bytes received from the swarm in any order, including those that are about to be cached. Excludes bytes from the
+   * origin.
+   */
   arrivedBytes(): number;
-  /** How often other hosts have received parts of the image. */
+  /** Number of notifications that other hosts are receiving parts of the image. */
   readonly spreads: number;
-  /** How often the download was found waiting behind other downloads of this host. */
+  /** Number of times that the download was found queued behind this host's other downloads. */
   readonly waits: number;
-  /** Why no chunks arrive. The source tries again after a pause. */
+  /** The error that stopped the fetch, if any. The source retries after a delay. */
   readonly failure: { readonly error: unknown } | undefined;
   close(): Promise<void>;
 }
 
-/** What a download asks of the cluster. */
+/** The cluster operations that a download depends on. */
 export interface ClusterPort {
-  /** Opens the image from byte `at` on. Undefined if no host knows it. `onChange` is called when its fetch fails. */
+  /**
+   * Opens the image starting at byte `at`. Returns undefined if no host knows the image. `onChange` is called when the
+   * source's fetch fails.
+   */
   findSource(at: number, options: Abortable & { readonly onChange: () => void }): Promise<ClusterSource | undefined>;
-  /** See `Swarm.awaitSignature`. Resolves to false if it did not ask. Undefined if the download does not wait. */
+  /**
+   * See `Swarm.awaitSignature`. Resolves to false if no seeder was contacted. Undefined if the download should not wait
+   * for a seeder.
+   */
   readonly awaitSignature: ((abortOptions: Abortable) => Promise<boolean>) | undefined;
 }
 
@@ -37,30 +49,33 @@ interface ResolverDeps {
   readonly cluster: ClusterPort;
   readonly clock: Clock;
   readonly retryMs: number;
-  /** Time for the lookup of a manifest that a seeder has just signed. */
+  /** Time allowed for finding a manifest that a seeder has just signed. */
   readonly stallMs: number;
-  /** The next byte of the download. */
+  /** Returns the offset of the download's next byte. */
   readonly position: () => number;
   readonly onFound: (source: ClusterSource) => void;
-  /** Called with the reason why there is no source; undefined if no host knows the image. */
+  /** Called with the error that prevents using a source, or with undefined if no host knows the image. */
   readonly onTrouble: (error: unknown) => void;
   readonly onChange: () => void;
 }
 
-/** Longest pause between two lookups, as a multiple of `retryMs`. */
+/** Maximum delay between lookups, as a multiple of `retryMs`. */
 const MAX_PAUSE = 10;
 
-/** Looks for the signed manifest until it has a source. If the first lookup finds none, it asks the seeders for one. */
+/**
+ * Looks up the signed manifest repeatedly until it has a source. If the first lookup fails, asks the seeders to sign
+ * the image.
+ */
 export class Resolver {
   readonly #deps: ResolverDeps;
   readonly #closing = new AbortController();
-  /** Aborted when the download does not wait for a seeder, or not any more. */
+  /** Aborted once the download stops waiting for a seeder, or immediately if it never waits. */
   readonly #waiting = new AbortController();
   readonly #tasks: Promise<unknown>[] = [];
   #hasAsked = false;
   #onDropped = (): void => {};
   source: ClusterSource | undefined;
-  /** Whether a lookup has ended without a source, or has taken too long. */
+  /** Whether a lookup has failed to find a source or has taken too long. */
   hasMissed = false;
 
   constructor(deps: ResolverDeps) {
@@ -69,7 +84,9 @@ export class Resolver {
     this.#look().catch(() => {}); // rejects only when the resolver closes
   }
 
-  /** Asks the seeders when a lookup has missed for the first time. */
+  /**
+   * Returns what the cluster currently offers. After the first failed lookup, this also starts the wait for a seeder.
+   */
   offer(): Observations['source'] {
     if (this.source) return this.source.failure ? 'none' : 'swarm';
     if (!this.hasMissed) return 'searching';
@@ -82,7 +99,7 @@ export class Resolver {
     this.#waiting.abort(new Error('the download does not wait for a seeder any more'));
   }
 
-  /** Closes a source that cannot be used, and looks for another one. */
+  /** Closes an unusable source and resumes the lookups. */
   drop(error: unknown): void {
     if (this.source) this.#tasks.push(this.source.close());
     this.source = undefined;
@@ -97,7 +114,10 @@ export class Resolver {
     await Promise.all([...this.#tasks, this.source?.close()]);
   }
 
-  /** Never rejects. The lookups continue meanwhile, and end the wait when they find the manifest. */
+  /**
+   * Waits for a seeder to sign the image. Lookups continue in the meantime and end the wait if they find the manifest.
+   * Never rejects.
+   */
   async #awaitSeeder(): Promise<void> {
     const { cluster, clock, stallMs, onTrouble, onChange } = this.#deps;
     const { signal } = this.#waiting;
@@ -131,7 +151,7 @@ export class Resolver {
         signal.throwIfAborted();
         onTrouble(error);
         failures += 1;
-        // This host cannot use the manifest. A signature does not change that.
+        // This host cannot use the manifest, and waiting for a signature would not change that.
         if (failures > 1) this.stopWaiting();
       }
       this.hasMissed = true;

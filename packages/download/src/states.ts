@@ -1,41 +1,51 @@
 /**
- * The three states of a download, as a pure function.
+ * The state machine of a download, implemented as a pure function with three states.
  *
- * How to drive it: begin with `initialState`. While the download waits for its next bytes, call `nextState` at least
- * every `stateDefaults.tickMs` with what happened since the last call. Then act on `name`:
- * - `resolving`: look for the manifest, or wait for the seeder that reads the image and signs it.
- * - `swarming`: read from the cache what the swarm brings. Only the fetch reads the origin, for what no host has.
- * - `direct`: also read the missing bytes from the limited origin. The swarm's fetch continues, so that both rates are
+ * Start with `initialState`. While the download is waiting for data, call `nextState` at least every
+ * `stateDefaults.tickMs` with the observations since the last call, and act on the returned `name`:
+ * - `resolving`: look up the manifest, or wait for a seeder to read and sign the image.
+ * - `swarming`: read from the cache as the swarm fills it. Only the fetch reads from the origin, and only for chunks
+ *   that no host has.
+ * - `direct`: also read the missing bytes from the rate-limited origin. The swarm fetch continues, so both rates are
  *   measured at the same time.
  *
- * The stall timer is `lagMs`: the time waited, minus `slowFactor` times the time that the origin would have needed for
- * the bytes that arrived. So a silent swarm and a slow one are the same case, and a download takes at most `stallMs`
- * plus `slowFactor` times as long as from the origin alone.
+ * The stall timer, `lagMs`, is the time spent waiting minus `slowFactor` times the time that the origin would have
+ * needed for the received bytes. A stalled swarm and a slow swarm are therefore handled the same way, and a download
+ * takes at most `stallMs` plus `slowFactor` times as long as it would from the origin alone.
  *
- * A storm must not move to the origin, where each host would get a small part of one link. These rules prevent that:
- * - `direct` begins as a trial, and ends as soon as the swarm is not much slower than the measured origin.
- * - While other hosts receive the same image, the timer needs `spreadMs` instead of `stallMs`. The download also
- *   waits `slowFactor` times as long as the origin would need for the rest, which outlasts the pause of a seeder.
- * - Such hosts begin their trials at the same time of day. So each measures the share that it would get in a stampede,
- *   and all trials together take the origin's link for `trialMs`, however many hosts there are.
+ * During a storm, hosts must not all fall back to the origin, where each would receive only a small share of one link.
+ * These rules prevent that:
+ * - `direct` starts as a trial, which ends as soon as the swarm is not much slower than the measured origin rate.
+ * - While other hosts are receiving the same image, the timer expires after `spreadMs` instead of `stallMs`. The
+ *   download also waits `slowFactor` times as long as the origin would need for the remaining bytes, which is long
+ *   enough to ride out a seeder's pause.
+ * - Those hosts start their trials at the same wall-clock time. Each therefore measures the share that it would receive
+ *   in a stampede, and all trials together occupy the origin's link for only `trialMs`, regardless of the number of
+ *   hosts.
  */
 
 export interface StateTuning {
-  /** Lag after which a download tries the origin. */
+  /** Accumulated lag after which a download tries the origin. */
   readonly stallMs: number;
-  /** Replaces `stallMs` while other hosts receive the image. A hostile tracker can claim that, so it is finite. */
+  /**
+   * Replaces `stallMs` while other hosts are receiving the image. It is finite because a malicious tracker could report
+   * that falsely.
+   */
   readonly spreadMs: number;
-  /** Hosts that receive the same image begin trials only at multiples of this time. */
+  /** Hosts that are receiving the same image start origin trials only at multiples of this interval. */
   readonly slotMs: number;
-  /** Duration of one measurement of the origin, from its first byte. */
+  /** Duration of one measurement of the origin's throughput, starting at its first byte. */
   readonly trialMs: number;
-  /** Maximum time between two calls of `nextState`. */
+  /** Maximum interval between calls to `nextState`. */
   readonly tickMs: number;
-  /** The swarm may be this many times slower than the origin. */
+  /** How many times slower than the origin the swarm is allowed to be. */
   readonly slowFactor: number;
-  /** Rate of an origin that was not measured. A busy worker of Glance sends less. */
+  /** Assumed origin throughput until it has been measured. A busy Glance worker is slower than this. */
   readonly assumedBytesPerSecond: number;
-  /** After a storm a measured rate doubles in this time, up to the assumed one: the origin may be faster now. */
+  /**
+   * After a storm, the measured origin rate doubles at this interval, up to the assumed rate, because the origin may
+   * have become faster.
+   */
   readonly doublingMs: number;
 }
 
@@ -52,39 +62,42 @@ export const stateDefaults: StateTuning = {
 
 export interface Observations {
   /**
-   * What the cluster offers now. `searching`: no answer yet. `seeder`: a seeder is reading the image to sign it.
-   * `swarm`: the manifest is known and its fetch runs. `none`: no seeder signs the image, or the fetch has failed.
+   * What the cluster currently offers:
+   * - `searching`: the lookup has not returned yet.
+   * - `seeder`: a seeder is reading the image in order to sign it.
+   * - `swarm`: the manifest is known and its chunks are being fetched.
+   * - `none`: no seeder is signing the image, or the fetch has failed.
    */
   readonly source: 'searching' | 'seeder' | 'swarm' | 'none';
-  /** Time since the last call in which the download waited for bytes. Time that a slow client takes does not count. */
+  /** Time spent waiting for data since the last call. Excludes time spent waiting for a slow client. */
   readonly waitedMs: number;
-  /** Bytes that the swarm has brought since the last call, in any order. */
+  /** Bytes received from the swarm since the last call, in any order. */
   readonly swarmBytes: number;
-  /** Bytes that the origin has sent since the last call. */
+  /** Bytes received from the origin since the last call. */
   readonly originBytes: number;
-  /** Whether `onSpread` was called since the last call. */
+  /** Whether other hosts were reported to be receiving the image (`onSpread`) since the last call. */
   readonly hasSpread: boolean;
   /** Bytes that the download has not delivered yet. */
   readonly remainingBytes: number;
-  /** The limit on reads from the origin, if it is known. 0 while reads are paused. */
+  /** The origin rate limit, if known. It is 0 while origin reads are paused. */
   readonly limitBytesPerSecond?: number | undefined;
 }
 
 export interface DownloadState {
   readonly name: 'resolving' | 'swarming' | 'direct';
-  /** Whether `direct` has not finished its first measurement, and the cluster still offers the image. */
+  /** True in `direct` until the first origin measurement is complete, as long as the cluster still offers the image. */
   readonly isTrial: boolean;
-  /** The stall timer. */
+  /** The stall timer: how far the swarm has fallen behind its allowed pace. */
   readonly lagMs: number;
-  /** Total time waited while other hosts received the image. */
+  /** Total time spent waiting while other hosts were receiving the image. */
   readonly sharedMs: number;
-  /** Time waited since `onSpread` was last called. */
+  /** Time spent waiting since `onSpread` was last called. */
   readonly sinceSpreadMs: number;
-  /** The estimated rate of the origin; undefined before the first measurement. */
+  /** The origin's estimated throughput. Undefined until the first measurement. */
   readonly originBytesPerSecond: number | undefined;
-  /** The swarm's bytes since it began to lag. */
+  /** What the swarm has delivered since it started lagging. */
   readonly lagging: Sample;
-  /** The measurement that runs in `direct`. */
+  /** The measurement in progress in the `direct` state. */
   readonly sample: Sample;
 }
 
@@ -95,7 +108,7 @@ interface Sample {
 }
 
 const EMPTY: Sample = { ms: 0, swarmBytes: 0, originBytes: 0 };
-/** `onSpread` is called about once a second. One call counts for this time. */
+/** How long one `onSpread` notification remains in effect. Notifications arrive about once per second. */
 const SPREAD_LASTS_MS = 3_000;
 
 export const initialState: DownloadState = {
@@ -109,14 +122,14 @@ export const initialState: DownloadState = {
   sample: EMPTY,
 };
 
-/** `wallMs` is the time of day in milliseconds, on which the hosts of a cluster roughly agree. */
+/** `wallMs` is the wall-clock time in milliseconds, which is roughly synchronized across the cluster's hosts. */
 export function nextState(
   before: DownloadState,
   seen: Observations,
   wallMs: number,
   tuning: StateTuning = stateDefaults,
 ): DownloadState {
-  // That wait ends by itself when the seeder makes no progress.
+  // The wait for a seeder needs no stall timer, because it times out on its own if the seeder makes no progress.
   if (seen.source === 'seeder') return initialState;
   const state = advance(before, seen, tuning);
   if (seen.source === 'none') return { ...state, name: 'direct', isTrial: false, lagging: EMPTY, sample: EMPTY };
@@ -128,7 +141,7 @@ export function nextState(
   return isLate && isInSlot ? { ...state, name: 'direct', isTrial: true, sample: EMPTY } : { ...state, name };
 }
 
-/** Runs the stall timer. */
+/** Advances the stall timer. */
 function advance(state: DownloadState, seen: Observations, tuning: StateTuning): DownloadState {
   const { waitedMs } = seen;
   const sinceSpreadMs = seen.hasSpread ? 0 : state.sinceSpreadMs + waitedMs;
@@ -144,7 +157,7 @@ function advance(state: DownloadState, seen: Observations, tuning: StateTuning):
   return { ...aged, lagMs, lagging: lagMs === 0 ? EMPTY : add(state.lagging, seen) };
 }
 
-/** The time that the cluster may take for this number of bytes. */
+/** Returns the time that the cluster is allowed to take for the given number of bytes. */
 function allowedMs(state: DownloadState, seen: Observations, bytes: number, tuning: StateTuning): number {
   const estimate = state.originBytesPerSecond ?? tuning.assumedBytesPerSecond;
   const rate = Math.min(estimate, seen.limitBytesPerSecond ?? Infinity);
@@ -155,26 +168,29 @@ function isShared(state: Pick<DownloadState, 'sinceSpreadMs'>): boolean {
   return state.sinceSpreadMs < SPREAD_LASTS_MS;
 }
 
-/** The more hosts share the origin's link in a trial, the longer each of them waits. */
+/**
+ * Whether to keep waiting because other hosts are receiving the image. The more hosts shared the origin's link in a
+ * trial, the longer each of them waits.
+ */
 function waitsForOthers(state: DownloadState, seen: Observations, tuning: StateTuning): boolean {
   const deadlineMs = tuning.spreadMs + allowedMs(state, seen, seen.remainingBytes, tuning);
   return isShared(state) && state.sharedMs < deadlineMs;
 }
 
-/** Compares the origin with the cluster, once in each `trialMs`. */
+/** Compares the origin's throughput with the swarm's, once every `trialMs`. */
 function measure(state: DownloadState, seen: Observations, tuning: StateTuning): DownloadState {
   const name = seen.source === 'swarm' ? 'swarming' : 'resolving';
   const back = { name, isTrial: false, lagging: EMPTY, sample: EMPTY } as const;
-  // The origin may answer late, or the limit may have no room. The swarm can recover meanwhile.
+  // The origin can be slow to respond or blocked by the rate limit. Return to the swarm if it recovers in the meantime.
   if (state.sample.originBytes + seen.originBytes === 0)
     return seen.source === 'swarm' && seen.swarmBytes > 0 && state.lagMs === 0 ? { ...state, ...back } : state;
   const sample = add(state.sample, seen);
   if (sample.ms < tuning.trialMs) return { ...state, sample };
   const measured = { ...state, originBytesPerSecond: (1000 * sample.originBytes) / sample.ms };
-  // A trial takes a part of the link from the swarm, so the swarm's rate before the trial counts too.
+  // A trial takes bandwidth away from the swarm, so also consider the swarm's rate before the trial.
   const swarmRate = Math.max(swarmRateOf(sample), state.isTrial ? swarmRateOf(state.lagging) : 0);
   const isSwarmGood = seen.source === 'swarm' && swarmRate * (tuning.slowFactor - 1) >= measured.originBytesPerSecond;
-  // Half of the lag stays, so that a peer gains little if it is fast only during trials.
+  // Keep half of the lag, so that a peer gains little by being fast only during trials.
   if (isSwarmGood || waitsForOthers(measured, seen, tuning))
     return { ...measured, ...back, lagMs: Math.min(state.lagMs, tuning.stallMs / 2) };
   return { ...measured, isTrial: false, sample: EMPTY };

@@ -1,4 +1,5 @@
-// A download of an image that no seeder has signed yet, with the real states and the real polling on a virtual clock.
+// Tests downloads of an image that no seeder has signed yet, using the real state machine and polling on a virtual
+// clock.
 import type { PeerId, DownloadClient } from '@quarry/content';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
@@ -12,12 +13,15 @@ import { manualNode, opened, originWith, seederOf, STALL_MS, targetOf } from './
 
 const image = diskImage(4, 1);
 const { originStallMs } = downloadDefaults;
-/** A host notices a change at its next poll, and the end of a stall at a later one. */
+/** The poll interval. A host notices a change at its next poll, and a stall timeout at a later one. */
 const POLL_MS = 2000;
 const LONG_MS = 20 * 60_000;
 const runs = { numRuns: propertyRuns(5) };
 
-/** The answer of a seeder at this time after the download began. `lost`: this call fails. `dead`: it has left. */
+/**
+ * Returns a seeder's response at a given time since the download started. `lost` makes the call fail, and `dead` means
+ * that the seeder has left the cluster.
+ */
 type Seeder = (atMs: number) => SignAnswer | 'lost' | 'dead';
 
 const working = (workedBytes: number): SignAnswer => ({ state: 'working', reason: '', workedBytes });
@@ -28,7 +32,9 @@ const worksUntil =
   (atMs) =>
     atMs < endMs ? working(atMs) : after;
 
-/** Runs one download. The chunks arrive `swarmMs` after the host has asked for them. The store hangs for `hangsMs`. */
+/**
+ * Runs one download. Chunks arrive `swarmMs` after the host requests them, and the Glance store hangs for `hangsMs`.
+ */
 async function download(
   seeders: readonly Seeder[],
   { swarmMs = 0, hasSpace = true, hangsMs = 0, answers = true } = {},

@@ -1,4 +1,4 @@
-// A host believes a manifest only if a trusted seeder has signed it for exactly the size and hash in the origin.
+// A host trusts a manifest only if a trusted seeder signed it for exactly the size and hash that the origin reports.
 import { signImageRecord } from '@quarry/content';
 import type { ImageHash } from '@quarry/content';
 import { expect, test } from 'vitest';
@@ -9,7 +9,10 @@ import { createTestNode, ingestBytes } from '../../image/test/support/test-node.
 import { opened, originWith, targetOf } from './support/open-images.ts';
 
 const inOrigin = diskImage(2, 1);
-/** The bytes of the manifest. They differ from those in the origin, so the result shows what the host believed. */
+/**
+ * The content that the manifest describes. It differs from the origin's, so the result shows which source the host
+ * trusted.
+ */
 const described = diskImage(2, 2);
 const target = targetOf(inOrigin);
 

@@ -1,4 +1,5 @@
-// The promise: a reader gets the chunks that arrived before its image was deleted, and the image then leaves the host.
+// A reader can still read the chunks that arrived before its image was deleted, after which the image is removed from
+// the host.
 import { readFile } from 'node:fs/promises';
 import { imageRef } from '@quarry/content';
 import { removeImage } from '@quarry/image';

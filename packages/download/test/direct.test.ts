@@ -1,4 +1,4 @@
-// Downloads that need the origin, with the real states on a virtual clock.
+// Tests downloads that need the origin, using the real state machine on a virtual clock.
 import { CodedError } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -11,7 +11,7 @@ import { image, manualNode, opened, originWith, seederOf, settle, STALL_MS } fro
 import { targetOf, until } from './support/open-images.ts';
 import { createCountedReads } from './support/counted-reads.ts';
 
-/** Lets the time pass until the work has ended. `each` is called once a second. */
+/** Advances the virtual clock until `work` settles. `each` is called once per simulated second. */
 async function passthrough<T>({ clock }: TestNode, work: Promise<T>, each?: () => Promise<void>): Promise<T> {
   let isOver = false;
   work.finally(() => (isOver = true)).catch(() => {});

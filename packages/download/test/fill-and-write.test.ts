@@ -1,5 +1,5 @@
-// From end to end: an image is ingested on one node. Another one has some of its chunks, gets the rest from peers, some
-// of which send wrong data, and writes the same bytes.
+// End-to-end tests: one node ingests an image. A second node that already has some of its chunks fetches the rest from
+// peers, some of which send corrupt data, and must write an identical file.
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -26,7 +26,10 @@ beforeAll(async () => {
 });
 afterAll(() => rm(directory, { recursive: true }));
 
-/** Brings some of the image's chunks, drawn by `seed`, into the cache of a node; how many bytes. */
+/**
+ * Copies a random subset of the image's chunks, chosen by `seed`, into a node's cache. Returns the number of bytes
+ * copied.
+ */
 async function keepSome(
   from: TestNode,
   manifest: Manifest,
@@ -76,7 +79,7 @@ describe('an image that is filled and written', () => {
     const seeder = createTestNode();
     const [common, own] = [diskImage(24, 1), noise(4 * 65536, 2)];
     const node = createFetchNode(seeder, [seeder]);
-    // The same chunks, in a pack of this host's own making.
+    // Store the same chunks in a pack that this host created itself.
     await ingestBytes(node, Buffer.concat([common, noise(65536, 7)]), { ref: imageRef('mine') });
     const image = Buffer.concat([common, own]);
     await ingestBytes(seeder, image);
@@ -107,7 +110,7 @@ describe('an image that is filled and written', () => {
 describe('a node that is stopped at any instant', () => {
   const image = Buffer.concat([diskImage(9, 1), Buffer.alloc(4 * 65536), noise(2 * 65536, 2), Buffer.alloc(512)]);
 
-  /** Fetches and rebuilds with `onPoint` at every instant; resolves to how much came from peers. */
+  /** Fetches the image and writes it to `destination`, calling `onPoint` at every interruption point. */
   async function run(
     node: FetchNode,
     destination: string,
@@ -153,7 +156,7 @@ describe('a node that is stopped at any instant', () => {
           controller.abort('enough');
           if (how === 'killed') {
             isStopped.resolve('stopped');
-            await isOver.promise; // nothing happens after this instant, as far as the next run can see
+            await isOver.promise; // block here, so that the next run sees no further effects
           }
         };
         const cleanup = new AbortController();

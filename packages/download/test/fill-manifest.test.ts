@@ -17,10 +17,10 @@ const { signal } = new AbortController();
 const runs = { numRuns: propertyRuns(10) };
 const anyBlockBytes = fc.oneof(fc.constant(CHUNK), fc.integer({ min: 1000, max: 20 * CHUNK }));
 const DIFFERS = { code: 'IMAGE_ORIGIN_MISMATCH' };
-/** Data, zeros, data, and zeros up to an end within a chunk. */
+/** Layout: data, zeros, data, and then zeros that end in the middle of a chunk. */
 const sparse = Buffer.concat([diskImage(2, 1), Buffer.alloc(2 * CHUNK), diskImage(1, 2), Buffer.alloc(CHUNK + 512)]);
 
-/** A private image, so that each host cuts it into other packs. */
+/** Ingests the data as a private image, so that each host chunks it into different packs. */
 async function cut(bytes: Uint8Array, node: TestNode = createTestNode()): Promise<DescribedManifest> {
   const source = { ref: anyRef, dedupScope: dedupScope('project:a'), bytes: streamOf(bytes), imageBytes: bytes.length };
   const { manifest } = await ingestImage(node, source);
@@ -29,7 +29,7 @@ async function cut(bytes: Uint8Array, node: TestNode = createTestNode()): Promis
   return { manifest, descriptors };
 }
 
-/** Blocks of zeros are holes. */
+/** Splits the data into blocks, yielding all-zero blocks as holes. */
 async function* blocksOf(bytes: Uint8Array, blockBytes: number): AsyncGenerator<VerifiedStep> {
   const zeros = Buffer.alloc(blockBytes);
   for (let offset = 0; offset < bytes.length; offset += blockBytes) {

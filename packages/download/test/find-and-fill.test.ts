@@ -182,7 +182,7 @@ describe('where an image comes from', () => {
       details: { packs: manifest.packs },
       cause: { code: 'SWARM_NO_SOURCE' },
     });
-    // It is known here now: when a peer has it again, that is enough.
+    // The image's metadata is now stored locally, so the fill succeeds as soon as a peer has the chunks again.
     expect((await fillImage(connect(node, [seeder], [seeder]), anyRef)).report.bytesBySource.peer).toBe(image.length);
   });
 

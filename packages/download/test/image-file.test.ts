@@ -1,4 +1,4 @@
-// The promise: a read returns the bytes of the image, each as soon as it has arrived, and fetches no chunk twice.
+// A read returns each byte of the image as soon as it has arrived, and never fetches a chunk twice.
 import { chunksOf, countChunks, createChunkSet, addChunk, verifyPiece } from '@quarry/content';
 import type { FetchPriority, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
@@ -23,7 +23,7 @@ const descriptor = (await seeder.cache.findPack(pack)) as PackDescriptor;
 const whole = [{ from: 0, to: disk.length }];
 const chunkRange = (first: number, count = 1): ImageRange => ({ from: first * CHUNK, to: (first + count) * CHUNK });
 
-/** Records the fetches of a node. */
+/** Wraps a node to record its fetches. */
 function watched(node: FetchNode) {
   const fetches: { readonly priority: FetchPriority | undefined; readonly chunks: number[] }[] = [];
   const fetch: Swarm['fetch'] = (wants, options) => {

@@ -1,4 +1,4 @@
-// No host has the chunks of a signed snapshot. Tracker, fetcher and download are real, on a virtual clock.
+// Tests a signed snapshot whose chunks no host has, using the real tracker, fetcher and download on a virtual clock.
 import { imageRef } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
@@ -12,7 +12,7 @@ import { createCountedReads } from './support/counted-reads.ts';
 import { createModelStore, type StoreModel } from './support/model-store.ts';
 import { MIB, opened, targetOf } from './support/open-images.ts';
 
-// Every second MiB is changed, so the order of the packs is not that of the file.
+// Every other MiB is changed, so pack order differs from file order.
 const baseImage = diskImage(96, 1);
 const snapshot = Buffer.from(baseImage);
 const changes = [1, 3, 5].map((at) => ({ from: at * MIB, to: (at + 1) * MIB }));
@@ -24,7 +24,7 @@ const found = await ingestBytes(seeder, snapshot, { hash: 'sha512' });
 
 const FILES = { name: 'files', hasRanges: true, answerMs: 10, maxRequests: 12 };
 const RBD = { name: 'RBD', hasRanges: false, answerMs: 10, maxRequests: 1 };
-// The first request shows that the store is slow.
+// Two requests are allowed, because it takes the first one to detect that the store is slow.
 const CINDER = { name: 'Cinder', hasRanges: true, answerMs: 5000, maxRequests: 2 };
 
 async function startHost(model: StoreModel) {

@@ -46,7 +46,7 @@ describe('the buffers of an opened image', () => {
           given.push({ bytes, at: from });
         } else {
           yield Buffer.from(bytes);
-          stream.recycle(bytes); // from now on they are of those that are used again
+          stream.recycle(bytes); // subsequent buffers come from the reusable pool
         }
       }
     }

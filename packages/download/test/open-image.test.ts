@@ -214,7 +214,7 @@ describe('an image that is being fetched', () => {
   });
 });
 
-/** The one pack of the image. */
+/** Returns the test image's only pack. */
 async function deliverable(seeder: TestNode): Promise<{ readonly pack: Parameters<PackCache['present']>[0] }> {
   const [entry] = [...seeder.cache.inventory()];
   if (!entry) throw new Error('the image has a pack');
@@ -300,7 +300,7 @@ describe('bytes that do not come', () => {
     const begunMs = node.clock.now();
     while (error() === undefined) {
       node.swarm.spread();
-      node.swarm.arrive(1); // single bytes are no progress
+      node.swarm.arrive(1); // single bytes do not count as progress
       await node.clock.advance(1000);
     }
     expect(error()).toMatchObject({ code: 'IMAGE_STALLED' });

@@ -7,7 +7,7 @@ import { planFetch, type FetchPlan } from '../src/file/plan-fetch.ts';
 
 const wanted = samplePack({ seed: 1, chunkCount: 1001 });
 
-/** Plans the whole pack where a cache has some of its chunks, in a pack of another image. */
+/** Plans a fetch of the entire pack against a cache that has some of its chunks in another image's pack. */
 async function planWith(
   shared: readonly number[],
 ): Promise<{ readonly plan: FetchPlan; readonly requestedFor: number }> {

@@ -7,7 +7,7 @@ import { predictReads, type Run } from '../src/file/predict-reads.ts';
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
-/** The range that each read adds. */
+/** Returns the readahead range that each read triggers. */
 function aheadOf(reads: readonly (ImageRange & { readonly isMiss?: boolean })[]): (ImageRange | undefined)[] {
   let runs: readonly Run[] = [];
   return reads.map((read) => {

@@ -1,4 +1,4 @@
-// The manifest of a private image opens only that image, and a descriptor of guesses finds nothing.
+// A private image's manifest grants access to that image only, and a descriptor with guessed digests reveals nothing.
 import { createHash } from 'node:crypto';
 import { addChunk, chunkNeeds, countChunks, createChunkSet, createPackDescriptor, digestOf } from '@quarry/content';
 import {
@@ -41,7 +41,7 @@ async function descriptorsOf({ cache }: TestNode, { packs }: Manifest): Promise<
   return (await Promise.all(packs.map((pack) => cache.findPack(pack)))) as PackDescriptor[];
 }
 
-/** The number of chunks that the node would copy from its own disk. */
+/** Returns the number of the pack's chunks that the node would copy from its own cache. */
 async function copiedBy(node: TestNode, descriptor: PackDescriptor): Promise<number> {
   const needs = new Map([[descriptor.id, fullChunkSet(descriptor.chunkCount)]]);
   return (await planFetch(node, needs, () => descriptor)).copies.flatMap(({ copies }) => copies).length;
@@ -58,7 +58,7 @@ test('the secrets of a manifest open only chunks of its image, whatever the host
       const needs = [...chunkNeeds(manifest, (pack) => descriptors.get(pack) as PackDescriptor)];
       const opened = needs.filter(([pack]) => manifest.secrets.has(pack)).map(([, chunks]) => chunks);
       for (const chunks of opened) expect(countChunks(chunks)).toBe(chunks.chunkCount);
-      // The chunks of the public base image are not stored again.
+      // Chunks of the public base image are not stored again.
       expect(opened.reduce((sum, { chunkCount }) => sum + chunkCount, 0)).toBe(
         new Set(disk).difference(new Set(baseImage)).size,
       );
@@ -86,7 +86,7 @@ test('the reader of an image cannot use its salt or its secret for guesses about
   const guess = (salt: Uint8Array | undefined) =>
     copiedBy(victim, createPackDescriptor({ dedupScope: project, digests, lengths: [CHUNK, CHUNK, CHUNK], salt }));
   expect(await guess(shared.salt)).toBe(0);
-  // Only block 3, which the reader has anyway.
+  // Only block 3 matches, and the reader already has access to it.
   expect(await guess(packSalt(new Uint8Array(32), digests, [shared.secret as Uint8Array]))).toBe(1);
 });
 
@@ -100,7 +100,7 @@ test('a snapshot of a private image is downloaded without the chunks that the ho
     return report.bytesBySource.local / CHUNK;
   };
   expect(await fetch('baseImage', [0, 1, 2, 3])).toBe(0);
-  await ingest(shelver, 'backup', [0, 1, 2, 4, 5]); // the other host never gets it
+  await ingest(shelver, 'backup', [0, 1, 2, 4, 5]); // the other host never downloads this image
   expect(await fetch('snapshot', [0, 1, 2, 4, 5, 6])).toBe(3);
 });
 

@@ -1,4 +1,4 @@
-// The promise: the ranges of files that a read yields have the bytes of the image, or the read fails.
+// The file ranges that `readFiles` yields must contain the image's data. Otherwise the read must fail.
 import { execSync } from 'node:child_process';
 import { existsSync, readdirSync, readlinkSync, writeSync } from 'node:fs';
 import { mkdtemp, open, readdir, rm, truncate, writeFile } from 'node:fs/promises';
@@ -21,13 +21,13 @@ import { fillFromCopy, openImageFile, type ImageFile } from '../src/index.ts';
 const CHUNK = 65_536;
 const { signal } = new AbortController();
 
-/** A host with an empty cache on a disk, and a peer that has the image. */
+/** Starts a host with an empty disk cache, and a peer that has the image. */
 async function start(image: Uint8Array) {
   const seeder = createTestNode();
   const found = await ingestBytes(seeder, image);
   const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
   const state = { nowMs: 0, hashedBytes: 0 };
-  // No file is too young for its pass to count.
+  // Run the wall clock ahead so that no file is too recently modified for its verification to be remembered.
   const comparisons = createComparisons({ now: () => state.nowMs, wallMs: () => Date.now() + 3000 });
   const deps = { ...seeder, clock: systemClock, comparisons };
   const cache = await createDiskCache(deps, { directory: root, reserveBytes: 0 });
@@ -67,7 +67,10 @@ async function readAll(file: ImageFile, wanted: readonly ImageRange[]): Promise<
   return Buffer.concat(parts);
 }
 
-/** The kernel's clock ticks at least every 10 ms. A write in the tick of the cache's own one would keep the ctime. */
+/**
+ * Waits for a kernel clock tick, which takes at most 10 ms. A write in the same tick as the cache's own write would not
+ * change the ctime.
+ */
 const awaitTick = (): Promise<void> => systemClock.sleep(15);
 
 const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<void>>> = {
@@ -112,7 +115,7 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     const host = await start(image);
     await host.file.fill([{ from: 0, to: image.length / 2 }]);
     const [path = ''] = await host.packFiles();
-    /** Completes the copy, checks its bytes, and resolves to the part of them that was hashed. */
+    /** Completes the replica, checks its data, and resolves to the fraction of it that was hashed. */
     const read = async (): Promise<number> => {
       await host.file.fill();
       await host.node.cache.sync();

@@ -1,4 +1,5 @@
-// The states on a model of links: rates are constant for one tick, and streams share the origin's link equally.
+// Tests the state machine on a simple link model: rates are constant within a tick, and streams share the origin's link
+// equally.
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -13,13 +14,13 @@ const anyTime = fc.nat(10 * slotMs);
 interface Alone {
   readonly bytes: number;
   readonly originRate: number;
-  /** Bytes per second from the peers, which know whether they are being compared with the origin. */
+  /** The peers' throughput in bytes per second. They can tell whether they are being compared with the origin. */
   readonly peerRate: (nowMs: number, isDirect: boolean) => number;
   readonly seen?: Partial<Observations>;
   readonly wallMs?: number;
 }
 
-/** One host. Bytes from the swarm during a direct read are counted as useless. */
+/** Simulates a single host. Swarm data that arrives during a direct read is treated as wasted. */
 function downloadAlone({ bytes, originRate, peerRate, seen, wallMs = 0 }: Alone): { ms: number; originBytes: number } {
   let [state, ms, doneBytes, fromOrigin] = [initialState, 0, 0, 0];
   for (; doneBytes < bytes; ms += tickMs) {
@@ -81,13 +82,16 @@ describe('one download', () => {
   });
 });
 
-/** Hosts that want the same image, behind one link. The seeder's stream reaches all of them. Returns the copies. */
+/**
+ * Simulates hosts that download the same image over one shared origin link, with the seeder's stream reaching all of
+ * them. Returns the read amplification on that link.
+ */
 function storm(hosts: number, bytes: number, linkRate: number, wallMs: number, startsMs: number, pauseMs = 0): number {
   const all = Array.from({ length: hosts }, (_, i) => ({ state: initialState, startMs: (i * startsMs) / hosts }));
   let [linkBytes, seededBytes] = [0, 0];
   for (let ms = 0; seededBytes < bytes; ms += tickMs) {
     const share = (linkRate * tickMs) / 1000 / (1 + all.filter(({ state }) => state.name === 'direct').length);
-    const swarmBytes = ms < pauseMs ? 0 : 0.7 * share; // a real swarm does not reach the bound
+    const swarmBytes = ms < pauseMs ? 0 : 0.7 * share; // a real swarm does not reach the theoretical rate
     seededBytes += swarmBytes;
     linkBytes += swarmBytes;
     for (const host of all.filter(({ startMs }) => startMs <= ms)) {

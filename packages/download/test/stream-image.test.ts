@@ -63,7 +63,7 @@ describe('the stream of an image', () => {
     await expect(
       collect(readImage(node, manifest, { offset: chunk * 65536 + 65535, length: 1 })),
     ).rejects.toMatchObject({
-      code: expect.stringMatching(/^IMAGE_(CHUNK_BAD|CHUNKS_ABSENT)$/), // the repair or the fill fails first
+      code: expect.stringMatching(/^IMAGE_(CHUNK_BAD|CHUNKS_ABSENT)$/), // either the refetch or the fill fails first
     });
   });
 

@@ -3,23 +3,23 @@ import type { Spool, SpoolFile } from './spool.ts';
 
 interface BacklogDeps {
   readonly spool: Spool | undefined;
-  /** Called with each pushed buffer when it was taken, written to a file, or discarded. */
+  /** Called for each pushed buffer once it has been consumed, written to a file, or discarded. */
   readonly onDone: (bytes: Uint8Array) => void;
 }
 
-/** Overhead that is counted for each buffer, because a sender can make its buffers very small. */
+/** Fixed overhead charged for each buffer, so that a sender cannot exceed the memory limit by sending tiny buffers. */
 const BUFFER_COST_BYTES = 1024;
 
 /**
- * A queue of bytes. The oldest are in temporary files, and the newest in memory. Each file is freed when it has been
- * read, so the disk space depends on how far the reader is behind, and not on the length of the stream.
+ * A byte queue that holds its newest data in memory and its oldest data in temporary files. Each file is released as
+ * soon as it has been read, so disk usage depends on how far the reader lags behind, not on the length of the stream.
  */
 export class Backlog {
   readonly #deps: BacklogDeps;
-  /** The oldest file comes first. Only the last one can have room. */
+  /** Spool files, oldest first. Only the last file can have free capacity. */
   readonly #files: SpoolFile[] = [];
   readonly #buffers: Uint8Array[] = [];
-  /** Bytes of the first buffer that were taken already. */
+  /** Number of bytes already consumed from the first buffer. */
   #takenBytes = 0;
   #memoryBytes = 0;
   #isWriting = false;
@@ -28,12 +28,15 @@ export class Backlog {
     this.#deps = deps;
   }
 
-  /** Includes the buffers that are being written, and the overhead of each buffer. */
+  /** Memory in use, including the per-buffer overhead and any buffers that are being written to a file. */
   get memoryBytes(): number {
     return this.#memoryBytes;
   }
 
-  /** Whether `take` has bytes now. Buffers in memory must not overtake those that are being written. */
+  /**
+   * Whether `take` can return data now. To preserve the byte order, buffers in memory are unavailable while older
+   * buffers are being written to a file.
+   */
   get canTake(): boolean {
     return this.#findUnreadFile() !== undefined || (!this.#isWriting && this.#buffers.length > 0);
   }
@@ -44,8 +47,8 @@ export class Backlog {
   }
 
   /**
-   * Moves some of the oldest bytes into the start of `into`. Resolves to their number. Requires `canTake`. Calls must
-   * not overlap.
+   * Moves some of the oldest bytes to the start of `into` and resolves to the number of bytes moved. Call only when
+   * `canTake` is true. Calls must not overlap.
    */
   async take(into: Uint8Array): Promise<number> {
     const file = this.#findUnreadFile();
@@ -53,9 +56,9 @@ export class Backlog {
   }
 
   /**
-   * Moves up to `maxBytes` from memory to a file, but at least one buffer. Resolves to false if the spool has no room.
-   * Calls must not overlap.
-   * @throws GatewayError GATEWAY_NO_SPOOL. Nothing more can be taken from memory then.
+   * Moves up to `maxBytes`, but always at least one buffer, from memory to a file. Resolves to false if the spool is
+   * full. Calls must not overlap.
+   * @throws GatewayError GATEWAY_NO_SPOOL, after which the data in memory can no longer be consumed
    */
   async spill(maxBytes: number): Promise<boolean> {
     let file = this.#files.at(-1);
@@ -74,7 +77,7 @@ export class Backlog {
     return true;
   }
 
-  /** Frees all memory and files. A running `spill` may still add a file. */
+  /** Releases all buffers and files. A `spill` that is still in progress can add another file afterward. */
   clear(): void {
     this.#forget(this.#buffers.splice(0));
     for (const file of this.#files.splice(0)) void file.release();
@@ -119,7 +122,7 @@ function costOf({ length }: Uint8Array): number {
   return length + BUFFER_COST_BYTES;
 }
 
-/** The number of leading buffers that fit into `maxBytes`. The first one always counts. */
+/** Returns how many leading buffers fit in `maxBytes`. The first buffer is counted even if it is too large. */
 function countFitting(buffers: readonly Uint8Array[], maxBytes: number): number {
   let totalBytes = 0;
   for (const [index, bytes] of buffers.entries()) {

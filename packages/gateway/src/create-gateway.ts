@@ -16,32 +16,35 @@ import { createUploadHandler } from './upload/upload-handler.ts';
 import { createUploadPermits, type UploadPermits } from './upload/upload-permits.ts';
 
 export interface GatewayOptions extends Partial<GatewayTuning> {
-  /** The real Glance. */
+  /** The upstream Glance API server. */
   readonly glance: Pick<UpstreamOptions, 'url' | 'caFile'>;
 }
 
-/** `fd`: a socket that listens already, as systemd hands it over. */
+/** An address to bind, or the file descriptor of a socket that is already listening (systemd socket activation). */
 export type ListenAt = { readonly host: string; readonly port: number } | { readonly fd: number };
 
 export interface Gateway {
-  /** May be called for several addresses. @throws GatewayError GATEWAY_BAD_ADDRESS, GATEWAY_CLOSED */
+  /**
+   * Starts listening. Can be called repeatedly to listen on several addresses.
+   * @throws GatewayError GATEWAY_BAD_ADDRESS, GATEWAY_CLOSED
+   */
   listen(at: ListenAt): Promise<{ readonly host: string; readonly port: number }>;
-  /** Sets whether another process may have connections of Nova. See `UploadPermits.setShared`. */
+  /** Sets whether Nova might also have connections open to another process. See `UploadPermits.setShared`. */
   setShared(isShared: boolean): void;
-  /** Waits up to `graceMs` for running requests, and then aborts them. */
+  /** Waits up to `graceMs` for in-flight requests to finish, then aborts the rest. */
   close(options: CloseOptions): Promise<void>;
 }
 
 interface CloseOptions {
   readonly graceMs: number;
   /**
-   * True: another process takes the new connections, so this gateway stops listening before `close` returns.
-   * False: it accepts new requests until none is running, because nothing else listens for Nova.
+   * If true, another process accepts new connections, so this gateway stops listening before `close` returns. If false,
+   * nothing else is listening for Nova, so the gateway keeps accepting requests until none are in flight.
    */
   readonly hasSuccessor?: boolean;
 }
 
-/** Interval at which a gateway with a successor looks for connections that it can close. */
+/** How often the gateway checks for connections that it can close while handing over to a successor process. */
 const HAND_OVER_POLL_MS = 100;
 
 export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gateway {
@@ -51,7 +54,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const clients = createClientConnections(clock, {
     ...tuning,
     fileShare: 1 / 2,
-    keptRequests: Math.floor(tuning.maxConnections / 16), // Nova's 64
+    keptRequests: Math.floor(tuning.maxConnections / 16), // 64 by default, as many as Nova opens
     onCrowded: (waiting) =>
       logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }),
   });
@@ -60,11 +63,12 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const servers = new Set<Server>();
   const running = new Map<AbortController, Promise<void>>();
   let isClosing = false;
-  /** Until then, Nova may still send the upload for which it has read a record. */
+  /** Until this time, Nova might still send the upload that follows its most recent image metadata request. */
   let quietAtMs = -Infinity;
 
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
-    // `quarry doctor` recognises a gateway this way (RFC 9110, 7.6.2). /healthcheck is passed on to Glance.
+    // `quarry doctor` detects a gateway with this request (RFC 9110, 7.6.2). It cannot use /healthcheck, which is
+    // forwarded to Glance.
     if (request.method === 'OPTIONS' && request.headers['max-forwards'] === '0')
       return void response.writeHead(200, { 'Content-Type': 'text/plain', 'Content-Length': 0 }).end();
     const ending = new AbortController();
@@ -81,7 +85,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       accept: () => clients.accept(response, String(request.headers['x-auth-token'])),
     };
     const { kind } = exchange.route;
-    response.on('error', () => {}); // the client has left, and 'close' follows
+    response.on('error', () => {}); // the client disconnected; 'close' follows
     response.once('close', () => {
       if (response.headersSent) observer.answered(kind, response.statusCode, clock.now() - startedAtMs);
       if (!response.writableFinished) ending.abort(clientDisconnected());
@@ -95,11 +99,14 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   };
 
   const onRequest: RequestListener = (request, response) => {
-    // A busy Nova would otherwise never leave its connections to this process.
+    // Disable keep-alive during shutdown, or a busy Nova would keep reusing its connections to this process.
     if (isClosing && mayCloseAfter(request)) response.shouldKeepAlive = false;
     clients.answer(response, () => void handle(request, response), request.headers['x-auth-token']?.toString());
   };
-  /** Only the process that has sent a record accepts the upload after it, so that connection must stay until then. */
+  /**
+   * Drains connections for the successor process. An upload is accepted only by the process that served the preceding
+   * metadata request, so idle connections stay open while such an upload might still arrive.
+   */
   const handOver = async (isGraceOver: () => boolean): Promise<void> => {
     while (!isGraceOver()) {
       if (clock.now() >= quietAtMs) {
@@ -136,7 +143,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       const closed = Array.from(servers, stopListening);
       if (hasSuccessor) await handOver(() => isGraceOver);
       for (const server of servers) server.close();
-      if (isGraceOver) abortAll(); // also the requests that arrived meanwhile
+      if (isGraceOver) abortAll(); // includes requests that arrived in the meantime
       await Promise.allSettled(running.values());
       cancel();
       clients.close();
@@ -146,7 +153,11 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   };
 }
 
-/** An upload must arrive on the connection of its record. And Nova repeats an upload whose connection closes early. */
+/**
+ * Whether the connection can be closed after this request. It must stay open after a metadata request, because an
+ * upload has to arrive on the same connection, and after an upload, because Nova retries if the connection closes
+ * early.
+ */
 function mayCloseAfter({ method = '', url = '' }: IncomingMessage): boolean {
   const { kind } = route(method, url);
   return kind !== 'show' && kind !== 'file-put';
@@ -163,7 +174,10 @@ function listenOn(server: Server, at: ListenAt): Promise<void> {
   });
 }
 
-/** Resolves when the last connection has ended. The `close` of an HTTP server would also end its idle connections. */
+/**
+ * Stops accepting connections and resolves once the last connection has closed. Uses the TCP server's `close`, because
+ * the HTTP server's `close` would also drop idle connections.
+ */
 function stopListening(server: Server): Promise<void> {
   return new Promise((resolve) => TcpServer.prototype.close.call(server, () => resolve()));
 }
@@ -200,7 +214,10 @@ function createHandlers(
   };
 }
 
-/** Runs a handler and answers its errors. A response that has begun is aborted, so that it never looks complete. */
+/**
+ * Runs a handler and turns its errors into error responses. If the response has already started, the connection is
+ * aborted instead, so that a partial response never looks complete.
+ */
 async function answer(handler: Handler, exchange: Exchange, logger: Logger): Promise<void> {
   const { request, response, route: requested, signal } = exchange;
   const method = request.method ?? '';
@@ -209,7 +226,7 @@ async function answer(handler: Handler, exchange: Exchange, logger: Logger): Pro
   } catch (error) {
     const code = errorCode(error) ?? 'unknown';
     if (code !== 'GATEWAY_CLIENT_GONE') {
-      // The message only: other properties of a foreign error may hold what a client sent.
+      // Log only the message: other properties of a third-party error could contain data sent by the client.
       const reason = messageOf(error);
       logger.warn('a request to the gateway failed', {
         route: requested.kind,
@@ -230,15 +247,15 @@ function clientOf(socket: Socket): string {
   return remoteAddress.includes(':') ? `[${remoteAddress}]:${remotePort}` : `${remoteAddress}:${remotePort}`;
 }
 
-/** Idempotent methods (RFC 9110, 9.2.2). PUT is missing because Nova does not rewind its file. */
+/** Idempotent methods (RFC 9110, 9.2.2). PUT is excluded because Nova does not rewind its file before a retry. */
 const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'DELETE']);
 
 /**
- * The status if Glance did not answer. Nova repeats a request only after a 503. It must not repeat an upload whose data
- * it has sent: its file is at the end then, and the second upload would be empty.
+ * Chooses the status to return when Glance did not respond. Nova retries a request only after a 503. It must not retry
+ * an upload whose data it has already sent, because its file is then at EOF and the second upload would be empty.
  */
 function failureStatus(method: string, error: unknown): number {
   if (REPEATABLE.has(method)) return 503;
-  // Other requests may be repeated only if the connection was never made.
+  // A non-idempotent request is safe to retry only if the connection to Glance was never established.
   return method !== 'PUT' && isCodedError(error) && error.canRetry ? 503 : 502;
 }

@@ -8,15 +8,16 @@ export function createServer(tuning: GatewayTuning, onRequest: http.RequestListe
     maxHeaderSize: tuning.maxHeaderBytes,
     highWaterMark: tuning.socketBufferBytes,
     keepAliveTimeout: tuning.idleConnectionMs,
-    // On a slow link a snapshot takes hours. Without its own limit, Node would not limit the headers either.
+    // Disable the request timeout, because a snapshot upload takes hours on a slow link. That also disables Node's
+    // default header timeout, so set one explicitly.
     requestTimeout: 0,
     headersTimeout: tuning.idleConnectionMs,
     connectionsCheckingInterval: tuning.idleConnectionMs,
     noDelay: true,
-    // Detects clients that vanish without closing the connection.
+    // TCP keepalive detects clients that disappear without closing the connection.
     keepAlive: true,
     keepAliveInitialDelay: tuning.stallMs,
-    // Glance decides whether a request needs a Host header.
+    // Leave it to Glance to decide whether a request needs a Host header.
     requireHostHeader: false,
   });
   const lastResponses = new WeakMap<Duplex, ServerResponse>();
@@ -25,7 +26,7 @@ export function createServer(tuning: GatewayTuning, onRequest: http.RequestListe
     onRequest(request, response);
   };
   server.on('request', serve);
-  // Glance answers `Expect: 100-continue`, not Node in its place.
+  // Stop Node from responding to `Expect: 100-continue` automatically, so that the response comes from Glance.
   server.on('checkContinue', serve);
   server.on('checkExpectation', serve);
   server.on('clientError', (error, socket) => refuse(error, socket, lastResponses.get(socket)));
@@ -38,11 +39,11 @@ const REFUSALS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Refuses requests that are not HTTP, too slow or too large. The error contains the received bytes, maybe with a token,
- * so nothing of it is logged.
+ * Rejects a request that is malformed, too slow or too large. The error is never logged, because it contains the
+ * received bytes, which can include a token.
  */
 function refuse(error: Error, socket: Duplex, last: ServerResponse | undefined): void {
-  // During a response, a second response would look like a part of its body.
+  // If a response is still in progress, the client would mistake an error response for part of its body.
   if (!socket.writable || last?.writableFinished === false) return void socket.destroy();
   const status = REFUSALS[errorCode(error) ?? ''] ?? '400 Bad Request';
   socket.end(`HTTP/1.1 ${status}\r\nContent-Type: text/plain\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`);

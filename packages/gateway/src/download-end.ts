@@ -1,7 +1,7 @@
 import type { DownloadEnd, DownloadResult } from '@quarry/content';
 import type { ServedDownload } from './ports.ts';
 
-/** The end of the download that a line of the audit log describes. */
+/** Converts an audit log entry into the final result of the download. */
 export function downloadEndOf(entry: ServedDownload, traceparent: string | undefined): DownloadEnd {
   const { reason, message, durationMs, readerMs } = entry;
   return { result: resultOf(entry), reason, message, durationMs, readerMs, traceparent };

@@ -1,4 +1,4 @@
-// One request to the gateway: its route, what its handler receives, and the head of its answer.
+// Request routing, the context passed to request handlers, and helpers for writing response headers.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -10,7 +10,7 @@ import type { GatewayTuning } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
 
-/** One request and its answer. */
+/** An HTTP request to the gateway, together with its response. */
 export interface Exchange {
   readonly route: Route;
   readonly request: IncomingMessage;
@@ -19,22 +19,25 @@ export interface Exchange {
   /** Address and port of the client. */
   readonly client: string;
   /**
-   * Aborts with GATEWAY_CLIENT_GONE if the client leaves before the end of the answer, and with GATEWAY_CLOSED if the
-   * gateway must close.
+   * Aborts with GATEWAY_CLIENT_GONE if the client disconnects before the response is complete, or with GATEWAY_CLOSED
+   * if the gateway has to shut down.
    */
   readonly signal: AbortSignal;
   readonly startedAtMs: number;
-  /** To be called when Glance has accepted the caller. Until then, another client may get this connection's place. */
+  /**
+   * Call this once Glance has accepted the caller's token. Until then, the connection can be closed to free a slot for
+   * another client.
+   */
   readonly accept: () => void;
 }
 
 /**
- * Answers one request to its end. If it rejects, the gateway sends an error, or closes the connection if an answer has
- * begun.
+ * Handles one request to completion. If the handler rejects, the gateway sends an error response, or closes the
+ * connection if the response has already started.
  */
 export type Handler = (exchange: Exchange) => Promise<void>;
 
-/** The client's headers. Repeated ones are joined as in Node. */
+/** Returns the client's request headers. Repeated headers are joined the way Node joins them. */
 export function callerOf(request: IncomingMessage): GlanceCaller {
   const headers: Record<string, string> = {};
   for (const [name, value] of Object.entries(request.headers)) {
@@ -43,7 +46,7 @@ export function callerOf(request: IncomingMessage): GlanceCaller {
   return { headers };
 }
 
-/** Whether there is, or may be, a body (RFC 9112, 6.3). */
+/** Whether the request has a body, or might have one because it uses a transfer encoding (RFC 9112, 6.3). */
 export function hasBody(request: IncomingMessage): boolean {
   if (request.headers['transfer-encoding'] !== undefined) return true;
   return Number(request.headers['content-length'] ?? 0) > 0;
@@ -54,49 +57,60 @@ export interface GatewayDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly observer: GatewayObserver;
-  /** Holds the data of an upload until it is cut. Without it, an upload is only as fast as the cutting. */
+  /** Buffers upload data on disk until it is chunked. Without a spool, chunking limits the speed of an upload. */
   readonly overflow?: Spool | undefined;
   readonly preparedDisks?: PreparedDisks | undefined;
 }
 
-/** The parts of the gateway that handlers use. */
+/** Dependencies and state shared by the request handlers. */
 export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
   readonly tuning: GatewayTuning;
   readonly records: ShownRecords;
-  /** Preparations for downloads whose client got the metadata without the hash, by `downloadKey`. */
+  /**
+   * Planned preparations, keyed by `downloadKey`. For each of them, the client was sent image metadata without the
+   * hash.
+   */
   readonly preparations: Map<string, Preparation>;
-  /** Why a download has stopped waiting for a seeder, by `downloadKey`. */
+  /** The error that made a download stop waiting for a seeder, keyed by `downloadKey`. */
   readonly endedWaits: Map<string, unknown>;
-  /** Running downloads that may be Nova's. The value is a promise while the other downloads of the image must wait. */
+  /**
+   * In-flight downloads that might come from Nova. While one of them has exclusive access to its image, its value is a
+   * promise that other downloads of that image must wait for.
+   */
   readonly downloads: Map<Exchange, Promise<void> | undefined>;
 }
 
-/** See `shown-records.ts`. */
+/** Image metadata that Glance recently returned to clients of this gateway. See `recent-metadata.ts`. */
 export interface ShownRecords {
-  /** Replaces the record of this caller. Undefined: Glance's answer was no usable record. */
+  /** Replaces the metadata stored for this caller. Pass undefined if Glance's response contained no usable metadata. */
   note(show: Exchange, record: GlanceMetadata | undefined): void;
-  /** Reports that Glance has deleted an image. */
+  /** Notifies watchers that Glance has deleted an image. */
   noteDeletion(image: ImageRef): void;
-  /** Returns the caller's last record and forgets it. Undefined if it is older than `maxAgeMs`. */
+  /** Removes and returns the metadata last sent to this caller. Returns undefined if it is older than `maxAgeMs`. */
   take(exchange: Exchange, maxAgeMs: number): GlanceMetadata | undefined;
-  /** Reports the later records of this caller, and the deletion of the image, until the result is disposed. */
+  /**
+   * Notifies `watcher` when this caller receives newer metadata or the image is deleted, until the result is disposed.
+   */
   watch(exchange: Exchange, watcher: RecordWatcher): Disposable;
 }
 
 export interface RecordWatcher {
-  /** `rawHeaders` are those of the caller's request, with its current tokens. */
+  /** `rawHeaders` are the headers of the caller's metadata request, which carry its current tokens. */
   onShown(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): void;
   onDeleted(): void;
 }
 
-/** Connects the requests of a download: Nova sends the same request id with each. Other clients send none. */
+/**
+ * Returns a key that correlates the requests of one download, using the request ID that Nova sends with each of them.
+ * Returns undefined for other clients, which send no request ID.
+ */
 export function downloadKey({ request, route }: Exchange): string | undefined {
   const requestId = request.headers['x-openstack-request-id'];
   return typeof requestId === 'string' ? `${requestId} ${route.image}` : undefined;
 }
 
-/** The kinds of request that the gateway handles. All others are `other` and are passed on to Glance. */
+/** The request types that have their own handler. Everything else is `other` and is forwarded to Glance. */
 export type Route =
   | { readonly kind: 'show' | 'file-get' | 'file-put' | 'delete'; readonly image: ImageRef }
   | { readonly kind: 'other'; readonly image?: undefined };
@@ -104,12 +118,12 @@ export type Route =
 const OTHER: Route = { kind: 'other' };
 
 /**
- * Matches only the plain spelling of a path. Escaped, doubled or odd paths are passed on to Glance. Ids are
- * case-sensitive UUIDs.
+ * Matches only the canonical form of an image path. Paths with escapes, doubled slashes or other irregularities are
+ * forwarded to Glance. Image IDs are case-sensitive UUIDs.
  */
 const IMAGE_PATH = /^\/v2\/images\/([0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})(\/file)?(?:\?[^#]*)?$/;
 
-/** @param target path and query of the request line, unchanged */
+/** @param target the unmodified path and query from the request line */
 export function route(method: string, target: string): Route {
   const match = IMAGE_PATH.exec(target);
   if (match?.[1] === undefined) return OTHER;
@@ -123,20 +137,20 @@ function kindOf(method: string, isFile: boolean): Exclude<Route['kind'], 'other'
   return method === 'DELETE' && !isFile ? 'delete' : undefined;
 }
 
-/** Status line and headers of an answer, as Glance sent them. */
+/** Writes the status line and end-to-end headers of a Glance response to the client. */
 export function writeHeadOf(response: ServerResponse, answer: UpstreamAnswer): void {
   const headers = endToEndHeaders(answer.rawHeaders);
-  // If an error has no Content-Type, Nova fails on the missing header and does not try again.
+  // If an error response has no Content-Type, Nova fails on the missing header instead of retrying.
   if (answer.status >= 400 && answer.header('content-type') === undefined) headers.push('Content-Type', 'text/plain');
   writeHead(response, answer.status, answer.statusMessage, headers);
 }
 
-/** Sends exactly these headers, and a `Connection` header as Glance would. */
+/** Writes exactly the given headers, plus the `Connection` header that Glance would send. */
 export function writeHead(response: ServerResponse, status: number, message: string, headers: readonly string[]): void {
   const sent = [...headers];
   response.sendDate = false;
-  // HTTP/1.1 keeps connections open by default, but Glance answers a client that asks for it. Node adds the header if
-  // this connection closes.
+  // Keep-alive is the default in HTTP/1.1, but Glance echoes the header if the client sent it, so do the same. If the
+  // connection is about to close, Node adds the header itself.
   if (response.shouldKeepAlive && response.req.httpVersionMinor >= 1) {
     if (response.req.headers.connection?.toLowerCase() === 'keep-alive') sent.push('Connection', 'keep-alive');
     else response.removeHeader('Connection');

@@ -9,15 +9,15 @@ import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { endToEndHeaders, findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
 
-/** Passes a request on to Glance, and its answer back. */
+/** Forwards a request to Glance and relays the response to the client. */
 export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   const answer = await requestFromGlance(deps, exchange);
   await relayAnswer(deps, exchange, await withLinksToClient(deps, exchange, answer));
 }
 
 /**
- * Sends the client's request, as it is, to Glance. Only the record and the data of an image are always requested without
- * compression, because the gateway reads them. Rejects as `Upstream.request` does.
+ * Sends the client's request to Glance unchanged, except that image metadata and image data are always requested
+ * uncompressed, because the gateway has to read them. Rejects with the same errors as `Upstream.request`.
  */
 export function requestFromGlance(
   { upstream }: GlanceDeps,
@@ -39,28 +39,28 @@ export function requestFromGlance(
   });
 }
 
-/** Sends an answer of Glance to the client. If it rejects, the connection must be aborted. */
+/** Relays a Glance response to the client. If this function rejects, the caller must abort the connection. */
 export async function relayAnswer(
   { clock, tuning, images }: GlanceDeps & Pick<HandlerDeps, 'images'>,
   exchange: Exchange,
   answer: UpstreamAnswer,
   listener?: BodyListener,
 ): Promise<void> {
-  // Glance answers other paths, such as /healthcheck, without a token.
+  // Only a successful /v2/ request proves that the token is valid. Paths such as /healthcheck need no token.
   if (answer.status < 300 && exchange.request.url?.startsWith('/v2/')) exchange.accept();
   writeHeadOf(exchange.response, answer);
-  // No other source can continue this body, so a store that is slow for a while gets more time than `stallMs`.
+  // No other source can resume this body, so allow a temporarily slow Glance store more time than `stallMs`.
   const body = readBody(answer, clock, tuning.idleTimeoutMs);
-  // Glance also accepts spellings of a path that have no route here, so the type of the answer counts too.
+  // Glance also serves image data on path variants that the router does not match, so check the content type too.
   const isImage = exchange.route.kind === 'file-get' || answer.header('content-type') === 'application/octet-stream';
   const isData = isImage && (answer.status === 200 || answer.status === 206) && exchange.request.method === 'GET';
   await writeBody(exchange, isData ? images.limit(body, exchange) : body, listener);
 }
 
 /**
- * Glance puts its own address into the list of its API versions, and into `Location`. A client that follows such a link
- * would leave the gateway, so the links are changed to the address that the client used. A redirect to the same path
- * over HTTPS stays as it is: changed, it would lead in a circle.
+ * Rewrites the links that Glance puts in its API version list and in `Location`, so that they point to the address that
+ * the client used. Otherwise a client that followed them would bypass the gateway. A redirect to the same path over
+ * HTTPS is left unchanged, because rewriting it would create a redirect loop.
  */
 export async function withLinksToClient(
   deps: GlanceDeps,
@@ -82,7 +82,9 @@ export async function withLinksToClient(
   return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
 }
 
-/** Adds the length that a proxy has removed. Without it, a body that breaks off can look complete. */
+/**
+ * Restores and enforces a `Content-Length` that a proxy has removed. Without it, a truncated body can look complete.
+ */
 export function withLength(answer: UpstreamAnswer, length: number | undefined): UpstreamAnswer {
   if (length === undefined || answer.header('content-length') !== undefined) return answer;
   let missingBytes = length;
@@ -95,11 +97,11 @@ export function withLength(answer: UpstreamAnswer, length: number | undefined): 
     },
     flush: (done) => done(missingBytes > 0 ? wrong() : null),
   });
-  const body = pipeline(answer.body, counted, () => {}); // the reader of the body gets each error
+  const body = pipeline(answer.body, counted, () => {}); // errors reach the body's reader
   return withHeaders({ ...answer, body, rawHeaders: [...answer.rawHeaders, 'Content-Length', `${length}`] }, {});
 }
 
-/** The same answer with other values for headers that it already has. Names are lower-case. */
+/** Returns a copy of the response with new values for existing headers. The keys of `values` must be lowercase. */
 export function withHeaders(answer: UpstreamAnswer, values: Readonly<Record<string, string>>): UpstreamAnswer {
   const rawHeaders = answer.rawHeaders.map((text, i) =>
     i % 2 === 0 ? text : (values[(answer.rawHeaders[i - 1] as string).toLowerCase()] ?? text),
@@ -108,22 +110,26 @@ export function withHeaders(answer: UpstreamAnswer, values: Readonly<Record<stri
 }
 
 /**
- * `DELETE /v2/images/{id}`: Nova deletes a snapshot after the unshelve. Glance decides. If it has deleted the image,
- * the whole cluster forgets it. Any other answer changes nothing: a user without access gets a 404 for an image that
- * exists.
+ * Handles `DELETE /v2/images/{id}`, which Nova sends for a snapshot after an unshelve. The image is removed from the
+ * whole cluster only if Glance confirms the deletion. Any other response changes nothing, because Glance also returns
+ * 404 for an existing image that the user cannot access.
  */
 export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   const findImage = (record: GlanceMetadata | undefined): GlanceImage | undefined => record && boundImage(record);
-  // Size and hash never change, so a record of any age will do. Glance cannot send one after the deletion.
+  // An image's size and hash are immutable, so metadata of any age is good enough. It has to be obtained first, because
+  // Glance cannot return it after the deletion.
   const image = findImage(deps.records.take(exchange, Infinity)) ?? findImage(await tryShowImage(deps, exchange));
   const answer = await requestFromGlance(deps, exchange);
   if (answer.status === 204 && exchange.route.image) deps.records.noteDeletion(exchange.route.image);
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
   await relayAnswer(deps, exchange, answer);
-  await Promise.race([forgotten, untilAborted(exchange.signal)]); // a closing gateway waits only for its grace time
+  await Promise.race([forgotten, untilAborted(exchange.signal)]); // do not outlast the shutdown grace period
 }
 
-/** Never rejects. After a failure, the deletion is noticed at the next use of the image, or the image expires. */
+/**
+ * Removes the image from the cluster and never rejects. If the removal fails, the deletion is detected the next time
+ * the image is used, or the image expires.
+ */
 async function forget({ images, logger }: HandlerDeps, image: GlanceImage): Promise<void> {
   try {
     await images.forget(image);
@@ -134,8 +140,9 @@ async function forget({ images, logger }: HandlerDeps, image: GlanceImage): Prom
 }
 
 /**
- * Asks Glance about an image before an upload or a deletion, with the caller's headers. Undefined if Glance refuses or
- * fails: the request itself is passed on in any case, and Glance decides. Rejects only if the exchange ends.
+ * Fetches image metadata from Glance with the caller's headers before an upload or deletion. Returns undefined if
+ * Glance denies the lookup or fails, because the client's request is forwarded either way and Glance decides its
+ * outcome. Rejects only if the exchange is aborted.
  */
 export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promise<GlanceMetadata | undefined> {
   const { logger } = deps;

@@ -1,32 +1,34 @@
 import { CodedError } from '@quarry/runtime';
 
 export type GatewayErrorCode =
-  /** Glance cannot be reached, or closed the connection before it answered. */
+  /** Glance is unreachable, or closed the connection before responding. */
   | 'GATEWAY_GLANCE_UNREACHABLE'
-  /** Glance or the client sent nothing for too long. */
+  /** Timed out waiting for data from Glance or from the client. */
   | 'GATEWAY_STALLED'
-  /** The answer of Glance ended too early. */
+  /** Glance's response was truncated. */
   | 'GATEWAY_GLANCE_TRUNCATED'
-  /** The answer from the address of Glance is not HTTP. */
+  /** The server at Glance's address sent an invalid response, such as one that is not HTTP. */
   | 'GATEWAY_BAD_RESPONSE'
-  /** The data does not have the hash or size that Glance reports. */
+  /** The data does not match the hash or size that Glance reports. */
   | 'GATEWAY_CONTENT_MISMATCH'
   /** The client closed the connection. */
   | 'GATEWAY_CLIENT_GONE'
-  /** The cutting of an upload stalled. The upload went on, but this host does not keep the image. */
+  /** Chunking stalled during an upload. The upload continued, but this host does not cache the image. */
   | 'GATEWAY_TEE_DROPPED'
-  /** Glance refused an upload, or reports another image than the uploaded one. */
+  /** Glance rejected an upload, or reports an image that does not match the uploaded data. */
   | 'GATEWAY_UPLOAD_REJECTED'
-  /** A snapshot was rejected, because Nova may have sent only the rest of its file. Repeat the action. */
+  /**
+   * A snapshot upload was rejected because Nova might have sent only the remainder of its file. Retry the Nova action.
+   */
   | 'GATEWAY_UPLOAD_PARTIAL'
-  /** A temporary file of an upload cannot be created or written. */
+  /** A temporary file for an upload cannot be created or written. */
   | 'GATEWAY_NO_SPOOL'
-  /** The listen address or the URL of Glance cannot be used. */
+  /** The listen address or the Glance URL is unusable. */
   | 'GATEWAY_BAD_ADDRESS'
-  /** The gateway was closed. */
+  /** The gateway has been shut down. */
   | 'GATEWAY_CLOSED';
 
-/** All errors of the gateway. They never contain a token. */
+/** The error type for all gateway failures. Gateway errors never contain a token. */
 export class GatewayError extends CodedError<GatewayErrorCode> {}
 
 export function clientDisconnected(): GatewayError {

@@ -1,7 +1,7 @@
-/** Name, value, name, value, … in the order and case in which they were received. A character is a byte (latin1). */
+/** Alternating header names and values, in the order and case received. Each character represents one byte (latin1). */
 export type RawHeaders = readonly string[];
 
-/** Headers of one connection (RFC 9110, 7.6.1). `Transfer-Encoding` is one, because a proxy frames the body again. */
+/** Hop-by-hop headers (RFC 9110, 7.6.1). `Transfer-Encoding` is included because a proxy reframes the body. */
 const HOP_BY_HOP = new Set([
   'connection',
   'keep-alive',
@@ -12,10 +12,10 @@ const HOP_BY_HOP = new Set([
   'upgrade',
 ]);
 
-/** Headers that are kept even if `Connection` lists them, because the message would change without them. */
+/** Headers that are forwarded even if `Connection` lists them, because removing them would change the message. */
 const NEVER_NAMED = new Set(['content-length', 'host']);
 
-/** Removes hop-by-hop headers, and those in `without` (lower case). */
+/** Removes hop-by-hop headers and the headers listed in `without`, whose names must be lowercase. */
 export function endToEndHeaders(rawHeaders: RawHeaders, without: readonly string[] = []): string[] {
   const left = new Set([...HOP_BY_HOP, ...without]);
   for (const named of headerList(rawHeaders, 'connection')) if (!NEVER_NAMED.has(named)) left.add(named);
@@ -27,7 +27,7 @@ export function endToEndHeaders(rawHeaders: RawHeaders, without: readonly string
   return kept;
 }
 
-/** Returns the first value of a header. `name` in lower case. */
+/** Returns the first value of a header. `name` must be lowercase. */
 export function findHeader(rawHeaders: RawHeaders, name: string): string | undefined {
   for (let i = 0; i + 1 < rawHeaders.length; i += 2) {
     if ((rawHeaders[i] as string).toLowerCase() === name) return rawHeaders[i + 1];
@@ -35,7 +35,7 @@ export function findHeader(rawHeaders: RawHeaders, name: string): string | undef
   return undefined;
 }
 
-/** The members of a comma-separated header, in lower case, over all its lines. */
+/** Returns the lowercased elements of a comma-separated header, across all of its occurrences. */
 function headerList(rawHeaders: RawHeaders, name: string): string[] {
   const members: string[] = [];
   for (let i = 0; i + 1 < rawHeaders.length; i += 2) {

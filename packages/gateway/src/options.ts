@@ -1,101 +1,116 @@
-/** The default numbers of the gateway. Times are in milliseconds, sizes in bytes. */
+/** Default timeouts and limits for the gateway. Times are in milliseconds and sizes are in bytes. */
 export const gatewayDefaults = {
   /**
-   * How long Glance may send nothing of a small answer. An upload pauses for at most this time for its ingest, and then
-   * goes on without it.
+   * Idle timeout for the body of a small Glance response. Also the longest that an upload pauses for its ingest before
+   * continuing without it.
    */
   stallMs: 30_000,
   /**
-   * How long Glance may send nothing of an answer that is passed on, before the gateway aborts it. Default: ten times
-   * stallMs. It is long because a full link can starve a connection for longer than `stallMs` (TCP doubles its pause
-   * each time that a repeated segment is lost, RFC 6298), and an aborted download is a failed unshelve.
+   * Idle timeout for the body of a Glance response that is relayed to the client. Defaults to ten times `stallMs`. The
+   * timeout is long because an aborted download fails the unshelve, and a saturated link can starve a connection for
+   * longer than `stallMs` (TCP doubles its retransmission timeout each time a retransmitted segment is lost, RFC 6298).
    */
   idleTimeoutMs: 300_000,
   /**
-   * How long Glance may accept nothing of an upload: as long as Glance itself waits for a silent client
-   * (client_socket_timeout). If many hosts shelve at once, they share its link, and an upload that is given up is a
-   * lost snapshot.
+   * How long an upload waits for Glance to accept more data. Matches Glance's own timeout for an idle client
+   * (client_socket_timeout). Hosts that shelve concurrently share Glance's link, and aborting an upload loses the
+   * snapshot.
    */
   acceptMs: 900_000,
   /**
-   * How long Glance may take to accept a connection, and to begin its answer to a request that can be repeated; as long
-   * as `idleTimeoutMs` if it is not set. Without Quarry, Nova waits for a Glance that is overloaded. Other requests wait for
-   * their answer as long as the client does: storing an image takes its time.
+   * Timeout for connecting to Glance, and for the response headers of a retryable request. Defaults to `idleTimeoutMs`,
+   * because stock Nova also waits for an overloaded Glance. Other requests wait for a response as long as the client
+   * does, because storing an image is slow.
    */
   answerMs: 300_000,
-  /** How long a download lasts before the gateway finds out when its token expires. Most have ended by then. */
+  /**
+   * How long a download runs before the gateway looks up the expiry time of its token. Most downloads finish sooner.
+   */
   reserveAfterMs: 2_000,
-  /** Time before a token expires at which the data is requested from Glance. See ReservedAnswer. */
+  /**
+   * How long before a token expires the gateway requests the image data from Glance as a fallback. See
+   * `ReservedResponse`.
+   */
   reserveBeforeMs: 60_000,
   /**
-   * Rate at which a ReservedAnswer is read. uWSGI closes a connection whose buffers stay full for 10 s, and a sender
-   * writes again only after the reader has taken some MiB.
+   * Rate at which a `ReservedResponse` is read to keep its connection open. uWSGI closes a connection whose buffers
+   * stay full for 10 s, and the sender resumes writing only after the reader has consumed a few MiB.
    */
   reserveBytesPerSecond: 1_048_576,
-  /** Smaller images pass through: the two questions that authorise a read cost Glance more than their data. */
+  /**
+   * Downloads of smaller images are forwarded to Glance, because the two requests that authorize a cached read would
+   * cost Glance more than sending the data.
+   */
   minImageBytes: 1_048_576,
   /**
-   * Bytes in memory that an upload may be ahead of its ingest. The rest goes through temporary files. Uploads at the
-   * same time share this amount.
+   * Memory for upload data that has not been ingested yet, shared between concurrent uploads. Any excess is spooled to
+   * temporary files.
    */
   teeBytes: 16_777_216,
   /**
-   * How long an upload waits for `100 Continue` before it sends its data (RFC 9110, 10.1.1): some servers never send
-   * it.
+   * How long an upload waits for `100 Continue` before sending its data anyway, because some servers never send it (RFC
+   * 9110, 10.1.1).
    */
   continueMs: 1_000,
-  /**
-   * How long a client may send nothing in the middle of its upload; as long as Glance itself waits
-   * (client_socket_timeout).
-   */
+  /** How long a client can be idle in the middle of an upload. Matches Glance's own timeout (client_socket_timeout). */
   clientIdleMs: 900_000,
   /**
-   * Timeout for Glance's answer after the last byte of an upload, and then for its record. Stores that copy or split
-   * an upload take minutes.
+   * Timeout for Glance's response after the last byte of an upload, and again for the updated image metadata. Glance
+   * stores that copy or split an upload can take minutes.
    */
   uploadAnswerMs: 1_800_000,
-  /** How long a client may continue to send a refused upload while the gateway closes. */
+  /** How long a client is allowed to keep sending a rejected upload while the gateway is shutting down. */
   drainMs: 20_000,
   /**
-   * Maximum time that the answer to an upload waits until other hosts can find the image. Small images are ready by
-   * then.
+   * How long the response to an upload is delayed, at most, so that other hosts can find the image by the time it
+   * arrives. This is long enough for small images.
    */
   publishMs: 250,
-  /** The answer does not wait if more than this is not ingested yet: cutting it takes longer than `publishMs`. */
+  /**
+   * The response to an upload is not delayed if more than this many bytes remain to be ingested, because chunking them
+   * would take longer than `publishMs`.
+   */
   publishBytes: 134_217_728,
-  /** Largest record of an image that is read, after long strings are cut. A usual one has about 1 KiB. */
+  /**
+   * Maximum size of the image metadata that the gateway reads, after long strings are truncated. Typical metadata is
+   * about 1 KiB.
+   */
   maxRecordBytes: 1_048_576,
   /**
-   * An unwanted answer is read up to this size, so that its connection can be used again. A longer one is broken off.
+   * A discarded response of up to this size is drained so that its connection can be reused. A larger one is aborted.
    */
   maxDiscardedBytes: 65_536,
-  /** Headers of a request or an answer. Keystone's PKI tokens are the largest that are seen: some 10 KiB. */
+  /**
+   * Maximum size of request or response headers. The largest seen in practice are Keystone PKI tokens, at about 10 KiB.
+   */
   maxHeaderBytes: 65_536,
   /**
-   * Maximum number of client connections. See ClientConnections for what happens to further ones. Nova opens up to 64.
+   * Maximum number of client connections. Nova opens up to 64. See `ClientConnections` for how additional connections
+   * are handled.
    */
   maxConnections: 1_024,
-  /** How long a new client has for its request while others wait for a connection. */
+  /** How long a new client has to send its request while other clients are waiting for a connection slot. */
   requestMs: 250,
-  /** Connections to Glance that are kept open while nothing uses them. */
+  /** Maximum number of idle keep-alive connections to Glance. */
   maxIdleUpstreamConnections: 16,
-  /**
-   * How long a client's connection is kept open between two requests, and how long the headers of a request may take.
-   */
+  /** Keep-alive timeout for client connections. Also the timeout for receiving the headers of a request. */
   idleConnectionMs: 75_000,
-  /** How long a gateway that has a successor keeps its idle connections after it has sent a record. */
+  /**
+   * How long idle connections stay open after the last image metadata response while the gateway hands over to a
+   * successor process.
+   */
   lingerMs: 2_000,
-  /** How long a connection to Glance is kept open between two requests. */
+  /** Keep-alive timeout for connections to Glance. */
   idleUpstreamMs: 5_000,
-  /** Size of the read buffer and of the write buffer of each connection. */
+  /** Size of each connection's read buffer and write buffer. */
   socketBufferBytes: 1_048_576,
 };
 
-/** The numbers that one gateway uses. */
+/** The effective timeouts and limits of a gateway. */
 export type GatewayTuning = Readonly<typeof gatewayDefaults>;
 
 export function withDefaults(options: Partial<GatewayTuning>): GatewayTuning {
-  // A smaller stallMs also shortens the other limits that keep a client waiting.
+  // Unless they are set explicitly, the longer timeouts that keep a client waiting scale with `stallMs`.
   const { stallMs = gatewayDefaults.stallMs, idleTimeoutMs = 10 * stallMs } = options;
   return { ...gatewayDefaults, idleTimeoutMs, answerMs: idleTimeoutMs, ...options };
 }

@@ -3,75 +3,83 @@ import type { DownloadBytes, DownloadEnd, Origin, ProgressSource, DownloadClient
 import type { BufferPool } from '@quarry/runtime';
 
 /**
- * Headers that identify the caller. They are never written to a log or a file. Glance gets all of them, and a seeder
- * gets the tokens.
+ * The headers that identify the caller. They are never logged or written to disk. All of them are sent to Glance, and
+ * the tokens are also sent to a seeder.
  */
 export interface GlanceCaller {
-  /** By lower-case name: `x-auth-token`, `x-service-token`, `x-openstack-request-id`, … as the caller sent them. */
+  /**
+   * The headers as the caller sent them, keyed by lowercase name: `x-auth-token`, `x-service-token`,
+   * `x-openstack-request-id` and so on.
+   */
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** An image whose data Glance does not have yet. */
+/** An image whose data has not been uploaded to Glance yet. */
 export interface PendingImage {
   readonly ref: ImageRef;
   /** `public`, or the owner's project. */
   readonly dedupScope: DedupScope;
-  /** The property `base_image_ref`. That image has most of the data of a snapshot. */
+  /** The `base_image_ref` property. A snapshot shares most of its data with this image. */
   readonly baseImage: ImageRef | undefined;
-  /** The property `instance_uuid`. Snapshots of the same instance share most of their chunks. */
+  /** The `instance_uuid` property. Snapshots of the same instance share most of their chunks. */
   readonly instance: string | undefined;
 }
 
-/** An image as Glance has just shown it to this caller. Hash and size identify its content; the id does not. */
+/**
+ * An image as Glance just described it to this caller. The content is identified by the hash and size, not by the ID.
+ */
 export interface GlanceImage extends PendingImage {
-  /** The name in Glance, or the id if the image has no name. */
+  /** The image name in Glance, or the ID if the image has no name. */
   readonly name: string;
-  /** As in OriginImage. */
+  /** See `OriginImage.isOfUser`. */
   readonly isOfUser?: boolean | undefined;
   readonly imageBytes: number;
   readonly hash: ImageHash;
-  /** `disk_format`: `qcow2`, `raw`, … */
+  /** The `disk_format` field, such as `qcow2` or `raw`. */
   readonly diskFormat?: string | undefined;
-  /** `created_at` in Unix milliseconds. Only Glance sets it. */
+  /** The `created_at` field in Unix milliseconds. Only Glance can set it. */
   readonly createdAtMs?: number | undefined;
-  /** Whether the image has a signature (`img_signature`) that Nova may verify. */
+  /** Whether the image has a signature (`img_signature`) that Nova might verify. */
   readonly isSigned?: boolean | undefined;
 }
 
-/** Reads an upload once, into buffers of `pool`. All but the last one are full. The caller gives them back. */
+/**
+ * Reads an upload into buffers from `pool`, and can be called only once. Every buffer except the last is full. The
+ * caller must return the buffers to the pool.
+ */
 export type ReadUpload = (pool: BufferPool) => AsyncIterable<Uint8Array>;
 
-/** Takes the source of a download's figures, before its first bytes are ready. */
+/** Registers the source of a download's progress statistics. Called before the first bytes are available. */
 type Follow = (source: ProgressSource) => void;
 
-/** Glance as the caller of a download may read it. */
+/** An origin that reads from Glance with the credentials of the client that requested the download. */
 export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
 
 /**
- * The parts of a node that the gateway uses. Laws:
- * - A method other than `limit` is called only after Glance has just allowed this caller to read the image.
- * - `open` resolves when the first bytes are ready, so that earlier errors are rejections. It decides whether the
- *   cluster or `origin` sends them, and applies the limit.
- * - `ingest` reads an upload to its end, and offers the image to the seeders when `confirm` has resolved. `confirm`
- *   gets the size of all bytes, and resolves to Glance's hash. That hash proves nothing about these bytes until a
- *   seeder has compared them with it. If `confirm` or `read` reject, or the signal aborts, nothing of the image
- *   remains. It must not delay the reader before it for longer than the disk needs.
- * - `forget` deletes the image on this host, and reports the deletion to the seeders.
- * - `limit` passes on data that Glance sends past `open`, as fast as the limit on reads from Glance allows.
+ * The node services that the gateway depends on. Contract:
+ * - Every method except `limit` is called only after Glance has just authorized this caller to read the image.
+ * - `open` resolves once the first bytes are available, so any earlier error is a rejection. It chooses between the
+ *   cluster and `origin` as the source, and applies the rate limit for Glance reads.
+ * - `ingest` reads an upload to the end, and offers the image to the seeders once `confirm` has resolved. `confirm`
+ *   receives the total size and resolves to Glance's hash, which is unverified until a seeder has checked the data
+ *   against it. If `confirm` or `read` rejects, or the signal aborts, all data of the image is discarded. `ingest` must
+ *   not delay the upload for longer than the disk requires.
+ * - `forget` deletes the image from this host and reports the deletion to the seeders.
+ * - `limit` applies the rate limit for Glance reads to data that is relayed without going through `open`.
  */
 export interface ImageService {
   open(
     image: GlanceImage,
     options: {
       readonly origin: GlanceOrigin;
-      /** First byte; 0 is the image's first. */
+      /** Zero-based offset of the first byte to read. */
       readonly offset: number;
       readonly length: number;
       readonly signal: AbortSignal;
-      /** Whether the download waits for a seeder to read and sign an image that none has signed yet. */
+      /** Whether to wait for a seeder to read and sign the image if it has not been signed yet. */
       readonly awaitsSeeder: boolean;
       readonly client?: DownloadClient;
-      /** Called with the reason why a source failed or was left. Must not throw. */
+      /** Called with the reason when a source fails or is abandoned. Must not throw. */
       readonly onTrouble: (reason: string) => void;
       readonly follow: Follow;
     },
@@ -81,7 +89,10 @@ export interface ImageService {
     read: ReadUpload,
     options: { readonly confirm: (imageBytes: number) => Promise<ImageHash>; readonly signal: AbortSignal },
   ): Promise<void>;
-  /** Called before `open`, `PreparedDisks.plan` and the end of `ingest`, with the caller whose request it is. */
+  /**
+   * Records which caller is requesting an image. Called before `open`, before `PreparedDisks.plan`, and before `ingest`
+   * finishes.
+   */
   noteCaller?(image: ImageRef, caller: GlanceCaller): void;
   forget(image: GlanceImage): Promise<void>;
   limit(
@@ -90,19 +101,24 @@ export interface ImageService {
   ): AsyncIterable<Uint8Array>;
 }
 
-/** Prepares base files and the disks of unshelved instances, so that Nova need not download their images. */
+/**
+ * Prepares base files, and the disks of instances being unshelved, so that Nova does not have to download their images.
+ */
 export interface PreparedDisks {
   /**
-   * Called whenever a client gets the metadata of an image, which Nova does before and after each download. Resolves to
-   * undefined for the ordinary download, and to `placed` if a preparation has just replaced Nova's file with the raw
-   * form of the image. Rejects if Nova must not get the image.
+   * Called whenever a client fetches image metadata, which Nova does before and after each download. Resolves to
+   * undefined for a regular download, or to `placed` if a preparation has just replaced Nova's file with the raw image.
+   * Rejects if the image must not be served to Nova.
    */
   plan(
     image: GlanceImage,
     options: {
       readonly caller: GlanceCaller;
       readonly client?: DownloadClient;
-      /** Asks Glance for another image. Undefined if the same caller may not read it. Rejects if that stays unknown. */
+      /**
+       * Looks up another image in Glance with the same credentials. Resolves to undefined if the caller is not allowed
+       * to read it, and rejects if that cannot be determined.
+       */
       readonly findAllowed: (
         ref: ImageRef,
         abortOptions: { readonly signal: AbortSignal },
@@ -110,54 +126,63 @@ export interface PreparedDisks {
       readonly signal: AbortSignal;
     },
   ): Promise<Preparation | 'placed' | undefined>;
-  /** Called when a client asks for the data of an image, and when Glance does not show it the image. Must not throw. */
+  /**
+   * Called when a client requests image data, or when Glance does not return the image's metadata to a client. Must not
+   * throw.
+   */
   noteDownload?(image: ImageRef): void;
-  /** Called instead of `plan` if Glance has no hash of an active image that Quarry can check. Must not throw. */
+  /** Called instead of `plan` for an active image that has no Glance hash that Quarry can verify. Must not throw. */
   noteNoHash?(image: Omit<GlanceImage, 'hash' | 'imageBytes'>, caller: GlanceCaller): void;
 }
 
-/** Work that can replace one download. It holds no resources until it runs. */
+/** Planned work that can replace one download. A preparation holds no resources until it runs. */
 export interface Preparation {
   readonly image: GlanceImage;
   /**
-   * Puts the raw form of the image in place of Nova's download, and the disk of an unshelved instance. Laws:
-   * - The caller runs it only after Glance has allowed the download.
-   * - True: the files are in place. Nova must get an empty body.
-   * - False: `beginAnswer` was not called, and the image may follow.
+   * Replaces the file that Nova is downloading with the raw image and, for an unshelve, also writes the instance's
+   * disk. Contract:
+   * - It is called only after Glance has authorized the download.
+   * - If it resolves to true, the files are in place and Nova must be sent an empty body.
+   * - If it resolves to false, `beginResponse` was not called, and the image can be sent as usual.
    * - If it rejects, the download must be aborted.
    */
   run(options: {
-    /** The client of the download. Its tokens may be newer than those of the plan. */
+    /** The client that requested the download. Its tokens can be newer than the ones passed to `plan`. */
     readonly caller: GlanceCaller;
-    /** Sends the headers, after which Nova opens and empties its file. */
+    /** Sends the response headers, which causes Nova to open and truncate its file. */
     readonly beginAnswer: () => void;
     /**
-     * Makes other downloads of the image wait until the result is disposed. Throws if one is running. So if Nova opens
-     * its file after `beginAnswer`, this client is Nova.
+     * Blocks other downloads of the image until the result is disposed, and throws if one is already running. With that
+     * exclusion, Nova opening its file after `beginResponse` proves that this client is Nova.
      */
     readonly excludeOthers: () => Disposable;
-    /** Reads the image from Glance with the client's token. The preparation applies the limit. */
+    /**
+     * Reads the image from Glance with the client's token. The preparation is responsible for applying the rate limit.
+     */
     readonly origin: GlanceOrigin;
     readonly signal: AbortSignal;
   }): Promise<boolean>;
 }
 
-/** How a request for an image's data was answered. */
+/** How a request for image data was served. */
 export type Served =
-  /** From chunks of this host and its peers. */
+  /** Served from chunks on this host and its peers. */
   | 'quarry'
-  /** With data from Glance. */
+  /** Served with data from Glance. */
   | 'passed'
-  /** With an empty body: the raw form of the image is in place. */
+  /** Served with an empty body, because the raw image was already put in place. */
   | 'prepared'
-  /** The download began and then failed. */
+  /** The download started but then failed. */
   | 'interrupted';
 
-/** One line of the audit log, which is needed because Glance does not see these reads. Contains nothing of a token. */
+/**
+ * An audit log entry for a download. Quarry keeps its own audit log because Glance does not see reads served from the
+ * cache. Entries never contain any part of a token.
+ */
 export interface ServedDownload {
-  /** The header `x-openstack-request-id`, which is also in Nova's log. */
+  /** The `x-openstack-request-id` header, which also appears in Nova's log. */
   readonly requestId: string | undefined;
-  /** Address and port of the connection. */
+  /** Address and port of the client. */
   readonly client: string;
   readonly userAgent: string | undefined;
   readonly image: string;
@@ -165,28 +190,33 @@ export interface ServedDownload {
   readonly method: string;
   readonly status: number;
   readonly served: Served;
-  /** Bytes of the body that were sent. */
+  /** Number of body bytes sent. */
   readonly sentBytes: number;
   readonly bytesBySource: BytesBySource;
   readonly firstByteMs: number | undefined;
   readonly durationMs: number;
-  /** Time spent waiting for the client to read. Not measured if Glance's answer was passed on unchanged. */
+  /** Time spent waiting for the client to read. Not measured if Glance's response was relayed unchanged. */
   readonly readerMs?: number | undefined;
-  /** Why it was passed on, or aborted: an error's code. */
+  /** A code that explains why the download was forwarded to Glance or aborted. */
   readonly reason: string | undefined;
   /** Message of the error that aborted the download. */
   readonly message?: string | undefined;
 }
 
-/** Receives the events of the gateway. Must not throw. */
+/** Receives gateway events. Its methods must not throw. */
 export interface GatewayObserver {
-  /** Once for each answered request, whatever it was. */
+  /** Called once for every request that received a response, whatever its type. */
   answered(route: string, status: number, durationMs: number): void;
-  /** A download has begun, and runs until the result is called. A preparation has its own record instead. */
+  /**
+   * Called when a download starts, and returns a function to call when it ends. Not used for preparations, which are
+   * recorded separately.
+   */
   began?(image: string, bytes: () => DownloadBytes): (end: DownloadEnd) => void;
-  /** Once for each request for an image's data that Glance allowed. */
+  /** Called once for each image data request that Glance authorized. */
   served(entry: ServedDownload): void;
-  /** An upload has ended: whether Glance took it, and whether it was seeded here. */
+  /**
+   * Called when an upload ends. Reports whether Glance accepted the upload and whether this host cached (seeded) it.
+   */
   uploaded(entry: {
     readonly image: string;
     readonly status: number;

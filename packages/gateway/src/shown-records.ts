@@ -1,16 +1,16 @@
 /**
- * The records that Glance has sent to Nova through this gateway. Nova reads the record right before and after an upload,
- * and before it deletes a snapshot. A request of the gateway would wait in Glance's queue once more, and its tokens may
- * have expired by then.
+ * Remembers the image metadata that Glance recently returned to Nova through this gateway. Nova fetches the metadata
+ * immediately before and after an upload, and before deleting a snapshot. Reusing it avoids an extra request, which
+ * would wait in Glance's queue again, and whose tokens could have expired by then.
  *
- * Law: an exchange gets only a record that Glance has sent for the same image, request id and user's token.
+ * Invariant: a request only ever receives metadata that Glance returned for the same image, request ID and user token.
  */
 import { createHash } from 'node:crypto';
 import { setRecent, type Clock } from '@quarry/runtime';
 import { downloadKey, type Exchange, type RecordWatcher, type ShownRecords } from './exchange.ts';
 import type { GlanceMetadata } from './glance/image-metadata.ts';
 
-/** Maximum number of records. The oldest one is dropped first. */
+/** Maximum number of metadata entries. The oldest entry is evicted first. */
 const MAX_RECORDS = 4096;
 
 export function createShownRecords(clock: Pick<Clock, 'now'>): ShownRecords {
@@ -40,7 +40,7 @@ export function createShownRecords(clock: Pick<Clock, 'now'>): ShownRecords {
   };
 }
 
-/** The service token is no part of the key, because Nova renews it during an action. */
+/** The key excludes the service token, because Nova renews that token during an action. */
 function keyOf(exchange: Exchange): string | undefined {
   const key = downloadKey(exchange);
   const token = exchange.caller.headers['x-auth-token'] ?? '';

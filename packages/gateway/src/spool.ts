@@ -3,42 +3,44 @@ import { join } from 'node:path';
 import { errorCode, type Logger } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
 
-/** Temporary files for an upload that is ahead of its ingest, and for a `ReservedAnswer`. See `Backlog`. */
+/**
+ * Temporary disk storage for upload data that has not been ingested yet, and for a `ReservedResponse`. See `Backlog`.
+ */
 export interface Spool {
   /**
-   * Creates a file for one part of a stream. Resolves to undefined if there is no room now.
-   * @throws GatewayError GATEWAY_NO_SPOOL if the directory cannot be used
+   * Creates a file for the next part of a stream. Resolves to undefined if no space is currently available.
+   * @throws GatewayError GATEWAY_NO_SPOOL if the directory is unusable
    */
   create(): Promise<SpoolFile | undefined>;
 }
 
 /**
- * A file that is written once and read once, both in order. It is deleted as soon as it is open, so that it disappears
- * with its process in any case. `ls` does not show it, `df` does.
+ * A file that is written once and read once, both sequentially. It is unlinked as soon as it has been opened, so it is
+ * always cleaned up when the process exits. As a result, it shows up in `df` but not in `ls`.
  */
 export interface SpoolFile {
-  /** Bytes that the file still takes. The last append may exceed them. */
+  /** Remaining capacity of the file. The final append is allowed to exceed it. */
   capacityBytes(): number;
   unreadBytes(): number;
   /**
-   * Calls must not overlap.
+   * Appends the buffers to the file. Calls must not overlap.
    * @throws GatewayError GATEWAY_NO_SPOOL if the disk is full or fails
    */
   append(buffers: readonly Uint8Array[]): Promise<void>;
-  /** Reads some of the unread bytes into the start of `into`. Resolves to their number. Calls must not overlap. */
+  /** Reads unread data into the start of `into` and resolves to the number of bytes read. Calls must not overlap. */
   read(into: Uint8Array): Promise<number>;
-  /** Waits for running calls, and frees the disk space. Call it once. It never rejects. */
+  /** Waits for pending calls, then frees the disk space. Must be called only once, and never rejects. */
   release(): Promise<void>;
 }
 
 export interface SpoolOptions {
-  /** Created with mode 0700 if it is missing. */
+  /** The spool directory. Created with mode 0700 if it does not exist. */
   readonly directory: string;
-  /** Size of one file. Disk space is taken and freed in these steps, which works on every file system. */
+  /** Size of each spool file. Disk space is reserved and freed one file at a time, which works on every file system. */
   readonly fileBytes: number;
-  /** Maximum disk space of all files together. */
+  /** Maximum combined size of all spool files. */
   readonly maxBytes: number;
-  /** Part of the file system that must stay free, from 0 to 1. */
+  /** Fraction of the file system that must remain free, from 0 to 1. */
   readonly minFree: number;
   /** Space that must stay free in addition to `minFree`. */
   readonly reserveBytes: number;
@@ -47,8 +49,8 @@ export interface SpoolOptions {
 const FILE_NAME = /^upload-\d+-\d+\.spool$/;
 
 /**
- * Opens the directory and removes files that a killed process left behind.
- * @throws GatewayError GATEWAY_NO_SPOOL if the directory cannot be used
+ * Opens the spool directory and removes any files left behind by a killed process.
+ * @throws GatewayError GATEWAY_NO_SPOOL if the directory is unusable
  */
 export async function openSpool(
   { logger }: { readonly logger: Logger },
@@ -89,7 +91,7 @@ export async function openSpool(
     },
     async create() {
       if (usedBytes + fileBytes > maxBytes) return undefined;
-      usedBytes += fileBytes; // before the await, so that two files cannot reserve the same space
+      usedBytes += fileBytes; // reserve before the await, so concurrent calls cannot overcommit
       let handle: FileHandle | undefined;
       try {
         handle = await openIfDiskHasSpace();
@@ -129,12 +131,12 @@ function createSpoolFile(
   };
 }
 
-/** Resolves to the number of bytes. */
+/** Writes all buffers, continuing after a short write, and resolves to the number of bytes written. */
 async function writeAll(handle: FileHandle, buffers: readonly Uint8Array[], position: number): Promise<number> {
   const bytes = buffers.reduce((sum, { length }) => sum + length, 0);
   let { bytesWritten: done } = await handle.writev(buffers, position);
   if (done === bytes) return bytes;
-  const all = Buffer.concat(buffers); // a short write is rare: the disk is nearly full
+  const all = Buffer.concat(buffers); // short writes are rare (nearly full disk), so a copy is fine
   while (done < bytes) done += (await handle.write(all, done, bytes - done, position + done)).bytesWritten;
   return bytes;
 }

@@ -1,11 +1,12 @@
 /**
- * One stream for two readers. The first gets every byte as fast as it asks. Bytes that the second has not read wait in
- * memory, and beyond `maxAheadBytes` in temporary files. If those are full or slow, the first reader waits. If one such
- * wait lasts `stallMs`, the second reader is dropped, and the first goes on alone.
+ * Splits one stream between two readers. The first reader receives every byte as fast as it can consume it. Data that
+ * the second reader has not consumed yet is buffered in memory up to `maxAheadBytes`, and in temporary files beyond
+ * that. If the files are full or slow, the first reader blocks. If it blocks for `stallMs` at a time, the second reader
+ * is dropped and the first continues without it.
  *
- * The source is read only while `first` is read. The first reader gets the buffers of the source, and must not write
- * into them. The second gets copies in large blocks of its own, so it cannot change what the first one reads.
- * It ends without an error only if `first` was read to the end of a source that ended without an error.
+ * The source is read only while `first` is being read. The first reader receives the source's own buffers and must not
+ * modify them. The second reader receives copies in large blocks, so it cannot affect what the first reader sees. The
+ * second reader finishes without an error only if `first` was read to the end and the source did not fail.
  */
 import { BLOCK_OFFSET_BYTES, type BufferPool, type Clock } from '@quarry/runtime';
 import { Backlog } from './backlog.ts';
@@ -18,30 +19,33 @@ export interface TeeDeps {
 }
 
 export interface TeeOptions {
-  /** Bytes in memory that the second reader may be behind, before files are used. */
+  /** How many bytes are buffered in memory for the second reader before the tee spills to files. */
   readonly maxAheadBytes: number;
-  /** Timeout for each wait of the first reader. */
+  /** How long the first reader can be blocked at a time before the second reader is dropped. */
   readonly stallMs: number;
-  /** Called with each buffer of the source that the first reader has released, and the second does not need. */
+  /** Called for each source buffer once the first reader has released it and the second reader no longer needs it. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
 }
 
-/** The first reader waits while the stream has more than this multiple of its share in memory. */
+/** The first reader blocks while the stream buffers more than this multiple of its share of the memory. */
 const MAX_SHARES = 3;
-/** Maximum bytes per write. Larger writes use large folios, which take four times as long in a virtual machine. */
+/** Maximum bytes per write. Larger writes use large folios in the page cache, which take four times as long in a VM. */
 const WRITE_BYTES = 448 * 1024;
-/** The second reader wakes when this part of a share waits in memory. A turn for each buffer would cost more. */
+/**
+ * The second reader is woken once this fraction of the stream's memory share is buffered. Waking it for every buffer
+ * would be more expensive.
+ */
 const WAKE_SHARES = 1 / 16;
 
-/** A stream gets at least this part of `maxAheadBytes`, however many there are. */
+/** Each stream is guaranteed this fraction of `maxAheadBytes`, regardless of the number of streams. */
 const MIN_SHARE = 1 / 16;
-/** The streams of this process that keep bytes for a second reader. They share the memory. */
+/** All streams in this process that are buffering data for a second reader. They share one memory budget. */
 const keeping = new Set<Tee>();
 
 export class Tee {
-  /** To be read once. Rejects with the error of the source. */
+  /** The stream for the first reader. It can be iterated only once, and rejects if the source fails. */
   readonly first: AsyncIterable<Uint8Array>;
-  /** Called when the second reader is dropped after a stall. A reader that hangs would not notice that by itself. */
+  /** Called when the second reader is dropped after a stall, because a hung reader would not notice that on its own. */
   onStall: (reason: GatewayError) => void = () => {};
   readonly #deps: TeeDeps;
   readonly #options: TeeOptions;
@@ -49,10 +53,10 @@ export class Tee {
   #isEnded = false;
   #isSpilling = false;
   #dropped: { readonly reason: unknown } | undefined;
-  // Each reader waits for one thing at a time.
+  // One callback per reader is enough, because a reader waits for only one event at a time.
   #wakeFirst = (): void => {};
   #wakeSecond = (): void => {};
-  /** The buffers that either the first reader or the backlog has released. The other one still needs them. */
+  /** Buffers that have been released by either the first reader or the backlog, but not yet by both. */
   readonly #halfDone = new WeakSet<Uint8Array>();
 
   constructor(source: AsyncIterable<Uint8Array>, deps: TeeDeps, options: TeeOptions) {
@@ -62,16 +66,20 @@ export class Tee {
     this.first = this.#readFirst(source);
   }
 
-  /** The first reader releases a buffer, at most once. Other buffers are left to the garbage collector. */
+  /**
+   * Releases a buffer on behalf of the first reader. Call at most once per buffer. Buffers that are never released are
+   * left to the garbage collector.
+   */
   readonly done = (bytes: Uint8Array): void => {
     if (this.#halfDone.delete(bytes)) this.#options.onDone?.(bytes);
     else this.#halfDone.add(bytes);
   };
 
   /**
-   * Yields the stream in buffers of `pool`. All but the last one are full. Call it once, or not at all.
-   * @throws the source's error; GatewayError GATEWAY_TEE_DROPPED after a stall, GATEWAY_NO_SPOOL if the disk fails; the
-   * reason given to `drop`
+   * Yields the stream to the second reader in buffers from `pool`. Every buffer except the last is full. Call at most
+   * once.
+   * @throws the source's error; GatewayError GATEWAY_TEE_DROPPED after a stall, or GATEWAY_NO_SPOOL if the disk fails;
+   *   the reason passed to `drop`
    */
   async *readSecond(pool: BufferPool): AsyncGenerator<Uint8Array, void, undefined> {
     let block: Uint8Array | undefined;
@@ -80,9 +88,9 @@ export class Tee {
         block = pool.take();
         let filledBytes = 0;
         while (filledBytes < block.length && (await this.#awaitBacklog())) {
-          // A write to a file may have begun since the wait ended.
+          // Check again, because a spill to disk could have started since the wait ended.
           if (this.#backlog.canTake) filledBytes += await this.#backlog.take(block.subarray(filledBytes));
-          this.#startSpilling(); // a file may have become free
+          this.#startSpilling(); // reading might have freed a spool file
           this.#wakeFirst();
         }
         const filled = block.subarray(0, filledBytes);
@@ -95,12 +103,12 @@ export class Tee {
     }
   }
 
-  /** Ends the second reader, unless the first has read everything. */
+  /** Fails the second reader with `reason`, unless the first reader has already consumed the entire stream. */
   drop(reason: unknown): void {
     if (!this.#isEnded) this.#fail(reason);
   }
 
-  /** The second reader wants nothing more. Removes the files. */
+  /** Signals that the second reader needs no more data, and removes the temporary files. */
   close(): void {
     this.#fail(new GatewayError('GATEWAY_TEE_DROPPED', 'the second reader stopped'));
   }
@@ -111,7 +119,8 @@ export class Tee {
         if (this.#dropped) this.done(bytes);
         else this.#keep(bytes);
         yield bytes;
-        // A fast source delivers megabytes in one turn of the event loop, but a file gets only one write per turn.
+        // Yield to the event loop. A fast source can deliver megabytes per iteration, but only one file write completes
+        // per iteration.
         if (this.#exceedsShares(1)) await nextTurn();
         if (this.#exceedsShares(MAX_SHARES)) await this.#awaitSpace();
       }
@@ -135,13 +144,13 @@ export class Tee {
     }
   }
 
-  /** Whether this stream has more in memory than this multiple of its share. */
+  /** Whether this stream is buffering more than `shares` times its share of the memory budget. */
   #exceedsShares(shares: number): boolean {
     const shareBytes = this.#options.maxAheadBytes * Math.max(MIN_SHARE, 1 / Math.max(1, keeping.size));
     return !this.#dropped && this.#backlog.memoryBytes > shares * shareBytes;
   }
 
-  /** Waits until a file or the second reader has taken the excess from memory. */
+  /** Waits until the excess data in memory has been spilled to a file or consumed by the second reader. */
   async #awaitSpace(): Promise<void> {
     const { stallMs } = this.#options;
     const cancel = this.#deps.clock.after(stallMs, () => {
@@ -150,7 +159,7 @@ export class Tee {
       this.#fail(reason);
       this.onStall(reason);
     });
-    this.#startSpilling(); // the share may have become smaller
+    this.#startSpilling(); // this stream's memory share might have shrunk
     this.#wakeSecond();
     while (this.#exceedsShares(MAX_SHARES)) await new Promise<void>((resolve) => (this.#wakeFirst = resolve));
     cancel();
@@ -167,12 +176,13 @@ export class Tee {
     if (!this.#isSpilling && this.#exceedsShares(1)) void this.#spill();
   }
 
-  /** Moves bytes to files until the stream is within its share of the memory, or the spool is full. */
+  /** Spills data to files until the stream is within its share of the memory budget or the spool is full. */
   async #spill(): Promise<void> {
     this.#isSpilling = true;
     try {
       while (this.#exceedsShares(1)) {
-        // Many small writes would not catch up, because each of them waits its turn.
+        // When far behind, write everything in one call. Small writes would never catch up, because each one is queued
+        // separately.
         const isFarBehind = this.#backlog.memoryBytes > (MAX_SHARES - 1) * this.#options.maxAheadBytes;
         if (!(await this.#backlog.spill(isFarBehind ? Infinity : WRITE_BYTES))) break;
         this.#wakeFirst();
@@ -182,7 +192,7 @@ export class Tee {
       this.#fail(error);
     }
     this.#isSpilling = false;
-    if (this.#dropped) this.#backlog.clear(); // a file may have been created since the drop
+    if (this.#dropped) this.#backlog.clear(); // remove any file created since the drop
   }
 
   #fail(reason: unknown): void {
@@ -200,13 +210,13 @@ function nextTurn(): Promise<void> {
 }
 
 /**
- * Frees the memory of a buffer at once. Waiting for the garbage collector made an upload of 512 MiB mark the whole heap
- * 25 times, a third of the upload's CPU time. The buffer is empty afterwards and must not be read. Does nothing for a
- * part of a larger buffer.
+ * Frees a buffer's memory immediately, leaving the buffer empty. It must not be read afterward. When this was left to
+ * the garbage collector, a 512 MiB upload marked the entire heap 25 times, which took a third of the upload's CPU time.
+ * Does nothing if the argument is a view into a larger buffer.
  */
 export function freeBuffer({ buffer, byteOffset, byteLength }: Uint8Array): void {
   if (!(buffer instanceof ArrayBuffer)) return;
-  // A buffer of allocateBlock begins at an offset, but shares its memory with no other.
+  // A buffer from `allocateBlock` starts at an offset, but does not share its memory with any other buffer.
   const isBlock = byteOffset === BLOCK_OFFSET_BYTES && byteOffset + byteLength === buffer.byteLength;
   if (isBlock || buffer.byteLength === byteLength) buffer.transfer(0);
 }

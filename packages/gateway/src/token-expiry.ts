@@ -2,14 +2,15 @@ import { createHash } from 'node:crypto';
 import type { GlanceDeps, Upstream } from './glance/upstream.ts';
 import { findHeader, type RawHeaders } from './headers.ts';
 
-/** Glance names its Keystone to clients without a token. */
+/** Matches the `WWW-Authenticate` header in which Glance reports its Keystone URL to unauthenticated clients. */
 const KEYSTONE_URI = /^Keystone uri=["']([^"']+)["']/i;
 const TOKENS = ['x-auth-token', 'x-service-token'];
 
 /**
- * Resolves shortly before Glance stops accepting the tokens of a request. Glance checks a token only when a request
- * begins, so what still needs Glance after that time must ask now. Pending for ever if Glance checks no tokens.
- * If their end is unknown, they count as valid for `assumedLifeMs`, by default for ever. Rejects with the signal's reason.
+ * Resolves shortly before the request's tokens expire. Glance validates a token only at the start of a request, so this
+ * is the last chance to start any Glance request that will be needed later. Never resolves if Glance does not check
+ * tokens. If the expiry time is unknown, the tokens are assumed to be valid for `assumedLifetimeMs` (by default,
+ * indefinitely). Rejects with the signal's abort reason.
  */
 export async function tokenExpires(
   deps: GlanceDeps,
@@ -17,15 +18,15 @@ export async function tokenExpires(
   options: { readonly signal: AbortSignal; readonly assumedLifeMs?: number },
 ): Promise<void> {
   const { clock, tuning } = deps;
-  await clock.sleep(tuning.reserveAfterMs, options); // most downloads have ended by then
+  await clock.sleep(tuning.reserveAfterMs, options); // most downloads finish within this delay
   const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + (options.assumedLifeMs ?? Infinity);
   if (endMs === Infinity) return new Promise(() => {});
   await clock.sleep(Math.max(0, endMs - tuning.reserveBeforeMs - clock.now()), options);
 }
 
 /**
- * When tokens expire, by their hash. Many downloads of a host come with the same token, and Keystone is busy in a
- * storm.
+ * Caches token expiry times, keyed by a hash of the tokens. Many downloads on a host use the same token, and Keystone
+ * is under heavy load during an unshelve storm.
  */
 const ends = new WeakMap<Upstream, Map<string, Promise<number | undefined>>>();
 const MAX_KNOWN = 1024;
@@ -58,11 +59,11 @@ async function knownEnd(
 }
 
 /**
- * How long Glance will accept the tokens of a request, in milliseconds. Keystone tells this to the owner of a token.
- * Infinity where Glance checks no tokens; undefined where it cannot be found out.
+ * Returns the remaining lifetime of a request's tokens in milliseconds, which Keystone reports to a token's owner.
+ * Returns Infinity if Glance does not check tokens, and undefined if the lifetime cannot be determined.
  */
 async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promise<number | undefined> {
-  const { signal } = new AbortController(); // several downloads may wait for it; it ends when the upstream closes
+  const { signal } = new AbortController(); // shared by downloads, so only closing the upstream aborts it
   const { upstream, clock } = deps;
   try {
     const list = await upstream.get({ path: '/v2/images?limit=1', rawHeaders: [], signal });
@@ -81,17 +82,18 @@ async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promi
         const { token: issued } = JSON.parse(body.toString()) as {
           readonly token?: { readonly expires_at?: string };
         };
-        // Keystone's own clock is the better one, but not every web server sends it.
+        // Prefer Keystone's clock, but fall back to the local one, because not every web server sends a `Date` header.
         const nowMs = Date.parse(answer.header('date') ?? '') || clock.wallMs();
         lives.push(Date.parse(issued?.expires_at ?? '') - nowMs);
       }
-      // Keystone does not describe a user's token that has expired. Glance accepts it while the service token lasts.
+      // Keystone returns no details for an expired user token, but Glance accepts it as long as the service token is
+      // valid.
       const known = lives.filter((lifeMs) => !Number.isNaN(lifeMs));
       return known.length > 0 ? Math.min(...known) : undefined;
     } finally {
       keystone.close();
     }
   } catch {
-    return undefined; // Keystone cannot be reached, so the life of the token is unknown
+    return undefined; // Keystone is unreachable, so the token lifetime is unknown
   }
 }

@@ -1,4 +1,5 @@
-// The check of a base image for an unshelve, and a seeder's check of a host's tokens.
+// Tests `findAllowedImage`, which checks access to the base image during an unshelve, and which a seeder uses to check
+// a host's tokens.
 import { imageRef } from '@quarry/content';
 import { systemClock as clock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
@@ -7,7 +8,10 @@ import { startUploadGlance } from './upload/support/upload-glance.ts';
 
 const ACTIVE = { status: 'active', size: 1234, os_hash_algo: 'sha512', os_hash_value: 'ab'.repeat(64) };
 
-/** `findFault` returns the status for a request, 0 for a reset, or undefined for Glance's usual answer. */
+/**
+ * `findFault` returns the status to inject for a request, 0 to reset the connection, or undefined for Glance's normal
+ * response.
+ */
 async function check(findFault: (number: number, hasServiceToken: boolean) => number | undefined) {
   const glance = await startUploadGlance();
   const upstream = createUpstream({ clock }, { url: glance.url });

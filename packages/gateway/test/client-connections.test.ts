@@ -6,7 +6,9 @@ import { start as startBefore } from './support/file-gateway.ts';
 import { reply, type WireRequest } from './support/scripted-glance.ts';
 import { query, type startGateway, type TestGateway } from './support/start-gateway.ts';
 
-/** A Glance that accepts tokens that begin with `good`. It answers /v2/slow with the beginning of a large body. */
+/**
+ * A fake Glance that accepts tokens starting with `good`. For /v2/slow, it sends only the start of the response body.
+ */
 function answerAsGlance(request: WireRequest): void {
   if (!request.headers['x-auth-token']?.startsWith('good')) return reply(request, '401 Unauthorized', []);
   if (request.target !== '/v2/slow') return reply(request, '200 OK', [], 'ok');
@@ -16,12 +18,12 @@ function answerAsGlance(request: WireRequest): void {
 const start = (options: Parameters<typeof startGateway>[1], answer = answerAsGlance): ReturnType<typeof startBefore> =>
   startBefore(answer, options);
 
-/** Sends the text on a new connection. */
+/** Opens a new connection to the gateway and writes `text` to it. */
 async function open({ port }: TestGateway, text: string): Promise<Socket> {
   const socket = connect(port, '127.0.0.1');
   onTestFinished(() => void socket.destroy());
   socket.on('error', () => {});
-  socket.resume(); // otherwise its end would go unnoticed
+  socket.resume(); // a paused socket would not notice that it was closed
   await once(socket, 'connect');
   if (text !== '') await new Promise((resolve) => socket.write(text, resolve));
   return socket;
@@ -37,7 +39,7 @@ describe('when clients have all connections, a new client', () => {
     ['never ends its headers', 'GET /v2/images HTTP/1.1\r\nX-Slow: '],
     ['never ends its body', 'POST /v2/images HTTP/1.1\r\nHost: g\r\nContent-Length: 9\r\n\r\nabc'],
   ])('gets the place of one that %s', async (_, text) => {
-    // This Glance answers no request that has a body before the body is there.
+    // This fake Glance does not respond to a request until its body has arrived.
     const { glance, gateway } = await start({ maxConnections: 2 }, (request) => {
       if (request.method !== 'POST') answerAsGlance(request);
     });
@@ -125,7 +127,7 @@ describe('a flood of connections', () => {
     for (let n = 0; n < 40; n += 1) await open(gateway, textOf(40 + n));
     while (!hasNovaRequested) {
       await clock.advance(250);
-      await query(glance.url, '/'); // time passes only as fast as this machine's network works
+      await query(glance.url, '/'); // keeps virtual time from outrunning real network I/O
     }
     expect(String(await answer)).toMatch(/^HTTP\/1.1 200/);
   });

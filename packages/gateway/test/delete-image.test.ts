@@ -55,7 +55,7 @@ describe('a DELETE', () => {
   test('of an image without data, or that Glance does not show, is passed on alone', async () => {
     const { glance, images, url } = await open({ answerMs: 30 });
     expect(await remove(url, glance.add().id)).toBe(204);
-    glance.onShow = () => true; // and says nothing
+    glance.onShow = () => true; // never respond to the metadata request
     expect(await remove(url, glance.add(ACTIVE).id)).toBe(204);
     expect(images.forgotten).toEqual([]);
   });

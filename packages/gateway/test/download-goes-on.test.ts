@@ -23,7 +23,7 @@ import type { WireRequest } from './support/scripted-glance.ts';
 import { query } from './support/start-gateway.ts';
 import type { TestGateway } from './support/start-gateway.ts';
 
-/** Seconds in which real sockets can follow. */
+/** Advances the virtual clock one second at a time, so that real sockets can keep up. */
 async function pass(seconds: number, clock: VirtualClock): Promise<void> {
   for (let second = 0; second < seconds; second += 1) {
     await clock.advance(1_000);
@@ -99,7 +99,7 @@ describe('a download from Quarry that has begun', () => {
   });
 
   it('is cut when the gateway closes, also if its client does not read', async () => {
-    const large = Buffer.alloc(32 * 2 ** 20); // more than the buffers of a connection hold
+    const large = Buffer.alloc(32 * 2 ** 20); // larger than the socket buffers
     const { gateway } = await start(answerAsGlance(imageFixture(large)));
     gateway.images.onOpen = async (_, options) => openBytes(large, options, large.length);
     const socket = connect(gateway.port, '127.0.0.1').on('error', () => {});
@@ -150,7 +150,10 @@ describe('a download from Quarry that has begun', () => {
   });
 
   describe('and goes on from Glance', () => {
-    /** Quarry fails at 131072. Glance sends 64 KiB more, then waits. Resolves when the client has received them. */
+    /**
+     * Starts a download whose cluster source fails at byte 131072. Glance sends another 64 KiB and then pauses.
+     * Resolves once the client has received that data.
+     */
     async function startDetour(clock: ReturnType<typeof createVirtualClock>): Promise<{
       readonly gateway: TestGateway;
       readonly answered: ReturnType<typeof query>;
@@ -223,7 +226,7 @@ describe('a download from Quarry that has begun', () => {
         });
       await clock.advance(2_000);
       await until(() => gateway.images.opened.length === 2);
-      glanceSocket().end(); // Glance breaks off, and no other source has the image
+      glanceSocket().end(); // Glance disconnects, and no other source has the image
       gateway.images.onOriginRead = never;
       await pass(200, clock);
       await until(() => isEnded);
@@ -299,7 +302,7 @@ describe('a download from Quarry that has begun', () => {
     const { glance, gateway } = await start(
       withData((request, n) => {
         if (n > 0) return asGlance(request);
-        // Then nothing more: a connection that a full link starves.
+        // Send only part of the body, like a connection that is starved by a saturated link.
         request.socket.write(
           `HTTP/1.1 206 Partial Content\r\nContent-Range: bytes 131072-300000/300001\r\nContent-Length: ${bytes.length - 131_072}\r\n\r\n`,
         );

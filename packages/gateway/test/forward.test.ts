@@ -28,7 +28,7 @@ async function bodyOf(request: WireRequest): Promise<string> {
   return Buffer.concat(blocks).toString('latin1');
 }
 
-/** Resolves when `what` holds; asked again after each turn of the event loop. */
+/** Polls `what` once per event loop iteration until it returns true. */
 async function until(what: () => boolean): Promise<void> {
   while (!what()) await new Promise((resolve) => setImmediate(resolve));
 }
@@ -244,7 +244,7 @@ describe('an answer that is passed on', () => {
     );
     const answered = query(gateway.url, '/');
     await until(() => clock.pending > 0);
-    // The body's watch, not the one for the head: it is armed when the first bytes are there.
+    // Wait for the body's idle timer rather than the header timer. It starts once the first bytes have arrived.
     const socket = connect(gateway.port, '127.0.0.1');
     socket.write('GET /other HTTP/1.1\r\nHost: g\r\n\r\n');
     await once(socket, 'data');

@@ -1,4 +1,5 @@
-// A proxy in front of Glance may frame an answer in any way. Sharing, the limit and the end of a body stay the same.
+// A proxy in front of Glance can frame a response in many ways. None of them may affect image sharing, rate limiting,
+// or the detection of a truncated body.
 import { brotliCompressSync, constants, gzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
 import { bytes, FILE, image, isData, start } from './support/file-gateway.ts';

@@ -41,7 +41,7 @@ describe('a tee', () => {
     expect(freed).toEqual([0]);
     tee.done(ofFirst[1] as Uint8Array);
     expect(freed).toEqual([0, 1]);
-    tee.done(Uint8Array.of(9)); // none of its own
+    tee.done(Uint8Array.of(9)); // a buffer that did not come from this tee
     expect(freed).toEqual([0, 1]);
   });
 

@@ -1,4 +1,5 @@
-// The gateway reads metadata with undici, and forwards with node:http. Both must agree on what Glance has said.
+// The gateway fetches metadata with undici but forwards requests with node:http. Both clients must interpret Glance's
+// responses in the same way.
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
@@ -13,7 +14,7 @@ const ZIPPED = gzipSync('ok').toString('latin1');
 const CHUNKED = head('200 OK', 'Transfer-Encoding: chunked');
 
 describe.for(['request', 'get'] as const)('%s', (send) => {
-  /** Glance sends `answer` and closes. Without one it stays silent. */
+  /** Starts a fake Glance that sends the given text and closes the connection. Without any text, it never responds. */
   async function start(answer?: string) {
     const received = Promise.withResolvers<[string, Socket]>();
     const server = createServer((socket) =>

@@ -72,7 +72,7 @@ const wrong = Buffer.from(bytes).fill(7, 1000, 1001);
 
 test('the gateway does not hash an image that a seeder has signed', async () => {
   const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
-  gateway.images.onOpen = async (_, options) => openBytes(wrong, options); // only a hash would find the difference
+  gateway.images.onOpen = async (_, options) => openBytes(wrong, options); // only hashing would detect the corruption
   await query(gateway.url, SHOW, { headers });
   const answer = await query(gateway.url, FILE, { headers });
   expect([answer.isWhole, answer.body.equals(wrong)]).toEqual([true, true]);
@@ -89,7 +89,7 @@ test('the gateway compares the hash that Nova does not know: a wrong unsigned im
   const wrongGlance = answerAsGlance({ ...image, bytes: wrong });
   const { gateway } = await start(wrongGlance, { preparedDisks: disks(async () => false) });
   await query(gateway.url, SHOW, { headers });
-  const answer = await query(gateway.url, FILE, { headers }).catch(() => undefined); // perhaps before the headers
+  const answer = await query(gateway.url, FILE, { headers }).catch(() => undefined); // can fail before the headers
   expect(answer?.isWhole).not.toBe(true);
   expect(answer?.body.length ?? 0).toBeLessThan(bytes.length);
   expect(gateway.served).toMatchObject([{ served: 'interrupted', reason: 'GATEWAY_CONTENT_MISMATCH' }]);

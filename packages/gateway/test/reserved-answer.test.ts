@@ -12,13 +12,16 @@ const TOKEN = { 'x-auth-token': 'of-the-caller' };
 interface Cloud {
   readonly glance: ScriptedGlance;
   readonly gateway: TestGateway;
-  /** With `holdsKeystone`, each of these sends one answer of Keystone. */
+  /** With `holdsKeystone`, the pending Keystone responses. Each function sends one of them. */
   readonly held: (() => void)[];
-  /** From now on Glance accepts no token. */
+  /** Makes Glance reject all tokens from now on. */
   expire(): void;
 }
 
-/** Glance with a Keystone that says how many seconds a token is good; undefined: Glance does not name its Keystone. */
+/**
+ * Starts a fake Glance with a Keystone that reports the given token lifetime. If the lifetime is undefined, Glance does
+ * not advertise a Keystone URL.
+ */
 async function startCloud(lifeSeconds: number | undefined, { holdsKeystone = false } = {}): Promise<Cloud> {
   let isExpired = false;
   const held: Cloud['held'] = [];
@@ -84,7 +87,7 @@ describe('a download that Glance allowed before the token expired', () => {
     await taking.promise;
     await until(() => cloud.held.length > 0);
     for (const send of cloud.held) send();
-    // A spare download would reach Glance before these answers.
+    // A reserve request, if the gateway sent one, would reach Glance before these requests complete.
     for (let turn = 0; turn < 5; turn += 1) await query(cloud.gateway.url, '/versions');
     expect(heldRequests(cloud)).toBe(1);
     mayTake.resolve();
@@ -117,7 +120,7 @@ describe('a download that Glance allowed before the token expired', () => {
     };
     const answered = query(cloud.gateway.url, FILE, { headers: TOKEN });
     await until(() => cloud.glance.requests.some(({ target }) => target.startsWith(lastQuestion)));
-    await query(cloud.gateway.url, '/versions'); // a spare download would reach Glance before this answer
+    await query(cloud.gateway.url, '/versions'); // a reserve request would reach Glance before this one completes
     ending.resolve(undefined);
     expect((await answered).body.equals(bytes)).toBe(true);
     expect(heldRequests(cloud)).toBe(0);

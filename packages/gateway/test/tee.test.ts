@@ -26,7 +26,7 @@ async function useSpool(maxBytes: number, fileBytes = FILE_BYTES): Promise<void>
   spool = await openSpool({ logger: silentLogger }, { directory, fileBytes, maxBytes, minFree: 0, reserveBytes: 0 });
 }
 
-/** The spool, with a step before each write. */
+/** Wraps the spool so that `step` runs before each write. */
 function beforeWrites(step: (buffers: readonly Uint8Array[]) => Promise<unknown>): Spool {
   return {
     async create() {
@@ -36,7 +36,7 @@ function beforeWrites(step: (buffers: readonly Uint8Array[]) => Promise<unknown>
   };
 }
 
-/** Lets the time pass until the promise is settled. */
+/** Advances the virtual clock until the promise settles. */
 async function outwait<T>(promise: Promise<T>): Promise<T> {
   let isSettled = false;
   const settled = promise.finally(() => (isSettled = true));

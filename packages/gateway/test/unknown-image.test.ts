@@ -65,7 +65,7 @@ describe('an image that no seeder has signed', () => {
     expect(answer.body.equals(bytes)).toBe(true);
     expect(rangesOf(glance)).toEqual([]);
     expect(gateway.served).toMatchObject([{ served: 'quarry' }]);
-    grant(); // too late: given back
+    grant(); // a slot that is granted too late must be released
     await until(() => isReleased);
   });
 

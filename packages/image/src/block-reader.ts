@@ -1,4 +1,5 @@
-// From a manifest and the cache to the bytes of an image in memory. `range-reader.ts` leaves them in their files.
+// Reads an image's data from the cache into memory, following its manifest. See `range-reader.ts` for a variant that
+// returns file ranges instead.
 import { addChunk, chunkOffset, createChunkSet, digestOf, findDiffering, hasChunk } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
@@ -11,7 +12,7 @@ import type { Compute } from './threads/compute.ts';
 export interface BlockReaderDeps {
   readonly cache: Pick<PackCache, 'present' | 'readable' | 'readChunks' | 'dropChunks' | 'chunkFiles'>;
   readonly logger: Logger;
-  /** Threads that hash. Default: the calling thread. */
+  /** Worker threads for hashing. By default, hashing runs on the calling thread. */
   readonly compute?: Pick<Compute, 'digests' | 'digestRanges' | 'blocks'> | undefined;
 }
 
@@ -19,21 +20,22 @@ export interface BlockReaderOptions extends AbortOptions {
   /** The ranges that will be read. */
   readonly ranges: readonly ImageRange[];
   readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
-  /** Returns memory for a block of this length. */
+  /** Allocates the buffer for a block of this length. */
   readonly allocate: (length: number) => Uint8Array;
 }
 
 /**
- * Resolves to the start of the range, as far as the cache has it: at most 1 MiB of data, or a run of zeros of any
- * length. Undefined if the first chunk is absent. Each chunk was compared with its digest, by this call or on arrival.
- * @throws ImageError IMAGE_CHUNK_BAD if chunks were damaged or lost, which are absent afterwards; IMAGE_CACHE_FAILED,
- * IMAGE_BAD_MANIFEST; the errors of `descriptorOf`; the signal's reason
+ * Resolves to the next block at the start of the range: up to 1 MiB of cached data, or a run of zeros of any length.
+ * Resolves to undefined if the first chunk is absent. Every chunk has been verified against its digest, either by this
+ * call or when it arrived.
+ * @throws ImageError IMAGE_CHUNK_BAD if chunks were corrupt or lost (they are marked absent), IMAGE_CACHE_FAILED,
+ *   IMAGE_BAD_MANIFEST; errors from `descriptorOf`; the signal's reason
  */
 export type BlockReader = (range: ImageRange) => Promise<VerifiedStep | undefined>;
 
 /**
- * Open a reader for each read: it does not hash chunks again that arrive after this call. The caller references the
- * packs, so the reader goes on after the image was deleted.
+ * Opens a reader for a single read. Do not reuse it, because it skips verification of chunks that arrive after this
+ * call. The caller must hold a reference to the packs, which keeps the reader working if the image is deleted.
  */
 export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, options: BlockReaderOptions): BlockReader {
   const { cache } = deps;
@@ -60,14 +62,14 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
     const last = parts.at(-1);
     if (!last) return undefined;
     const bytes = allocate(last.at + last.length);
-    // All reads end before an error is passed on, so that none writes into memory that is used again.
+    // Wait for all reads before throwing, so that none of them writes into a buffer that has been reused.
     for (const result of await Promise.allSettled(parts.map((part) => readPart(part, bytes))))
       if (result.status === 'rejected') throw result.reason;
     return clipTo(range, { offset: step.offset, length: bytes.length, bytes });
   };
 }
 
-/** The parts before the first absent chunk. */
+/** Returns the leading parts, up to the first absent chunk. */
 function presentStart(parts: readonly StepPart[], presentOf: (pack: PackId) => ChunkSet | undefined): StepPart[] {
   const start: StepPart[] = [];
   for (const part of parts) {
@@ -82,13 +84,13 @@ function presentStart(parts: readonly StepPart[], presentOf: (pack: PackId) => C
   return start;
 }
 
-/** Removes the bytes of whole chunks that lie outside of the range. */
+/** Trims a block of complete chunks to the requested range. */
 function clipTo(range: ImageRange, { offset, length, bytes }: VerifiedStep): VerifiedStep {
   const to = Math.min(range.to, offset + length);
   return { offset: range.from, length: to - range.from, bytes: bytes?.subarray(range.from - offset, to - offset) };
 }
 
-/** The numbers of the chunks of a part that differ from their digests. `bytes` are those of the part. */
+/** Returns the indexes of the part's chunks that do not match their digests. `bytes` holds the part's data. */
 async function findBadChunks(
   { compute }: Pick<BlockReaderDeps, 'compute'>,
   { descriptor, firstChunk, count }: StepPart,
@@ -102,7 +104,7 @@ async function findBadChunks(
   return findDiffering(descriptor, numbers, digests);
 }
 
-/** Deletes the chunks from the cache that do not match their digests, and throws if there are any. */
+/** Verifies a part's chunks. If any are corrupt, drops them from the cache and throws. */
 async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, options: AbortOptions) {
   const bad = await findBadChunks(deps, part, bytes);
   if (bad.length === 0) return;
@@ -110,7 +112,10 @@ async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, 
   throw badChunks(part.descriptor, bad);
 }
 
-/** Logs damaged chunks, and makes them absent. @throws ImageError IMAGE_CACHE_FAILED */
+/**
+ * Logs corrupt chunks and marks them as absent in the cache.
+ * @throws ImageError IMAGE_CACHE_FAILED
+ */
 export async function dropDamaged(
   { cache, logger }: BlockReaderDeps,
   descriptor: PackDescriptor,
@@ -125,12 +130,15 @@ export async function dropDamaged(
   });
 }
 
-/** Selects the chunks that may be in the cache now. All others are compared with their digests when they arrive. */
+/**
+ * Returns a predicate for the chunks that may already be in the cache, and so must be verified when read. All other
+ * chunks are verified when they arrive.
+ */
 export function selectOldChunks(cache: Pick<PackCache, 'present'>, packs: readonly PackId[]): ChunkTest {
   const sets = new Map(packs.map((pack) => [pack, cache.present(pack)]));
   return (pack, chunk) => {
     const set = sets.get(pack);
-    // A pack that the cache did not list may have been discarded, and can return with its old chunks.
+    // A pack that the cache does not list may have been discarded, and could be re-added with its old chunks.
     return set === undefined || hasChunk(set, chunk);
   };
 }

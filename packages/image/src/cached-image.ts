@@ -1,4 +1,4 @@
-// For a seeder, which has all chunks of its images. A host that may lack chunks uses `ImageFile`.
+// Reads fully cached images, as found on a seeder. A host that may be missing chunks uses `ImageFile` instead.
 import type { Manifest, PackCache } from '@quarry/content';
 import { createBufferAllocator, type AbortOptions, type Random } from '@quarry/runtime';
 import { openBlockReader, type BlockReaderDeps } from './block-reader.ts';
@@ -13,8 +13,8 @@ export interface CachedImageDeps extends BlockReaderDeps {
 }
 
 /**
- * Yields a range of an image in order. The bytes of a block are valid until the next block is requested.
- * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_UNKNOWN_LAYOUT, and as `BlockReader`; the signal's reason
+ * Yields a range of an image as blocks, in order. A block's data is valid only until the next block is requested.
+ * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_UNKNOWN_LAYOUT, or any error of `BlockReader`; the signal's reason
  */
 export async function* readCachedImage(
   deps: CachedImageDeps,
@@ -43,8 +43,8 @@ export async function* readCachedImage(
 }
 
 /**
- * Writes an image into a new sparse file, which gets its name only when it is complete.
- * @throws as `readCachedImage` and `createPartFile`
+ * Writes an image to a new sparse file, which appears at `path` only once it is complete.
+ * @throws the same errors as `readCachedImage` and `createPartFile`
  */
 export async function writeCachedImage(
   deps: CachedImageDeps & { readonly random: Random },

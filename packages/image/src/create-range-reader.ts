@@ -3,15 +3,17 @@ import type { Abortable } from '@quarry/runtime';
 import { readCachedImage, type CachedImageDeps } from './cached-image.ts';
 
 /**
- * Resolves to exactly `length` bytes of an image. Those after its end are zeros.
+ * Resolves to exactly `length` bytes of an image, padded with zeros beyond the end of the image.
  * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD; the signal's reason
  */
 export type ReadRange = (offset: number, length: number) => Promise<Buffer>;
 
-/** Reads small parts of an image from the cache: only the chunks that they touch. It checks their digests. */
+/**
+ * Creates a reader for small ranges of a cached image. It reads and verifies only the chunks that overlap each range.
+ */
 export function createRangeReader(deps: CachedImageDeps, manifest: Manifest, { signal }: Abortable): ReadRange {
   return async (from, length) => {
-    await new Promise(setImmediate); // zeros need no disk, and many reads of them must not block the thread
+    await new Promise(setImmediate); // reads of zeros do no I/O, and could starve the event loop
     signal.throwIfAborted();
     const result = Buffer.alloc(length);
     const range = { from, to: Math.min(from + length, manifest.imageBytes) };

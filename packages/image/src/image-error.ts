@@ -1,46 +1,49 @@
 import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 
 export type ImageErrorCode =
-  /** The source could not be read, or changed meanwhile. Nothing was published. */
+  /** The source could not be read, or changed while it was being read. Nothing was published. */
   | 'IMAGE_SOURCE_FAILED'
-  /** The source has another size than announced. Nothing was published. */
+  /** The source's size differs from its declared size. Nothing was published. */
   | 'IMAGE_SIZE_MISMATCH'
-  /** The image does not have the expected hash. */
+  /** The image does not match its expected hash. */
   | 'IMAGE_HASH_MISMATCH'
-  /** The image is larger than the format or the daemon's memory limit allows. */
+  /** The image exceeds the limits of the format or the daemon's memory limit. */
   | 'IMAGE_TOO_LARGE'
-  /** The disk of the cache or of the destination is full. */
+  /** The cache disk or the destination disk is full. */
   | 'IMAGE_NO_SPACE'
-  /** The cache failed. The cause has the details. */
+  /** A cache operation failed. See the error's cause for details. */
   | 'IMAGE_CACHE_FAILED'
-  /** A thread for hashing ended. Nothing was published or written. */
+  /** A hashing thread exited. Nothing was published or written. */
   | 'IMAGE_THREAD_FAILED'
-  /** No host and no origin has the image. */
+  /** The image was not found on any host or in the origin. */
   | 'IMAGE_NOT_FOUND'
   /** Only untrusted hosts have signed the image. */
   | 'IMAGE_UNTRUSTED'
-  /** No host can tell which chunks the image consists of. */
+  /** No host can provide the list of chunks that make up the image. */
   | 'IMAGE_UNKNOWN_LAYOUT'
-  /** The list of chunks contradicts the packs that it refers to. */
+  /** The manifest is inconsistent with the packs that it refers to. */
   | 'IMAGE_BAD_MANIFEST'
   /** Chunks of the image are missing, and no host could send them. */
   | 'IMAGE_CHUNKS_ABSENT'
-  /** A chunk in the cache is damaged, and could not be downloaded again. */
+  /** A cached chunk is corrupt and could not be downloaded again. */
   | 'IMAGE_CHUNK_BAD'
-  /** The origin has other data than the image that was published. */
+  /** The origin's data differs from the published image. */
   | 'IMAGE_ORIGIN_MISMATCH'
-  /** The destination exists and may not be overwritten. */
+  /** The destination already exists, and overwriting is not allowed. */
   | 'IMAGE_DESTINATION_EXISTS'
-  /** The destination is no regular file, or cannot be written. */
+  /** The destination is not a regular file, or cannot be written. */
   | 'IMAGE_DESTINATION_UNUSABLE'
-  /** No host and no origin sent the next bytes in time. */
+  /** The download timed out waiting for data from other hosts and the origin. */
   | 'IMAGE_STALLED'
-  /** The requested part is outside of the image. */
+  /** The requested range is outside the image. */
   | 'IMAGE_BAD_RANGE';
 
 export class ImageError extends CodedError<ImageErrorCode> {}
 
-/** Turns an error of the cache into an ImageError. An abort and an ImageError stay as they are. */
+/**
+ * Converts a cache error to an ImageError. Abort reasons and ImageErrors are returned unchanged. `doing` follows
+ * "while" in the message.
+ */
 export function cacheFailure(doing: string, cause: unknown, signal: AbortSignal | undefined): unknown {
   if (signal?.aborted || cause instanceof ImageError) return cause;
   const code = errorCode(cause);
@@ -54,7 +57,7 @@ export function cacheFailure(doing: string, cause: unknown, signal: AbortSignal 
       },
     );
   }
-  if (!isCodedError(cause) && code === undefined) return cause; // a bug: keep its stack
+  if (!isCodedError(cause) && code === undefined) return cause; // a bug, so preserve its stack trace
   return new ImageError('IMAGE_CACHE_FAILED', `the cache failed while ${doing}: ${messageOf(cause)}`, {
     cause,
     details: { cacheCode: code },

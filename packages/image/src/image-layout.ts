@@ -1,10 +1,10 @@
-// Finds which packs and chunks a range needs, and where each chunk lies in the image.
+// Maps byte ranges of an image to the packs and chunks that contain them.
 import { addRun, chunkNeeds, createChunkSet, endOfRun } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { ImageError } from './image-error.ts';
 import { checkUse, extentAtOffset, imageSteps, type ImageRange, type ImageStep } from './image-steps.ts';
 
-/** The packs that the ranges lie in, in their order. */
+/** Returns the packs that hold the data of the ranges, in order of first use. */
 export function packsIn(manifest: Manifest, ranges: readonly ImageRange[]): readonly PackId[] {
   const packs = new Set<PackId>();
   for (const range of ranges) for (const { pack } of extentsIn(manifest, range)) packs.add(pack);
@@ -12,8 +12,8 @@ export function packsIn(manifest: Manifest, ranges: readonly ImageRange[]): read
 }
 
 /**
- * Whether all chunks of a range are present. Descriptors are optional, because those of an image of 20 GB have 10 MB.
- * Without one, all chunks count of each extent that the range touches.
+ * Whether all chunks of a range are present. Descriptors are optional, because they add up to 10 MB for a 20 GB image.
+ * Without a pack's descriptor, all chunks of each extent that overlaps the range must be present.
  */
 export function isAllPresent(
   cache: Pick<PackCache, 'present'>,
@@ -35,7 +35,7 @@ export function isAllPresent(
   return true;
 }
 
-/** The extents with data that a range touches. `offset` is the start of the extent in the image. */
+/** Yields the nonzero extents that overlap a range. `offset` is the extent's position in the image. */
 function* extentsIn(manifest: Manifest, { from, to }: ImageRange) {
   const { count, offsets, packs, firstChunks, chunkCounts } = manifest.extents;
   for (let i = extentAtOffset(manifest, from); from < to && i < count && (offsets[i] ?? 0) < to; i += 1) {
@@ -45,7 +45,10 @@ function* extentsIn(manifest: Manifest, { from, to }: ImageRange) {
   }
 }
 
-/** Which chunks of which packs make the ranges. Packs are in their order. @throws ImageError IMAGE_BAD_MANIFEST */
+/**
+ * Returns the chunks that the ranges need from each pack, with the packs in order of first use.
+ * @throws ImageError IMAGE_BAD_MANIFEST
+ */
 export async function rangeNeeds(
   manifest: Manifest,
   descriptorOf: (pack: PackId) => PackDescriptor,
@@ -78,7 +81,7 @@ export function hasRun(set: ChunkSet | undefined, first: number, count: number):
   return count === 0 || (set !== undefined && endOfRun(set, first, first + count) === first + count);
 }
 
-/** Bytes of the image that are not in long runs of zeros: what its file takes on a disk. */
+/** Returns the image's size excluding long runs of zeros, which is the disk space that it takes as a sparse file. */
 export function dataBytesOf({ imageBytes, extents }: Manifest): number {
   let bytes = 0;
   for (let i = 0; i < extents.count; i += 1)

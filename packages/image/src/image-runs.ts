@@ -3,19 +3,19 @@ import type { ChunkRun, DigestRanges, Manifest, PackDescriptor, PackId } from '@
 import { checkExtent, extentAtOffset, type ImageRange } from './image-steps.ts';
 import type { Compute } from './threads/compute.ts';
 
-/** Consecutive chunks of one pack at their place in an image, or zeros. */
+/** A run of consecutive chunks from one pack, or a run of zeros, together with its position in an image. */
 export interface WantedRun extends ChunkRun {
-  /** Undefined: zeros. */
+  /** Undefined for a run of zeros. */
   readonly descriptor: PackDescriptor | undefined;
-  /** The place of the first chunk in the image. */
+  /** The byte offset of the first chunk in the image. */
   readonly offset: number;
-  /** The part of the run that lies in the requested range. */
+  /** The portion of the run that lies within the requested range. */
   readonly wanted: ImageRange;
 }
 
 /**
- * Yields the runs that the ranges touch, in their order. The time does not depend on the length of a run.
- * @throws ImageError IMAGE_BAD_MANIFEST; the errors of `descriptorOf`
+ * Yields the runs that overlap the ranges, in order. The cost per run is independent of the run's length.
+ * @throws ImageError IMAGE_BAD_MANIFEST; errors from `descriptorOf`
  */
 export async function* imageRuns(
   manifest: Manifest,
@@ -44,7 +44,7 @@ export async function* imageRuns(
     }
 }
 
-/** Binary search for the chunk with this byte of a pack. */
+/** Finds the chunk that contains byte `position` of a pack, by binary search. */
 function chunkAt(descriptor: PackDescriptor, position: number): number {
   let low = 0;
   let high = descriptor.chunkCount - 1;
@@ -56,12 +56,14 @@ function chunkAt(descriptor: PackDescriptor, position: number): number {
   return low;
 }
 
-/** The place of a chunk of the run in the image. `chunk` can also be the one after its last. */
+/**
+ * Returns the byte offset in the image of one of the run's chunks. `chunk` can also be one past the run's last chunk.
+ */
 export function offsetInImage(descriptor: PackDescriptor, { first, offset }: WantedRun, chunk: number): number {
   return offset + chunkOffset(descriptor, chunk) - chunkOffset(descriptor, first);
 }
 
-/** Without threads, the calling one reads and hashes. */
+/** Returns the worker threads' `digestRanges`, or a fallback that reads and hashes on the calling thread. */
 export function digestRangesOf(compute: Pick<Compute, 'digestRanges'> | undefined): DigestRanges {
   return compute?.digestRanges ?? (async (ranges) => digestRangesSync(ranges));
 }

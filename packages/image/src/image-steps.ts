@@ -10,7 +10,10 @@ export interface ImageRange {
   readonly to: number;
 }
 
-/** `length` bytes from `offset` on; default: all of them. @throws ImageError IMAGE_BAD_RANGE */
+/**
+ * Returns the range of `length` bytes starting at `offset`, which by default is the entire image.
+ * @throws ImageError IMAGE_BAD_RANGE
+ */
 export function rangeOf(
   imageBytes: number,
   options: { readonly offset?: number | undefined; readonly length?: number | undefined } = {},
@@ -25,17 +28,17 @@ export function rangeOf(
 }
 
 /**
- * A part of an image that is read at once: zeros of any length, or chunks that lie next to each other in the image,
- * maybe in several packs.
+ * A section of an image that is read in one operation. It is either a run of zeros of any length, or chunks that are
+ * adjacent in the image and may come from several packs.
  */
 export interface ImageStep {
   readonly offset: number;
   readonly length: number;
-  /** Empty: zeros. */
+  /** Empty for a run of zeros. */
   readonly parts: readonly StepPart[];
 }
 
-/** A step whose chunks were read and hashed. `bytes` is undefined for zeros. */
+/** A step whose chunks have been read and verified. `bytes` is undefined for a run of zeros. */
 export interface VerifiedStep extends Omit<ImageStep, 'parts'> {
   readonly bytes: Uint8Array | undefined;
 }
@@ -45,15 +48,16 @@ export interface StepPart {
   readonly descriptor: PackDescriptor;
   readonly firstChunk: number;
   readonly count: number;
-  /** Where the part begins within its step. */
+  /** The part's byte offset within its step. */
   readonly at: number;
   readonly length: number;
 }
 
 /**
- * Divides an image into steps of at most `stepBytes` of data (but at least one chunk), from the chunk with byte `from`
- * to the one with byte `to - 1`. Checks that the manifest fits its packs. @throws ImageError IMAGE_BAD_MANIFEST, and
- * the errors of `descriptorOf`
+ * Divides a range of an image into steps of at most `stepBytes` of data, but at least one chunk. The steps run from the
+ * chunk that contains byte `from` to the chunk that contains byte `to - 1`. Also validates the manifest against its
+ * packs.
+ * @throws ImageError IMAGE_BAD_MANIFEST; errors from `descriptorOf`
  */
 export async function* imageSteps(
   manifest: Manifest,
@@ -88,7 +92,7 @@ export async function* imageSteps(
     for (let chunk = first; chunk < first + count && at < to; chunk += 1) {
       const bytes = chunkLength(descriptor, chunk);
       if (at + bytes > from) {
-        // Steps end between pieces, so that a piece from the origin is cached with one write.
+        // End steps on piece boundaries, so that a piece read from the origin can be cached with a single write.
         const together = chunk % descriptor.chunksPerPiece === 0 ? pieceBytes(descriptor, chunk, first + count) : bytes;
         if (length > 0 && length + together > imageDefaults.stepBytes) yield takeStep();
         if (length === 0) start = at;
@@ -101,12 +105,12 @@ export async function* imageSteps(
   if (length > 0) yield takeStep();
 }
 
-/** Size of the piece that begins at `chunk`, counting only chunks before `end`. */
+/** Returns the size of the piece that starts at `chunk`, counting only chunks before `end`. */
 function pieceBytes({ chunkCount, chunksPerPiece, offsets }: PackDescriptor, chunk: number, end: number): number {
   return (offsets[Math.min(chunk + chunksPerPiece, end, chunkCount)] ?? 0) - (offsets[chunk] ?? 0);
 }
 
-/** Adds a chunk. Extends the last part if the chunk follows it in the same pack. */
+/** Appends a one-chunk part, merging it into the last part if the two are consecutive in the same pack. */
 function addToParts(parts: StepPart[], part: StepPart): void {
   const last = parts.at(-1);
   if (last && last.descriptor === part.descriptor && last.firstChunk + last.count === part.firstChunk) {
@@ -114,7 +118,9 @@ function addToParts(parts: StepPart[], part: StepPart): void {
   } else parts.push(part);
 }
 
-/** The index of the extent that holds byte `offset`; the number of extents at the image's end. */
+/**
+ * Returns the index of the extent that contains byte `offset`, or the extent count if `offset` is the end of the image.
+ */
 export function extentAtOffset(manifest: Manifest, offset: number): number {
   const { offsets, count } = manifest.extents;
   let low = 0;
@@ -127,7 +133,7 @@ export function extentAtOffset(manifest: Manifest, offset: number): number {
   return low;
 }
 
-/** @throws ImageError IMAGE_BAD_MANIFEST if the chunks of an extent do not have its length */
+/** @throws ImageError IMAGE_BAD_MANIFEST if an extent's chunks do not add up to its length */
 export function checkExtent(
   manifest: Manifest,
   descriptor: PackDescriptor,
@@ -143,8 +149,8 @@ export function checkExtent(
 }
 
 /**
- * Looks up descriptors in the cache, and keeps the most recently used ones in memory.
- * @throws ImageError IMAGE_UNKNOWN_LAYOUT if the cache does not know the pack, and as checkUse
+ * Returns a function that loads descriptors from the pack cache, and keeps the most recently used ones in memory.
+ * @throws ImageError IMAGE_UNKNOWN_LAYOUT if the cache does not know the pack, or any error of `checkUse`
  */
 export function createDescriptorCache(
   deps: { readonly cache: Pick<PackCache, 'findPack'> },
@@ -174,7 +180,10 @@ export function createDescriptorCache(
   };
 }
 
-/** Returns the descriptor. @throws ImageError IMAGE_BAD_MANIFEST if the image may not use this pack */
+/**
+ * Returns the descriptor after checking that the image is allowed to use the pack.
+ * @throws ImageError IMAGE_BAD_MANIFEST if it is not
+ */
 export function checkUse(manifest: Manifest, descriptor: PackDescriptor): PackDescriptor {
   const misuse = packMisuse(manifest, descriptor);
   if (misuse === undefined) return descriptor;

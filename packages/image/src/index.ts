@@ -1,11 +1,4 @@
-/**
- * image: images to packs and back. Uses only ports.
- * - ingest/ cuts an image into chunks, caches them and publishes the image.
- * - file/ creates the files of images: in the cache, and at a path that a user names.
- * - block-reader.ts reads the chunks of a range from the cache, and verifies them.
- * - range-reader.ts does the same, and leaves the bytes in their files.
- * - threads/ hashes and writes on other threads.
- */
+/** Converts images to packs and back. See ../README.md. */
 export { openBlockReader, selectOldChunks } from './block-reader.ts';
 export type { BlockReader, BlockReaderDeps } from './block-reader.ts';
 export { checkDestination, checkSpace } from './file/destination.ts';

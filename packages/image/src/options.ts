@@ -1,49 +1,54 @@
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
-/** The numbers of this package. */
+/** Tuning parameters for this package. */
 export const imageDefaults = {
-  /** Small buffers of a source are gathered into blocks of this many bytes. */
+  /** Size of the blocks into which a source's small buffers are coalesced. */
   blockBytes: (2 * MIB) as number,
-  /** An ingest asks the cache for the chunks of about this many bytes at once. */
+  /** Approximate amount of data whose chunks an ingest looks up in one cache query. */
   batchBytes: (4 * MIB) as number,
-  /** Batches that are being hashed or looked up while the one before them is placed. */
+  /** Number of batches that are hashed or looked up while an earlier batch is being assigned to packs. */
   batchesUnderWay: 2,
-  /** How much of a source is read before it is cut and hashed. */
+  /** How far to read ahead in a source, before chunking and hashing. */
   maxReadAheadBytes: (4 * MIB) as number,
-  /** How much an ingest may have handed to the cache that is not written yet. */
+  /** Maximum amount of data that an ingest can have queued for writing to the cache. */
   maxUnwrittenBytes: (12 * MIB) as number,
-  /** Threads that hash and write, at most, however many cores there are: four keep up with any disk. */
+  /**
+   * Maximum number of threads for hashing and writing, regardless of the core count. Four can keep up with any disk.
+   */
   maxThreads: 4,
   /**
-   * Work that the calling thread does before it starts another thread. Starting one takes as long as hashing 100 MB.
+   * Amount of data that the calling thread processes itself before starting a worker thread. Starting a thread takes as
+   * long as hashing 100 MB.
    */
   threadsFromBytes: (32 * MIB) as number,
-  /** Data that arrives more slowly than this needs no other thread. */
+  /** No worker thread is started for data that arrives more slowly than this. */
   threadsFromBytesPerSecond: (16 * MIB) as number,
-  /** Idle time after which a shared thread ends. Each takes about 15 MB. */
+  /** Idle time after which a shared worker thread exits. Each thread uses about 15 MB. */
   threadIdleMs: 60_000,
   /**
-   * Bytes per write, and maximum number of writes under way. From 512 KiB on the kernel allocates folios so large that
-   * a virtual machine has to get them from its host: 2.5 s for 1 GiB instead of 0.5 (ext4, Linux 6.18). A file takes
-   * one write at a time; the second one is ready when the first ends.
+   * Bytes per write, and the maximum number of writes in flight. At 512 KiB and above, the kernel allocates folios so
+   * large that a VM has to obtain them from its host, and writing 1 GiB takes 2.5 s instead of 0.5 s (ext4, Linux
+   * 6.18). A file accepts one write at a time, so the second write is simply ready when the first finishes.
    */
   writeBytes: (448 * KIB) as number,
   concurrentWrites: 2,
-  /** Bytes that another thread writes per task, in writes of `writeBytes`. */
+  /** Bytes that a worker thread writes per task, in writes of `writeBytes` each. */
   threadWriteBytes: (4 * 448 * KIB) as number,
-  /** Bytes per message to the thread that hashes a whole image, and how many are under way for each thread. */
+  /**
+   * Bytes per message to a thread that computes a whole-image hash, and the number of such blocks in flight per thread.
+   */
   hashBlockBytes: (1 * MIB) as number,
   unhashedBlocksPerThread: 4,
-  /** Chunks that a thread reads and hashes in one task: about 4 MiB. */
+  /** Number of chunks that a thread reads and hashes per task (about 4 MiB). */
   rangesPerTask: 64,
-  /** Chunks of a file outside of the cache that are checked and copied together: about 16 MiB. */
+  /** Number of chunks of a file outside the cache that are verified and copied per batch (about 16 MiB). */
   chunksPerBatch: 256,
-  /** A read takes at most this many bytes from the cache at once. */
+  /** Maximum number of bytes read from the cache in one step. */
   stepBytes: (1 * MIB) as number,
   /**
-   * Descriptors (143 KB each at most) that a reader keeps in memory. An image that alternates between more packs than
-   * this loads them again and again.
+   * Number of descriptors (up to 143 KB each) that a reader keeps in memory. If an image alternates between more packs
+   * than this, their descriptors are reloaded repeatedly.
    */
   maxDescriptorsInMemory: 128,
 };

@@ -1,4 +1,5 @@
-// From a manifest and the cache to verified ranges of files. No byte of the image passes this thread.
+// Resolves ranges of a cached image to verified ranges of the cache's files. No image data passes through the calling
+// thread.
 import { endOfRun, limits } from '@quarry/content';
 import type { ChunkSet, Manifest, OpenChunks, PackDescriptor, PackId } from '@quarry/content';
 import { errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
@@ -8,33 +9,33 @@ import { digestRangesOf, imageRuns, offsetInImage, type WantedRun } from './imag
 import type { ImageRange } from './image-steps.ts';
 import type { ChunkTest } from './select-chunks.ts';
 
-/** Bytes of an image as ranges of read-only files, in at most 32 files. */
+/** Image data, described as ranges of at most 32 read-only files. */
 export interface FileBatch {
   readonly length: number;
-  /** Empty: zeros. */
+  /** Empty for a run of zeros. */
   readonly ranges: readonly FileRange[];
 }
 
-/** The disposal closes the files. */
+/** Disposing of the batch closes its files. */
 export interface OpenBatch extends FileBatch, Pick<OpenChunks, 'isIntact'>, AsyncDisposable {}
 
 export interface RangeReaderOptions extends AbortOptions {
   readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
-  /** The chunks that have not just arrived. See `selectOldChunks`. */
+  /** Selects the chunks that were cached before this read started, and so need verification. See `selectOldChunks`. */
   readonly isOld: ChunkTest;
 }
 
-/** A pack has its chunks in at most two files. */
+/** A pack's chunks are stored in at most two files, so this limits a batch to 32 files. */
 const MAX_PACKS = 16;
-/** No run is longer than a pack, so a longer batch would need no fewer clones. */
+/** No run is longer than a pack, so a larger batch would not reduce the number of clone operations. */
 const MAX_CHUNKS = limits.maxChunksPerPack;
 
 /**
- * Opens the start of the ranges, as far as the cache has it: up to 256 MiB of data, or a run of zeros of any length. It
- * can span several ranges. Undefined if the first chunk is absent, or if it has found damaged or lost chunks, which are
- * absent afterwards. The caller references the packs.
- * @throws ImageError IMAGE_CACHE_FAILED, IMAGE_BAD_MANIFEST; the errors of `descriptorOf`; the signal's reason;
- * TypeError if the cache has no files
+ * Opens the next batch at the start of the ranges: up to 256 MiB of cached data, or a run of zeros of any length. A
+ * batch can span several ranges. Returns undefined if the first chunk is absent, or if corrupt or lost chunks were
+ * found, in which case they are marked absent. The caller must hold a reference to the packs.
+ * @throws ImageError IMAGE_CACHE_FAILED, IMAGE_BAD_MANIFEST; errors from `descriptorOf`; the signal's reason; TypeError
+ *   if the cache is not file-backed
  */
 export async function openBatch(
   deps: BlockReaderDeps,
@@ -65,7 +66,10 @@ export async function openBatch(
   };
 }
 
-/** One run of zeros, or the chunks before the first one that is absent or does not fit into the batch. */
+/**
+ * Returns either one run of zeros, or the leading runs up to the first chunk that is absent or does not fit in the
+ * batch.
+ */
 async function presentStart({ cache }: BlockReaderDeps, runs: AsyncIterable<WantedRun>): Promise<WantedRun[]> {
   const start: WantedRun[] = [];
   const present = new Map<PackId, ChunkSet | undefined>();
@@ -85,7 +89,7 @@ async function presentStart({ cache }: BlockReaderDeps, runs: AsyncIterable<Want
   return start;
 }
 
-/** Undefined if a chunk has become absent. */
+/** Returns undefined if a chunk is no longer present. */
 async function openPack(
   { cache }: BlockReaderDeps,
   { id }: PackDescriptor,
@@ -99,7 +103,7 @@ async function openPack(
   });
 }
 
-/** Resolves to false if old chunks are damaged, and makes these absent. */
+/** Verifies the previously cached chunks. If any are corrupt, marks them as absent and resolves to false. */
 async function verify(
   deps: BlockReaderDeps,
   descriptor: PackDescriptor,
@@ -115,7 +119,7 @@ async function verify(
   return damaged.length === 0;
 }
 
-/** Removes the bytes of the first and the last chunk that are not wanted. */
+/** Trims the first and last chunk to the requested range. */
 function clipTo({ offset, wanted }: WantedRun, ranges: readonly FileRange[]): FileRange[] {
   let end = offset;
   return ranges.map(({ fd, position, length }) => {

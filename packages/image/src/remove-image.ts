@@ -10,27 +10,28 @@ import type {
 } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
-/** Maximum number of packs in one question to the catalog. More would block the event loop for too long. */
+/** Maximum number of packs per catalog query. Larger queries would block the event loop for too long. */
 const BATCH_PACKS = 1024;
 
 export interface RemovedImage {
   /** Number of deleted records. */
   readonly records: number;
-  /** Deleted packs. Current readers can still finish reading them. */
+  /** The deleted packs. Reads that are already in progress can still finish. */
   readonly packs: readonly PackId[];
-  /** Size of the deleted packs in the cache. */
+  /** Cache space that the deleted packs used. */
   readonly bytes: number;
   /** Packs that were kept only because they are pinned. */
   readonly pinnedPacks: readonly PackId[];
 }
 
 /**
- * Deletes an image: its records, manifests that no other image has, and packs that nothing else uses. Packs are deleted
- * first: after a crash the records are still there, and the next run continues. `which` selects the records to delete;
- * default: all. An image that is being ingested at the same time and shares packs with this one keeps them.
+ * Deletes an image's records, along with the manifests and packs that nothing else uses. Packs are deleted first, so
+ * that after a crash the records still exist and the next run can finish the job. `which` selects the records to
+ * delete, and defaults to all of them. Packs shared with an image that is being ingested concurrently are preserved.
  *
- * With `keepsPublic`, public packs are only evicted, because instances of a retired base image still have their bytes.
- * So a host keeps those in a base file of Nova, and a seeder keeps their descriptors. `removeUnnamedPacks` ends both.
+ * With `keepsPublic`, public packs are evicted rather than discarded, because instances of a retired base image still
+ * contain their data. A host then keeps the packs that are part of a Nova base file, and a seeder keeps their
+ * descriptors. `removeOrphanedPacks` can remove both later.
  */
 export async function removeImage(
   deps: { readonly cache: Pick<PackCache, 'access' | 'discard' | 'evict'>; readonly catalog: ImageCatalog },
@@ -68,16 +69,19 @@ function publicPacksIn(cache: Pick<PackCache, 'access'>, packs: Iterable<PackId>
 }
 
 interface UnnamedOptions extends AbortOptions {
-  /** Also removes the packs in base files of Nova, and all public descriptors of a seeder. */
+  /** Also removes packs that are part of Nova's base files and, on a seeder, all public descriptors. */
   readonly isPurge?: boolean | undefined;
-  /** On a seeder: gets the public packs of no image, and selects those whose descriptors go too. Default: none. */
+  /**
+   * On a seeder, receives the orphaned public packs and returns those whose descriptors should be removed too. Default:
+   * none.
+   */
   readonly findObsolete?: ((packs: readonly PackId[]) => Promise<readonly PackId[]>) | undefined;
 }
 
 /**
- * Removes packs that belong to no image: of an ingest that failed, of a replaced manifest, or of a retired base image.
- * Packs in use stay, and with them those of an ingest under way. If an image is published or removed meanwhile, the
- * rest stays until the next call.
+ * Removes packs that belong to no image, such as those left by a failed ingest, a replaced manifest or a retired base
+ * image. Packs that are in use are kept, including those of an ingest in progress. If an image is published or removed
+ * in the meantime, the remaining packs are left for the next call.
  */
 export async function removeUnnamedPacks(
   {
@@ -90,7 +94,8 @@ export async function removeUnnamedPacks(
   const unnamed = new Set<PackId>();
   const obsolete = new Set<PackId>();
   let hasChanged = false;
-  // A record that is written meanwhile may name these packs, and the ingest releases them right after it.
+  // Stop on any catalog change: a new record may refer to these packs, and its ingest releases them right after writing
+  // it.
   const forget = catalog.onChange(() => {
     hasChanged = true;
     unnamed.clear();
@@ -114,7 +119,7 @@ export async function removeUnnamedPacks(
   }
 }
 
-/** Returns the packs that these records of the catalog use, and no other record. Ignores unknown manifests. */
+/** Returns the packs that are used only by the given catalog records. Unknown manifests are ignored. */
 export async function packsUsedOnlyBy(
   catalog: Pick<ImageCatalog, 'findManifest' | 'countUses'>,
   records: readonly Pick<ImageRecord, 'manifest'>[],
@@ -128,7 +133,7 @@ export async function packsUsedOnlyBy(
   return await withoutThoseInUse(catalog, ownUses.keys(), { ...options, ignoredUses: ownUses });
 }
 
-/** Filters out the packs that a published manifest uses. Reads one entry of the index for each pack. */
+/** Returns the packs that no published manifest uses. Reads one index entry per pack. */
 export async function withoutThoseInUse(
   catalog: Pick<ImageCatalog, 'countUses'>,
   packs: Iterable<PackId>,

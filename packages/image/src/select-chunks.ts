@@ -1,14 +1,17 @@
-/** Selects chunks of a manifest that is cut every 64 KiB, as each raw image is. That needs no descriptors. */
+/**
+ * Selects chunks of a manifest with fixed 64 KiB chunks, which includes every raw image. The fixed size means that no
+ * descriptors are needed.
+ */
 import { addRun, createChunkSet, endOfGap, endOfRun, hasChunk, limits } from '@quarry/content';
 import type { ChunkSet, Manifest, PackId, PackCache } from '@quarry/content';
 import { extentAtOffset, rangeOf, type ImageRange } from './image-steps.ts';
 
-/** Whether a chunk belongs to a selection. `chunk` is its number within the pack. */
+/** Whether a chunk is selected. `chunk` is its index within the pack. */
 export type ChunkTest = (pack: PackId, chunk: number) => boolean;
 
 const CHUNK_BYTES = limits.fixedChunkBytes;
 
-/** Selects the chunks of these sets. */
+/** Selects the chunks that are in the given sets. */
 export function chunksInSets(sets: ReadonlyMap<PackId, ChunkSet | undefined>): ChunkTest {
   return (pack, chunk) => {
     const set = sets.get(pack);
@@ -16,7 +19,7 @@ export function chunksInSets(sets: ReadonlyMap<PackId, ChunkSet | undefined>): C
   };
 }
 
-/** Selects the chunks that the ranges touch. Default: all chunks of the image. */
+/** Selects the chunks that overlap the ranges, or by default all chunks of the image. */
 export function chunksInImage(manifest: Manifest, ranges?: readonly ImageRange[]): ChunkTest {
   return chunksInSets(setsOf(manifest, ranges));
 }
@@ -31,7 +34,10 @@ function setsOf(manifest: Manifest, ranges: readonly ImageRange[] | undefined): 
   return sets;
 }
 
-/** The parts of the ranges whose chunks pass the test, in whole chunks and without zeros. Default: of the image. */
+/**
+ * Returns the parts of `ranges` (by default the entire image) whose chunks pass the test. The result is aligned to
+ * chunk boundaries and excludes runs of zeros.
+ */
 export function selectRanges(manifest: Manifest, test: ChunkTest, ranges?: readonly ImageRange[]): ImageRange[] {
   const selected: { from: number; to: number }[] = [];
   for (const { pack, first, count, offset } of runsIn(manifest, ranges))
@@ -43,7 +49,7 @@ export function selectRanges(manifest: Manifest, test: ChunkTest, ranges?: reado
   return selected;
 }
 
-/** Like `selectRanges`, for the chunks that the cache lacks now. */
+/** Like `selectRanges`, but selects the chunks that are currently missing from the cache. */
 export function findAbsentRanges(
   cache: Pick<PackCache, 'present'>,
   manifest: Manifest,
@@ -52,7 +58,7 @@ export function findAbsentRanges(
   return selectOutside(manifest, new Map(manifest.packs.map((pack) => [pack, cache.present(pack)])), ranges);
 }
 
-/** Like `selectRanges`, for the chunks that none of the `others` touches. */
+/** Like `selectRanges`, but selects the chunks that none of the `others` ranges uses. */
 export function withoutChunksOf(
   manifest: Manifest,
   ranges: readonly ImageRange[],
@@ -61,7 +67,10 @@ export function withoutChunksOf(
   return ranges.length === 0 ? [] : selectOutside(manifest, setsOf(manifest, others), ranges);
 }
 
-/** Works on runs, because a test of each chunk would take seconds for a disk of 1 TiB. */
+/**
+ * Selects the chunks that are not in `sets`. Operates on runs, because testing each chunk would take seconds for a 1
+ * TiB disk.
+ */
 function selectOutside(
   manifest: Manifest,
   sets: ReadonlyMap<PackId, ChunkSet | undefined>,
@@ -87,12 +96,12 @@ function append(ranges: { from: number; to: number }[], from: number, to: number
   else ranges.push({ from, to });
 }
 
-/** The size of the ranges together. */
+/** Returns the total size of the ranges. */
 export function bytesInRanges(ranges: readonly ImageRange[]): number {
   return ranges.reduce((sum, { from, to }) => sum + to - from, 0);
 }
 
-/** Yields the consecutive chunks of one pack that the ranges touch. `offset` is their place in the image. */
+/** Yields the runs of consecutive chunks that overlap the ranges. `offset` is the run's position in the image. */
 function* runsIn(manifest: Manifest, ranges: readonly ImageRange[] = [rangeOf(manifest.imageBytes)]) {
   const { count, offsets, packs, firstChunks, chunkCounts } = manifest.extents;
   for (const { from, to } of ranges)

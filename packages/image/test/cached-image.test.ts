@@ -31,7 +31,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true }));
 
-/** Writes the image as `quarry fetch --overwrite` does. */
+/** Writes the image the way `quarry fetch --overwrite` does. */
 async function overwrite(destination: string): Promise<void> {
   const size = { fileBytes: image.length, dataBytes: 8 * CHUNK };
   const file = await createPartFile(createTestNode(), destination, { ...size, mayOverwrite: true });
@@ -84,7 +84,7 @@ describe('chunks in the cache that are not what they should be', () => {
     const [pack] = manifest.packs;
     if (!pack) throw new Error('the image has a pack');
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
-    builder.addChunk(pack, 2, CHUNK); // which has 512 bytes
+    builder.addChunk(pack, 2, CHUNK); // this chunk is only 512 bytes long
     await expect(writeCachedImage(node, builder.build(), join(directory, 'image'))).rejects.toMatchObject({
       code: 'IMAGE_BAD_MANIFEST',
     });
@@ -109,7 +109,7 @@ describe('a destination', () => {
     const destination = join(directory, 'image');
     await writeFile(destination, 'old');
     await using anyFile = await open(destination);
-    // Only root could create the file of another user.
+    // Simulate the failure, because only root can create a file that is owned by another user.
     using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
     await expect(overwrite(destination)).rejects.toThrow('keeping its owner and mode');
     expect(await readFile(destination, 'utf8')).toBe('old');

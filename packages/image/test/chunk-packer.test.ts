@@ -8,14 +8,14 @@ import { createCompute } from '../src/threads/compute.ts';
 const compute = createCompute({ maxThreads: 0 });
 const options = { dedupScope: publicScope };
 
-/** Eight bytes that no other number has. */
+/** Returns an 8-byte chunk that is unique to `number`. */
 function chunk(number: number): Buffer {
   const bytes = Buffer.alloc(8);
   bytes.writeDoubleLE(number + 1);
   return bytes;
 }
 
-/** A builder that takes chunks as small as these, and says which of which pack they are. */
+/** Returns a manifest builder that accepts these tiny chunks, and records each one's pack and index. */
 function createListingBuilder(): ManifestBuilder & { readonly places: string[] } {
   const places: string[] = [];
   return {
@@ -28,7 +28,7 @@ function createListingBuilder(): ManifestBuilder & { readonly places: string[] }
   };
 }
 
-/** Answers as the cache does, but only when `gate` opens. */
+/** Wraps a cache so that `findChunks` holds back its result until `gate` resolves. */
 function slowToAnswer(cache: PackCache, gate: () => Promise<void>): PackCache {
   return {
     ...cache,
@@ -53,7 +53,7 @@ describe('a chunk packer', () => {
     const packer = new ChunkPacker({ cache: slowToAnswer(cache, untilFinished), compute }, options);
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) packer.add([chunk(number)]);
     await packer.endBatch(() => {});
-    packer.add([chunk(7)]); // asked for while its pack is not yet begun
+    packer.add([chunk(7)]); // looked up before its pack has been started
     await packer.endBatch(() => {});
     packer.add([chunk(8)]);
     await packer.endBatch(() => {});

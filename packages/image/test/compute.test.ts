@@ -13,7 +13,7 @@ async function anyCompute(maxThreads: number): Promise<Compute> {
   return compute;
 }
 
-/** As a pool's block: other threads see it. */
+/** Copies the data into shared memory, like a pool block that worker threads can read. */
 function shared(bytes: Uint8Array): Uint8Array {
   const copy = new Uint8Array(new SharedArrayBuffer(bytes.length));
   copy.set(bytes);
@@ -45,7 +45,7 @@ describe.for([0, 1, 2])('work on bytes with %i threads', (threads) => {
 
 describe('a thread for hashing', () => {
   const mebibyte = new Uint8Array(2 ** 20);
-  /** Hashes this amount at this speed. Resolves to whether that started a thread. */
+  /** Hashes the given amount of data at the given rate, and resolves to whether a worker thread was started. */
   async function isBegunAfter(mebibytes: number, perSecond: number): Promise<boolean> {
     const clock = createVirtualClock();
     const compute = createCompute({ maxThreads: 1, clock });
@@ -57,7 +57,7 @@ describe('a thread for hashing', () => {
         await compute.digests([mebibyte]);
         await clock.advance(1000 / perSecond);
       }
-      await nextTurn(); // Node reports a new thread in the next tick
+      await nextTurn(); // Node.js reports a new thread on the next tick
       return isBegun;
     } finally {
       process.off('worker', onThread);

@@ -12,7 +12,7 @@ import type { TestNode } from './support/test-node.ts';
 const CHUNK = 65536;
 const image = diskImage(40, 1);
 
-/** The packs of a node with their present chunks, and its records. */
+/** Captures a node's packs, present chunks and records for comparison. */
 async function holdings(node: TestNode): Promise<unknown> {
   const packs = [...node.cache.inventory()].map(
     ({ pack, present }) => `${pack} ${Buffer.from(present.bits).toString('hex')}`,

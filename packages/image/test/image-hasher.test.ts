@@ -17,7 +17,7 @@ describe('the whole-image hash', () => {
       const [a, b] = [noise(3_000_000, 1), noise(10, 2)];
       const spoilt = Buffer.from(a);
       await hasher.update(spoilt);
-      spoilt.fill(0); // it has what it needs
+      spoilt.fill(0); // the hasher has already copied the data
       await hasher.updateZeros(70_000_000);
       await hasher.update(b);
       await hasher.updateZeros(0);

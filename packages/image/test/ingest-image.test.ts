@@ -17,7 +17,7 @@ import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
 const CHUNK = 65536;
 
-/** Small and large buffers in turn; small ones alone would only take long. */
+/** Alternates small and large buffers, because using only small ones would make the test slow. */
 const anySplit = fc.tuple(
   fc.integer({ min: 1, max: 2000 }),
   fc.integer({ min: 20_000, max: 3 << 20 }),
@@ -130,7 +130,7 @@ describe('an ingested image', () => {
   test('follows a pack from chunk to chunk where its chunks lie in several', async () => {
     const node = createTestNode();
     const [head, a, b, c] = [diskImage(1, 1), noise(CHUNK, 2), noise(CHUNK, 3), noise(CHUNK, 4)] as const;
-    // `b` alone becomes known first; a pack that has a, b, c in a row must still give one extent.
+    // `b` is cached on its own first. A pack that contains a, b and c in sequence must still yield a single extent.
     await ingestBytes(node, Buffer.concat([head, b]), { ref: imageRef('b') });
     const other = createTestNode();
     const whole = await ingestBytes(other, Buffer.concat([head, a, b, c]), { ref: imageRef('abc') });
@@ -217,14 +217,16 @@ describe('an ingested image', () => {
 });
 
 describe('an ingest with several threads', () => {
-  /** Several packs with zeros, repeats and long runs, in shared blocks, as an origin fills them. */
+  /**
+   * Several packs' worth of zeros, repeated data and long runs, delivered in shared-memory blocks as an origin would.
+   */
   const image = Buffer.concat([
     diskImage(100, 1),
     Buffer.alloc(40 * CHUNK),
     diskImage(50, 1),
     noise(60 * CHUNK + 5, 2),
   ]);
-  const bytes = Buffer.concat([Buffer.of(1), image]); // no disk: cut by content
+  const bytes = Buffer.concat([Buffer.of(1), image]); // not a disk, so uses content-defined chunking
 
   async function ingestWith(compute: Compute, bytes: Buffer): ReturnType<typeof ingestImage> {
     const source = {
@@ -262,7 +264,7 @@ describe('an ingest with several threads', () => {
     const digests: Compute['digests'] = (chunks) => {
       calls += 1;
       if (calls !== 3) return threads.digests(chunks);
-      // A thread takes two tasks at a time: with two before it, this one still waits when the thread is stopped.
+      // A thread takes two tasks at a time, so the third one is still queued when the thread is stopped.
       const hashing = Promise.all([threads.digests(chunks), threads.digests(chunks), threads.digests(chunks)]);
       void threads.close();
       return hashing.then(([, , last]) => last);
@@ -284,7 +286,7 @@ describe('an ingest that cannot succeed', () => {
   async function expectNothingPublished(node: ReturnType<typeof createTestNode>, staged: () => number): Promise<void> {
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
     expect(staged()).toBe(0);
-    // Nothing is referenced any more: all of it can go.
+    // No references remain, so everything can be evicted.
     expect(await node.cache.evict(0)).toMatchObject({ keptBytes: 0, protectedBytes: 0 });
   }
 
@@ -348,7 +350,7 @@ describe('an ingest that cannot succeed', () => {
   });
 });
 
-/** As the next user of a buffer would leave it. */
+/** Overwrites a buffer, as its next user would. */
 function spoiled(buffer: Uint8Array): Uint8Array {
   new Uint8Array(buffer.buffer).fill(0xee);
   return buffer;
@@ -364,7 +366,7 @@ async function* hanging(bytes: Uint8Array, onHang: () => void): AsyncGenerator<U
   yield await new Promise<never>(() => setImmediate(onHang));
 }
 
-/** The cache with its open stages counted, and failures where `fail` wants them. */
+/** Wraps a cache to count its open stages, and to inject the errors that `fail` returns. */
 function countingStages(
   cache: PackCache,
   fail: (call: 'stagePack' | 'append' | 'finish' | 'sync') => Error | undefined = () => undefined,

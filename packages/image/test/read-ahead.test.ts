@@ -22,7 +22,7 @@ describe('reading ahead', () => {
     const ahead = readAhead(source(), { maxBytes: 35 });
     await ahead.next();
     await new Promise((resolve) => setImmediate(resolve));
-    expect(read).toBe(5); // one taken, four waiting: 40 bytes, over the limit of 35
+    expect(read).toBe(5); // one consumed and four buffered: 40 bytes, over the limit of 35
     await ahead.return();
   });
 

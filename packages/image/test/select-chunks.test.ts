@@ -1,4 +1,4 @@
-// The selections that work on runs give the same ranges as a test of each chunk.
+// Checks that the run-based selections return the same ranges as testing each chunk individually.
 import { addChunk, createChunkSet, createManifestBuilder, fixed64k, hasChunk, publicScope } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import fc from 'fast-check';

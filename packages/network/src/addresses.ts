@@ -6,7 +6,7 @@ import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id';
 import type { PeerId } from '@quarry/content';
 import { SwarmError } from './swarm-error.ts';
 
-/** Parses a TCP multiaddr. The error contains examples. */
+/** Parses a TCP multiaddr. Throws SWARM_BAD_ADDRESS with examples of valid addresses. */
 export function parseAddress(text: string): Multiaddr {
   let address: Multiaddr;
   try {
@@ -20,18 +20,18 @@ export function parseAddress(text: string): Multiaddr {
 
 const HOSTS: readonly string[] = ['ip4', 'ip6', 'dns', 'dns4', 'dns6'];
 
-/** The numeric address or the name of the host. */
+/** Returns the IP address or hostname in a multiaddr. */
 export function hostOfAddress(address: Multiaddr): string | undefined {
   return address.getComponents().find(({ name }) => HOSTS.includes(name))?.value;
 }
 
-/** The peer that must answer at this address. Undefined: any. */
+/** Returns the peer ID in the address's /p2p/ component, or undefined if the address accepts any peer. */
 export function peerOfAddress(address: Multiaddr): PeerId | undefined {
   const text = address.getComponents().findLast(({ code }) => code === CODE_P2P)?.value;
   return text === undefined ? undefined : parsePeerId(text);
 }
 
-/** The addresses that end in the same peer id form one group. An address without a peer id is a group of its own. */
+/** Groups addresses by their trailing peer ID. An address without a peer ID forms its own group. */
 export function groupByPeer(addresses: readonly string[]): string[][] {
   return [...Map.groupBy(addresses, (address) => /\/p2p\/(\w+)$/.exec(address)?.[1] ?? address).values()];
 }
@@ -47,8 +47,8 @@ function badAddress(text: string, cause: unknown): SwarmError {
 }
 
 /**
- * Parses a peer id in libp2p's text form (`12D3Koo…`, base58 of the multihash of the public key). Only Ed25519 keys are
- * allowed.
+ * Parses a peer ID in libp2p's text form (`12D3Koo…`, the base58-encoded multihash of the public key). Only Ed25519
+ * keys are allowed.
  */
 export function parsePeerId(text: string): PeerId {
   return peerIdOf(toLibp2pPeerId(text as PeerId));
@@ -64,17 +64,17 @@ export function toLibp2pPeerId(peer: PeerId): Ed25519PeerId {
   throw badPeer(peer, undefined);
 }
 
-/** Converts a peer id of libp2p to text. */
+/** Converts a libp2p peer ID object to its text form. */
 export function peerIdOf(peer: { toString(): string }): PeerId {
   return peer.toString() as PeerId;
 }
 
-/** The raw Ed25519 key (32 bytes) in a peer id. It verifies the signatures of the peer. */
+/** Extracts the raw 32-byte Ed25519 public key from a peer ID, for verifying the peer's signatures. */
 export function publicKeyOfPeer(peer: PeerId): Uint8Array {
   return toLibp2pPeerId(peer).publicKey.raw;
 }
 
-/** The peer id for a raw Ed25519 key (32 bytes). */
+/** Derives the peer ID from a raw 32-byte Ed25519 public key. */
 export function peerOfPublicKey(publicKey: Uint8Array): PeerId {
   return peerIdOf(peerIdFromPublicKey(publicKeyFromRaw(publicKey)));
 }

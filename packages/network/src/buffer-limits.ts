@@ -1,28 +1,28 @@
 /**
- * Bounds what libp2p buffers for one peer. libp2p itself buffers a frame of any length, and any number of answers that
- * the peer does not read. Each buffer is a list of pieces, and taking bytes from a long list needs quadratic time.
+ * Limits how much libp2p buffers per peer. By default, libp2p buffers frames of any length and any number of responses
+ * that the peer does not read. Each buffer is a list of fragments, and consuming a long list takes quadratic time.
  */
 import type { Connection } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
 import { peerIdOf } from './addresses.ts';
 
 export interface BufferLimits {
-  /** Closes the oldest connection of the peer, if it has too many. */
+  /** Tracks a connection, and closes the peer's oldest one if the peer exceeds its connection limit. */
   add(connection: Connection): void;
-  /** Closes all connections of the peer, if their buffers are too large together. Call it after each read. */
+  /** Closes all of the peer's connections if their combined buffers exceed the limits. Call this after each read. */
   check(peer: PeerId): void;
 }
 
-/** An honest peer has one in each direction, those of `quarry doctor`, and dead ones from before a reboot. */
+/** Allows for one connection in each direction, those of `quarry doctor`, and stale ones from before a reboot. */
 export const MAX_CONNECTIONS_PER_PEER = 8;
-/** Twelve data streams can each fill a window of 4 MiB. */
+/** Large enough for twelve data streams that each fill a 4 MiB window. */
 const MAX_BYTES = 64 * 2 ** 20;
 const MAX_PIECES = 8192;
 
-/** The private fields of libp2p that have the buffers. `buffer-limits.test.ts` fails if an upgrade changes them. */
+/** The private libp2p fields that hold the buffers. `buffer-limits.test.ts` fails if a libp2p upgrade changes them. */
 interface Muxer extends Decoding {
   readonly streams: readonly Buffering[];
-  /** The layer of Noise. Its `stream` is the TCP connection. */
+  /** The Noise layer. Its `stream` is the underlying TCP connection. */
   readonly maConn: Buffering & Decoding & { readonly stream: Buffering };
 }
 

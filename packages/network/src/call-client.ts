@@ -15,10 +15,10 @@ interface ClientDeps {
   readonly self: PeerId;
   readonly clock: Clock;
   readonly traffic: Traffic;
-  /** Answers the calls of this host to itself. */
+  /** Handles calls that this host makes to itself. */
   readonly answer: CallServer['answer'];
   readonly openStream: (peer: PeerId, protocol: string, signal: AbortSignal) => Promise<Stream>;
-  /** Aborts when the network closes. */
+  /** Aborted when the network closes. */
   readonly closing: AbortSignal;
 }
 
@@ -74,7 +74,7 @@ export function createCallClient(deps: ClientDeps, options: NetworkOptions): Net
   };
 }
 
-/** Sends the call and reads its answer. Each of them has two frames: a header and a body. */
+/** Sends a request and reads the response. Each consists of two frames: a header and a body. */
 function exchange(stream: Stream, traffic: Traffic, call: Call, onProgress: () => void): Promise<Answer> {
   return new Promise((resolve, reject) => {
     let header: { readonly status: AnswerStatus } | undefined;

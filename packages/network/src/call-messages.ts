@@ -1,4 +1,4 @@
-/** A call has its own stream. Each side sends two frames: a header, and the request or the answer. */
+/** Each call uses its own stream. Both sides send two frames: a header, followed by the request or response body. */
 import * as pb from './protobuf.ts';
 import type { Message } from './protobuf.ts';
 
@@ -6,7 +6,7 @@ export const CALL_PROTOCOL = '/quarry/call/1';
 export const MAX_HEADER_BYTES = 1024;
 
 interface CallHeader {
-  /** Name of the handler. */
+  /** The name of the handler to invoke. */
   readonly name: string;
 }
 

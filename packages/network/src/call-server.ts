@@ -12,12 +12,12 @@ import { createRequestMemory } from './request-memory.ts';
 import type { RequestMemory } from './request-memory.ts';
 import { SwarmError } from './swarm-error.ts';
 
-/** Answers calls. Limits their memory for all peers together, and their rate and number for each peer. */
+/** Serves incoming calls. Enforces a global limit on request memory, and per-peer rate and concurrency limits. */
 export interface CallServer {
   readonly handle: Network['handle'];
-  /** Answers the call on this stream. */
+  /** Serves the call that arrives on this stream. */
   readonly serve: (peer: PeerId, stream: Stream) => void;
-  /** Runs a handler. Never rejects: the caller only learns that the handler failed, and not why. */
+  /** Runs a handler. Never rejects: the caller is told that the handler failed, but not why. */
   readonly answer: (name: string, request: Request) => Promise<Answer>;
 }
 
@@ -36,13 +36,13 @@ interface ServerDeps {
 
 const REFUSED: Answer = { status: 'refused', bytes: new Uint8Array(0) };
 const FAILED: Answer = { ...REFUSED, status: 'failed' };
-/** A request is cancelled if fewer bytes than this arrive within `idleTimeoutMs`, except at its end. */
+/** An incomplete request is canceled if fewer than this many bytes arrive within `idleTimeoutMs`. */
 const MIN_PROGRESS_BYTES = 64 * 1024;
-/** Memory of a call besides its request. */
+/** Memory charged to each call in addition to its request body. */
 const CALL_OVERHEAD_BYTES = 4096;
-/** For the rate of a peer, this many bytes of requests and answers count as one more call. */
+/** For per-peer rate limiting, this many request and response bytes count as one additional call. */
 const BYTES_PER_CALL = 32 * 1024;
-/** The limits of a peer outlast its connections. */
+/** How many peers' limiters to retain. Limiters outlive connections, so reconnecting does not reset them. */
 const MAX_PEERS = 8192;
 
 export function createCallServer(deps: ServerDeps, options: NetworkOptions): CallServer {
@@ -60,7 +60,7 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
       return { status: 'answered', bytes: await known.handler(request) };
     } catch (error) {
       if (errorCode(error) === 'SWARM_REFUSED') return REFUSED;
-      // A peer must not be able to fill the log with invalid requests.
+      // Log invalid and canceled requests at debug level, so that a peer cannot flood the log.
       const level = request.signal.aborted || errorCode(error) === 'SWARM_BAD_MESSAGE' ? 'debug' : 'warn';
       logger[level]('could not answer a call of another host', { peer: request.peer, name, error });
       return FAILED;
@@ -100,7 +100,10 @@ interface Serving extends ServerDeps {
   readonly memory: RequestMemory;
   readonly accepts: (name: string, byteLength: number) => boolean;
   readonly answer: CallServer['answer'];
-  /** `work` reports the bytes of the call. Later calls of the peer wait for them. */
+  /**
+   * Runs `work` within the peer's concurrency and rate limits. `work` reports the bytes transferred through `charge`,
+   * which delays the peer's later calls.
+   */
   readonly inTurn: (
     peer: PeerId,
     signal: AbortSignal,
@@ -108,7 +111,7 @@ interface Serving extends ServerDeps {
   ) => Promise<void>;
 }
 
-/** The caller ends the stream when it has the answer, or to cancel the call. */
+/** Serves one call. The client closes the stream once it has received the response, or to cancel the call. */
 function serveCall(serving: Serving, peer: PeerId, stream: Stream): void {
   const { clock, traffic, memory } = serving;
   const ending = new AbortController();
@@ -120,7 +123,7 @@ function serveCall(serving: Serving, peer: PeerId, stream: Stream): void {
 
   const end = (error: Error = ENDED): void => {
     watch.stop();
-    // A running handler still has the request in memory.
+    // A running handler still references the request, so keep its memory reserved.
     if (state !== 'answering') release();
     if (state !== 'answered') ending.abort(error);
     stream.abort(error);
@@ -132,7 +135,7 @@ function serveCall(serving: Serving, peer: PeerId, stream: Stream): void {
   };
   const respond = async (bytes: Uint8Array): Promise<void> => {
     state = 'answering';
-    watch.pause(); // The peer is not at fault if the handler is slow.
+    watch.pause(); // A slow handler must not count as a stalled peer.
     try {
       await serving.inTurn(peer, signal, async (charge) => {
         const answer = await serving.answer(name, { peer, bytes, signal });

@@ -1,4 +1,7 @@
-/** A certificate admits one identity to a cluster. This file does not load libp2p, so threads can import it. */
+/**
+ * Certificates, each of which admits one identity to a cluster. This module does not load libp2p, so worker threads can
+ * import it.
+ */
 import { createHash } from 'node:crypto';
 import { ByteReader, ByteWriter, ContentError, isSignedBy } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
@@ -6,37 +9,40 @@ import type { PeerId, Signer } from '@quarry/content';
 export const roles = ['node', 'seeder'] as const;
 export type Role = (typeof roles)[number];
 
-/** What a seeder knows about a host when it joins. Both texts have at most `MAX_NAME_BYTES` of UTF-8. */
+/**
+ * The host attributes that a seeder certifies when a host joins. `name` and `zone` are each limited to `MAX_NAME_BYTES`
+ * of UTF-8.
+ */
 export interface CertifiedFacts {
   readonly role: Role;
-  /** The host name. */
+  /** The hostname. */
   readonly name: string;
-  /** Seeders choose the hosts of a pin by their zones, so a host must not change its zone by itself. */
+  /** Seeders use zones to choose the hosts for a pin, so a host must not be able to change its own zone. */
   readonly zone: string;
-  /** Whether a node got the certificate for a join token. Otherwise the host has signed it with the cluster key. */
+  /** True if a node obtained the certificate with a join token, false if the host signed it with the cluster key. */
   readonly isFromToken?: boolean | undefined;
 }
 
-/** What the cluster key states about a host. It holds until an operator bans or removes the host. */
+/** A host's attributes, signed with the cluster key. Valid until an operator bans or removes the host. */
 export interface Certificate extends CertifiedFacts {
   readonly peer: PeerId;
-  /** The signed head, and then the facts. */
+  /** The signed header, followed by the encoded attributes. */
   readonly encoded: Uint8Array;
 }
 
-/** The limit of Linux for a host name. */
+/** The maximum hostname length on Linux. */
 export const MAX_NAME_BYTES = 64;
 export const MAX_CERTIFICATE_BYTES = 320;
 
 const CONTEXT = Buffer.from('quarry certificate v1\0', 'latin1');
-/** The head is the peer id as text, the SHA-256 of the facts, and the signature of both. */
+/** The header consists of the peer ID as text, the SHA-256 digest of the attributes, and a signature over both. */
 const PEER_BYTES = 52;
 const STATEMENT_BYTES = PEER_BYTES + 32;
 const HEAD_BYTES = STATEMENT_BYTES + 64;
-/** The first byte of the facts is an index of `roles`, or this number. */
+/** The first byte of the encoded attributes is either an index into `roles` or this value. */
 const NODE_FROM_TOKEN = 2;
 
-/** @throws TypeError if a text is too long */
+/** @throws TypeError if the name or zone is too long */
 export async function signCertificate(fields: Omit<Certificate, 'encoded'>, clusterKey: Signer): Promise<Certificate> {
   const { peer, role, name, zone, isFromToken = false } = fields;
   if ([name, zone].some((text) => Buffer.byteLength(text) > MAX_NAME_BYTES))
@@ -52,16 +58,16 @@ export async function signCertificate(fields: Omit<Certificate, 'encoded'>, clus
 }
 
 /**
- * The part of a certificate that proves that a peer belongs to the cluster. It does not show the facts. As base64url it
- * fits into the 256 characters that OpenSSL allows for the identity of a TLS client.
+ * Returns the certificate header, which proves cluster membership without revealing the host's attributes. Encoded as
+ * base64url, it fits within OpenSSL's 256-character limit for a TLS client identity.
  */
 export function headOfCertificate(encoded: Uint8Array): Uint8Array {
   return encoded.subarray(0, HEAD_BYTES);
 }
 
 /**
- * Returns the peer that the head admits, or undefined unless the cluster key has signed it.
- * @param cluster the public half of the cluster key
+ * Verifies a certificate header and returns the peer it admits, or undefined if the cluster key did not sign it.
+ * @param cluster the cluster's public key
  */
 export function openCertificateHead(head: Uint8Array, cluster: Uint8Array): PeerId | undefined {
   const covered = Buffer.concat([CONTEXT, head.subarray(0, STATEMENT_BYTES)]);
@@ -69,7 +75,10 @@ export function openCertificateHead(head: Uint8Array, cluster: Uint8Array): Peer
   return Buffer.from(head.subarray(0, PEER_BYTES)).toString('latin1') as PeerId;
 }
 
-/** Undefined unless the bytes are a certificate of this cluster. The caller checks that the peer has the identity. */
+/**
+ * Verifies and decodes a certificate. Returns undefined unless it was issued by this cluster. The caller must check
+ * that the remote peer owns the certified identity.
+ */
 export function openCertificate(encoded: Uint8Array, cluster: Uint8Array): Certificate | undefined {
   const peer = openCertificateHead(headOfCertificate(encoded), cluster);
   const facts = encoded.subarray(HEAD_BYTES);

@@ -1,8 +1,9 @@
 /**
- * Finds hosts that were cloned with their identity. A host that has two connections with one peer id joins them with a
- * stream. Each end sends a greeting with a new random number, and then signs both greetings. A valid signature of a
- * greeting that is not its own proves to a host that another process has its private key now. The host in the middle
- * cannot forge or replay that, and the process before a restart cannot answer any more.
+ * Detects hosts that were cloned together with their identity. A host that has two connections with the same peer ID
+ * relays a stream between them. Each end sends a greeting with a fresh nonce, then signs both greetings. If a host
+ * receives a valid signature for a greeting it did not send, another running process holds its private key. The
+ * relaying host cannot forge or replay this proof, and a restart does not trigger it, because the old process no longer
+ * responds.
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
@@ -17,7 +18,7 @@ import { toMessageStream } from './streams.ts';
 export const CLONE_PROTOCOL = '/quarry/clone/1';
 
 export interface Clone {
-  /** Whether this host must give way. That is true for exactly one of the two. */
+  /** Whether this host must give up the identity. True on exactly one of the two hosts. */
   readonly isThisHost: boolean;
 }
 
@@ -36,11 +37,14 @@ const CONTEXT = Buffer.from('quarry clone check v1\0');
 const NONCE_BYTES = 16;
 const LIMITS = { maxMessageBytes: 64, maxQueuedBytes: 1024 };
 const TIMEOUT_MS = 10_000;
-/** A comparison can time out while many clones start at once, and the host in the middle does not see the result. */
+/**
+ * A check can time out when many clones start at the same time, and the relaying host does not see the result, so it
+ * repeats the check.
+ */
 const ROUNDS = 3;
 const PAUSE_MS = 15_000;
 
-/** Compares the connections of other hosts from now on. Returns the handler of `CLONE_PROTOCOL`. */
+/** Starts checking other hosts' connections for duplicate identities. Returns the handler for `CLONE_PROTOCOL`. */
 export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, connection: Connection) => void {
   const { node, identity, clock, random } = deps;
   const compared = new WeakMap<Connection, Connection>();
@@ -50,20 +54,20 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
       await clock.sleep(PAUSE_MS, { signal: deps.closing });
     }
   };
-  // Of many clones, one leaves after each comparison. Then the next two are compared.
+  // With several clones, each check makes one of them disconnect, which triggers a check of the next pair.
   for (const event of ['connection:open', 'connection:close'] as const)
     node.addEventListener(event, ({ detail }) => {
       const open = node.getConnections(detail.remotePeer).filter(({ status }) => status === 'open');
       const [older, newer] = open.slice(-2);
       if (!older || !newer || compared.get(newer) === older || deps.closing.aborted) return;
       compared.set(newer, older);
-      compare(older, newer).catch(() => {}); // the network has closed
+      compare(older, newer).catch(() => {}); // the network closed
     });
 
-  // The lower greeting keeps the identity: a seeder before a node, then the process that started first.
+  // The host with the lower greeting keeps the identity: seeders win over nodes, then the older process wins.
   const rank = Buffer.alloc(7, Number(deps.certificate.role === 'node'));
   rank.writeUIntBE(Math.floor(clock.wallMs()), 1, 6);
-  /** The greetings of all running checks, which a host in the middle could send back. */
+  /** This host's greetings in all running checks. The relaying host could reflect them back, so they are rejected. */
   const greetings = new Set<string>();
 
   return (_peer, raw, connection) => {
@@ -85,7 +89,7 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
       if (hasSignature) return;
       if (other) {
         hasSignature = true;
-        return void check(other, bytes).catch(() => {}); // the signature has a wrong length
+        return void check(other, bytes).catch(() => {}); // invalid signature length
       }
       if (bytes.length !== own.length || greetings.has(bytes.toString('hex'))) return stream.close();
       other = bytes;
@@ -97,7 +101,10 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
   };
 }
 
-/** Joins the ends of two connections. Closes the older one if it is dead, as after a change of the peer's address. */
+/**
+ * Relays a clone check between two connections. Closes the older connection if it is unresponsive, for example because
+ * the peer's address changed.
+ */
 async function introduce(deps: CloneDeps, older: Connection, newer: Connection): Promise<void> {
   const { clock, closing } = deps;
   const late = new Error('the connection is dead');

@@ -11,29 +11,30 @@ import type { Credentials } from './credentials.ts';
 import { openHandshakeFrames } from './handshake-frames.ts';
 
 /**
- * Only hosts with a certificate can connect. Noise XX proves both identities, as everywhere in libp2p. Then the caller
- * sends its certificate, and the listener answers with its own. So a stranger learns only the peer id of the listener.
+ * Restricts connections to hosts that have a certificate. As usual in libp2p, Noise XX authenticates both identities.
+ * The dialer then sends its certificate and the listener responds with its own, so an unauthenticated peer learns only
+ * the listener's peer ID.
  *
- * The prologue of Noise is the public half of the cluster key. That is no secret. It lets both sides recognize a host of
- * another cluster, and report that.
+ * The Noise prologue is the cluster's public key. It is not secret, but it lets both sides detect and report a host
+ * that belongs to a different cluster.
  */
 
-/** libp2p keeps only the message of an error during the handshake, so callers recognize the error by this text. */
+/** libp2p preserves only the message of a handshake error, so callers identify the error by this text. */
 export const otherClusterMessage = 'the handshake does not fit this cluster';
 
 /**
- * The third message of a handshake, with zeros in place of everything encrypted (Noise XX: key, two authentication
- * tags). A dialler of another cluster sends it before it hangs up. Without it the listener could not tell such a
- * dialler from one whose connection broke.
+ * A third Noise XX handshake message with all encrypted fields (the key and two authentication tags) set to zero. A
+ * dialer from a different cluster sends it before disconnecting, so that the listener can distinguish a cluster
+ * mismatch from a dropped connection.
  */
 const OTHER_KEY_MESSAGE = Uint8Array.of(0, 64, ...new Uint8Array(64));
 
 export interface ClusterNoiseDeps extends Pick<Credentials, 'certificate' | 'cluster'> {
-  /** Called with the verified certificate of a peer, before its connection opens. */
+  /** Called with a peer's verified certificate before its connection opens. */
   readonly onCertificate: (certificate: Certificate) => void;
-  /** Called with the address of a host that tried to connect without a certificate of this cluster. */
+  /** Called with the address of a host that tried to connect without a certificate for this cluster. */
   readonly onStranger: (host: string) => void;
-  /** Called before an outgoing handshake. The connection gater sees it only if its address names a peer. */
+  /** Called before each outbound handshake. The connection gater only sees dials whose address has a peer ID. */
   readonly onDial?: (connection: MultiaddrConnection) => void;
 }
 
@@ -84,12 +85,12 @@ export function clusterNoise(
   };
 }
 
-/** Whether Noise failed to authenticate a message of the handshake. */
+/** Returns whether the error means that Noise could not authenticate a handshake message. */
 function isRefusal(error: unknown): boolean {
   return errorCode(error) === 'ERR_INVALID_CRYPTO_EXCHANGE';
 }
 
-/** Resolves when the other side has closed the connection, or the signal aborts. */
+/** Resolves when the remote side closes the connection or the signal is aborted. */
 export function closed(connection: MessageStream, signal: AbortSignal | undefined): Promise<void> {
   return new Promise((resolve) => {
     if (connection.status !== 'open' || signal?.aborted) return resolve();
@@ -103,27 +104,27 @@ export function remoteHost(connection: object): string {
   return (isMultiaddr(address) && hostOfAddress(address)) || 'unknown';
 }
 
-/** A host that tried to connect without a certificate of this cluster. */
+/** A host that tried to connect without a certificate for this cluster. */
 export interface Stranger {
   readonly host: string;
   readonly attempts: number;
-  /** Time since its last attempt. */
+  /** Time since the host's last attempt. */
   readonly agoMs: number;
 }
 
-/** Any host can try to connect, so only the latest ones are remembered. */
+/** Anyone can attempt to connect, so only the most recent hosts are tracked. */
 const MAX_HOSTS = 32;
 
 export function createStrangers(clock: Clock) {
   const seen = new Map<string, { readonly attempts: number; readonly atMs: number }>();
   return {
-    /** Returns whether this is the first attempt of the host that is remembered. */
+    /** Records an attempt. Returns true if the host was not already tracked. */
     add(host: string): boolean {
       const attempts = (seen.get(host)?.attempts ?? 0) + 1;
       setRecent(seen, host, { attempts, atMs: clock.now() }, MAX_HOSTS);
       return attempts === 1;
     },
-    /** The latest one first. */
+    /** Lists the tracked hosts, most recent first. */
     list: (): readonly Stranger[] =>
       [...seen].toReversed().map(([host, { attempts, atMs }]) => ({ host, attempts, agoMs: clock.now() - atMs })),
   };

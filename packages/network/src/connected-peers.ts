@@ -3,15 +3,15 @@ import { abortable } from '@quarry/runtime';
 import type { PeerEvents } from './network.ts';
 
 /**
- * The connected peers. For each peer, `peerConnected` and `peerDisconnected` alternate. libp2p does not guarantee that:
- * a connection that breaks while it is being opened is only reported as lost.
+ * Tracks connected peers, and guarantees that `peerConnected` and `peerDisconnected` alternate for each peer. libp2p
+ * does not: it reports only a disconnect for a connection that fails while opening.
  */
 export interface ConnectedPeers {
   readonly all: ReadonlySet<PeerId>;
   add(peer: PeerId): void;
   remove(peer: PeerId): void;
   readonly listen: (events: PeerEvents) => () => void;
-  /** Resolves when the peer is not connected; rejects with the signal's reason. */
+  /** Resolves once the peer is disconnected. Rejects with the signal's reason if it is aborted. */
   readonly disconnected: (peer: PeerId, signal: AbortSignal) => Promise<void>;
 }
 

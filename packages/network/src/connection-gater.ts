@@ -11,14 +11,17 @@ interface GaterDeps {
   readonly isBanned: (peer: PeerId) => boolean;
   readonly handshakes: HandshakeQueue;
   readonly input: InputLimits;
-  /** Maximum number of incoming connections whose handshake has finished. */
+  /** Maximum number of inbound connections that have completed their handshake. */
   readonly maxConnections: number;
 }
 
-/** Checks each connection at every stage. libp2p verifies the certificate before it calls `…EncryptedConnection`. */
+/**
+ * Applies bans and limits at each stage of connection setup. libp2p verifies the peer's certificate before it calls the
+ * `…EncryptedConnection` hooks.
+ */
 export function createConnectionGater({ isBanned, handshakes, input, maxConnections }: GaterDeps): ConnectionGater {
   const open = createLimitedConnections<MultiaddrConnection>({ max: maxConnections, drops: 'newest' });
-  // Members have Ed25519 keys. Their peer ids contain the whole key, and all signatures here are of that kind.
+  // Cluster members must use Ed25519: its peer IDs embed the full public key, and all signatures use it.
   const isRefused = (peer: Libp2pPeerId): boolean => peer.type !== 'Ed25519' || isBanned(peerIdOf(peer));
   return {
     denyDialPeer: isRefused,
@@ -44,7 +47,7 @@ export function createConnectionGater({ isBanned, handshakes, input, maxConnecti
       input.chargeTo(peerIdOf(peer), connection);
       return false;
     },
-    // Checked again, because the peer may have been banned since.
+    // Check again, because the peer may have been banned since the previous stage.
     denyInboundUpgradedConnection(peer, connection) {
       if (isRefused(peer) || connection.status !== 'open') return true;
       connection.addEventListener('close', () => open.remove(connection), { once: true });

@@ -19,8 +19,8 @@ interface NodeDeps extends ClusterNoiseDeps {
 }
 
 /**
- * Creates a libp2p node without starting it. The only transport is TCP with Noise and certificates, and encryption
- * cannot be skipped. The limits that libp2p sets for strangers on the internet are set for a cluster here.
+ * Creates a libp2p node without starting it. The only transport is TCP with Noise and certificates, and encryption is
+ * mandatory. libp2p's default limits assume untrusted peers on the internet, so they are adjusted for a cluster.
  */
 export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions): Promise<Libp2p> {
   const { identity } = deps;
@@ -28,7 +28,7 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
     start: false,
     privateKey: identity.privateKey,
     addresses: { listen: [...options.listen], announce: [...options.announce] },
-    // It sets TCP_NODELAY in both directions.
+    // This transport sets TCP_NODELAY on both inbound and outbound connections.
     transports: [tcp()],
     connectionEncrypters: [clusterNoise({ ...deps, onDial: limitHandshake }), answerJoins(deps.findJoinHandler)],
     streamMuxers: [
@@ -37,31 +37,32 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
         enableKeepAlive: false,
         maxInboundStreams: 512,
         maxOutboundStreams: 512,
-        // A peer may open streams before this side has handed over the connection.
+        // A peer may open streams before the local side has finished setting up the connection.
         maxEarlyStreams: 64,
-        // Windows begin at yamux's fixed 256 KiB, and double while the reader keeps up. 4 MiB allow 1 GB/s at 4 ms.
+        // Windows start at yamux's fixed 256 KiB and double while the reader keeps up. 4 MiB sustains 1 GB/s at a
+        // round-trip time of 4 ms.
         streamOptions: { maxStreamWindowSize: 4 * 1024 * 1024 },
       }),
     ],
     connectionGater: deps.gater,
     connectionManager: {
-      // The connection gater has fair limits. Those of libp2p count by address, and with 1,000 hosts they take
-      // milliseconds for each new connection.
+      // Bypass libp2p's limits, because the connection gater enforces fair ones. libp2p counts by address, which takes
+      // milliseconds per new connection with 1,000 hosts.
       allow: ['/ip4/0.0.0.0/ipcidr/0', '/ip6/::/ipcidr/0'],
       maxConnections: Infinity,
       maxParallelDials: 32,
       maxDialQueueLength: 2_048,
       dialTimeout: options.dialTimeoutMs,
-      // An address may accept the connection and then stay silent, so leave time for the others.
+      // One address may accept the connection and then hang, so leave time to try the other addresses.
       addressDialTimeout: Math.ceil(options.dialTimeoutMs / 3),
       inboundUpgradeTimeout: 5_000,
-      // Let the system resolve names. /dnsaddr lists would be fetched from servers on the internet.
+      // Use the system resolver for names. libp2p would fetch /dnsaddr records from servers on the internet.
       resolvers: {},
     },
-    // Closes connections to hosts that vanished after two to three minutes. By default each side pings every 10 s over
-    // a new stream, which costs idle nodes CPU time, and drops peers that do not answer within 5 s, which busy hosts
-    // often cannot do. Requests to a vanished host go to other peers after seconds anyway, but each dropped connection
-    // costs another handshake and the data in flight.
+    // Closes connections to unresponsive hosts after two to three minutes. By default, each side opens a stream to ping
+    // every 10 s, which wastes CPU time on idle nodes, and drops peers that do not respond within 5 s, which busy hosts
+    // often exceed. Requests to an unresponsive host fail over to other peers within seconds anyway, whereas each
+    // dropped connection costs a new handshake and the data in flight.
     connectionMonitor: { pingInterval: 60_000, pingTimeout: { minTimeout: 120_000, maxTimeout: 120_000 } },
   });
 }
@@ -74,7 +75,7 @@ export async function stopNode(node: Libp2p, clock: Clock, logger: Logger): Prom
   const hasStopped = Promise.resolve(node.stop())
     .catch((error: unknown) => logger.warn('could not close all connections to other hosts', { error: String(error) }))
     .then(() => true);
-  // The timers of libp2p do not keep the process alive until the next step of its shutdown, but `waitAtMost` does.
+  // libp2p's timers do not keep the process alive between its shutdown steps, but `waitAtMost` does.
   if (await waitAtMost(clock, GRACE_MS, hasStopped)) return;
   for (const connection of node.getConnections()) connection.abort(new Error('closing'));
   if (await waitAtMost(clock, AFTER_CUT_MS, hasStopped)) return;

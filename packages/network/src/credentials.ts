@@ -6,11 +6,11 @@ import type { Identity } from './identity.ts';
 import { readSecretFile } from './secret-file.ts';
 import { SwarmError } from './swarm-error.ts';
 
-/** All that a host needs to connect to the other hosts of its cluster. */
+/** Everything a host needs to connect to the other hosts in its cluster. */
 export interface Credentials {
   readonly identity: Identity;
   readonly certificate: Certificate;
-  /** The public half of the cluster key: a raw Ed25519 key of 32 bytes. */
+  /** The cluster's public key: a raw 32-byte Ed25519 key. */
   readonly cluster: Uint8Array;
 }
 
@@ -18,18 +18,21 @@ const PREFIX = 'quarry-host-key-v1:';
 const PUBLIC_KEY_BYTES = 32;
 const RULES = { what: 'the key of this host', forbiddenMode: 0o027, fix: 'run "chmod 600" on it' };
 
-/** The credentials of a host that has the cluster key, as each seeder does. */
+/** Issues credentials locally, on a host that has the cluster key, such as a seeder. */
 export async function certify(identity: Identity, facts: CertifiedFacts, clusterKey: Signer): Promise<Credentials> {
   const certificate = await signCertificate({ ...facts, peer: identity.peerId }, clusterKey);
   return { identity, certificate, cluster: clusterKey.publicKey };
 }
 
-/** The content of the file in which a node keeps its credentials: one line. Secret. */
+/** Encodes a node's credentials as the single line stored in its host key file. The result is secret. */
 export function encodeHostKey({ identity, certificate, cluster }: Credentials): string {
   return `${PREFIX}${Buffer.concat([seedOf(identity), cluster, certificate.encoded]).toString('base64url')}\n`;
 }
 
-/** Undefined if there is no such file. Rejects with SWARM_BAD_IDENTITY, which has `isDamaged` for a wrong content. */
+/**
+ * Returns undefined if the file does not exist. Rejects with SWARM_BAD_IDENTITY if it cannot be used, and sets
+ * `details.isDamaged` if its content is invalid.
+ */
 export async function loadHostKey(path: string): Promise<Credentials | undefined> {
   const content = await readSecretFile(path, RULES);
   if (content === undefined) return undefined;

@@ -1,7 +1,8 @@
 import type { Clock } from '@quarry/runtime';
 
 /**
- * Runs `work` with a signal that aborts with the caller's signal, or with `late()` after `ms`. Rejects with the reason.
+ * Runs `work` with a signal that is aborted when the caller's signal is, or with `timeoutError()` after `ms`. In either
+ * case, rejects with the abort reason.
  */
 export async function withDeadline<T>(
   clock: Clock,
@@ -16,7 +17,7 @@ export async function withDeadline<T>(
   try {
     return await work(ending.signal);
   } catch (error) {
-    // libp2p's error for an aborted signal does not contain the reason.
+    // libp2p's abort error does not include the signal's reason.
     throw ending.signal.aborted ? ending.signal.reason : error;
   } finally {
     cancelTimer();
@@ -25,8 +26,8 @@ export async function withDeadline<T>(
 }
 
 /**
- * Resolves to the result of `work`, or to undefined after `ms`. The work continues then. The process stays alive
- * meanwhile, also if `work` has no open handle.
+ * Resolves to the result of `work`, or to undefined after `ms`, without canceling the work. Keeps the process alive
+ * while waiting, even if `work` has no open handles.
  */
 export function waitAtMost<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
   const late = Promise.withResolvers<undefined>();

@@ -6,16 +6,16 @@ import { createSemaphore, resolveName } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { hostOfAddress } from './addresses.ts';
 
-/** Delay before the next address is tried too (RFC 8305). */
+/** Delay before the next address is tried in parallel (RFC 8305). */
 const STAGGER_MS = 100;
-/** Maximum number of addresses that are tried for one peer, and for one name. */
+/** Maximum number of addresses to try per peer, and per hostname. */
 const MAX_TRIED = 32;
 
 /**
- * Calls `dial` with one address after the other until it succeeds, in the order in which they accept a TCP connection.
- * So addresses that drop packets do not delay the others, and only one handshake runs at a time. A name stands for all
- * IP addresses that it has now. Rejects with the error, or with nested AggregateErrors.
- * `configured` has the hosts that the configuration names.
+ * Calls `dial` for each address until one succeeds, in the order in which the addresses accept a TCP connection. This
+ * way, addresses that drop packets do not delay the others, and only one handshake runs at a time. A hostname expands
+ * to all IP addresses it currently resolves to. Rejects with the error or with nested AggregateErrors. `configured`
+ * contains the hosts listed in the configuration.
  */
 export async function dialFirst<T>(
   addresses: readonly Multiaddr[],
@@ -59,7 +59,7 @@ export async function dialFirst<T>(
 }
 
 async function probe(host: string, port: number, signal: AbortSignal): Promise<void> {
-  const socket = connect({ host, port }).on('error', () => {}); // `once` gets the error too
+  const socket = connect({ host, port }).on('error', () => {}); // `once` also receives the error
   try {
     await once(socket, 'connect', { signal });
   } finally {

@@ -13,16 +13,16 @@ import type { NetworkOptions } from './network-options.ts';
 import type { Network } from './network.ts';
 import { SwarmError } from './swarm-error.ts';
 
-/** Opens connections to peers and to bootstrap addresses, and closes those that are not used. */
+/** Opens connections to peers and bootstrap addresses, and closes idle connections. */
 export interface Dialler {
   readonly dial: Network['dial'];
   readonly dialAddress: (address: string | readonly string[], abortOptions?: AbortOptions) => Promise<PeerId>;
   readonly dialBootstrap: (addresses: readonly string[], abortOptions?: AbortOptions) => Promise<PeerId>;
-  /** Connects to all bootstrap peers, each at one of its addresses, and keeps them connected until the network closes. */
+  /** Connects to each bootstrap peer at one of its addresses, and keeps reconnecting until the network closes. */
   start(): void;
-  /** Restarts the time after which an unused connection is closed. */
+  /** Resets the connection's idle timer. */
   readonly markUsed: (connection: Connection) => void;
-  /** The peer that answered last at each bootstrap address. */
+  /** The peer most recently reached at each bootstrap address. */
   readonly bootstrapPeers: ReadonlyMap<string, PeerId>;
   readonly unreachable: ReadonlyMap<string, SwarmError>;
 }
@@ -35,7 +35,7 @@ interface DiallerDeps {
   readonly peers: ConnectedPeers;
   readonly certificateOf: Network['certificateOf'];
   readonly isBanned: (peer: PeerId) => boolean;
-  /** Aborts when the network closes. */
+  /** Aborted when the network closes. */
   readonly closing: AbortSignal;
 }
 
@@ -50,7 +50,7 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
   const openConnection = (peer: PeerId): Connection | undefined =>
     node.getConnections(toLibp2pPeerId(peer)).findLast(({ status }) => status === 'open');
 
-  /** `target` is the address or the peer id, for messages. */
+  /** `target` is the address or peer ID to show in error messages. */
   const connect = async (target: string, addresses: Multiaddr[], { signal }: AbortOptions): Promise<PeerId> => {
     closing.throwIfAborted();
     const peer = addresses[0] && peerOfAddress(addresses[0]);
@@ -83,8 +83,8 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
       throw signal?.aborted ? error : dialError(error, target);
     }
   };
-  /** libp2p stores each peer for hours, and a host can create any number of peers. */
-  // If this fails, the entry expires later.
+  /** Removes a peer from libp2p's peer store, which keeps entries for hours. A host can create unlimited peer IDs. */
+  // If the deletion fails, the entry eventually expires.
   const forget = (peer: PeerId): void => void node.peerStore.delete(toLibp2pPeerId(peer)).catch(() => {});
   peers.listen({ peerDisconnected: forget });
 
@@ -93,13 +93,13 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
   const dialBootstrap: Dialler['dialBootstrap'] = (group, abortOptions) =>
     dialAddress(group, abortOptions).catch(async (error: unknown) => {
       for (const address of errorCode(error) === 'SWARM_BAD_ADDRESS' ? group : []) {
-        // The first error names the problem better than those of the single addresses.
+        // Ignore errors from individual addresses, because the original error describes the problem better.
         const peer = await dialAddress(address.replace(/\/p2p\/.*/, ''), abortOptions).catch(() => undefined);
         if (peer && deps.certificateOf(peer)?.role === 'seeder') return peer;
       }
       throw error;
     });
-  /** Undefined: the address is this node's own. */
+  /** Returns undefined if the address belongs to this node. */
   const dialGroup = async (group: readonly string[], signal: AbortSignal): Promise<PeerId | undefined> => {
     const [address = ''] = group;
     if (peerOfAddress(parseAddress(address)) === peerIdOf(node.peerId)) return undefined;
@@ -155,7 +155,7 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
   };
 }
 
-/** The address with the peer id at its end, so that libp2p refuses any other host that answers there. */
+/** Appends the peer ID to the address, so that libp2p rejects any other host listening there. */
 function addressOfPeer(peer: PeerId, text: string): Multiaddr {
   const address = parseAddress(text);
   const named = peerOfAddress(address);
@@ -176,7 +176,7 @@ function errorsIn(error: unknown): unknown[] {
   return error instanceof AggregateError ? error.errors.flatMap(errorsIn) : [error];
 }
 
-/** Converts an error of libp2p's dialler to a SwarmError. `target` is part of the message. */
+/** Converts a libp2p dial error to a SwarmError whose message includes `target`. */
 export function dialError(error: unknown, target: string): SwarmError {
   if (error instanceof SwarmError) return error;
   const tried = errorsIn(error);

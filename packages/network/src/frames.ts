@@ -1,23 +1,23 @@
-/** Frames on a stream of libp2p. A frame is its length as a varint, and then its bytes, as everywhere in libp2p. */
+/** Length-prefixed frames on a libp2p stream. As elsewhere in libp2p, the prefix is a varint. */
 import type { Stream } from '@libp2p/interface';
 import { SwarmError } from './swarm-error.ts';
 
-/** Bytes that all streams of a network have carried, without encryption and libp2p's own messages. */
+/** Total bytes transferred on all of a network's streams, excluding encryption overhead and libp2p's own messages. */
 export interface Traffic {
   sentBytes: number;
   receivedBytes: number;
 }
 
 export interface FrameEvents {
-  /** Called with the length of each frame before it takes memory. Throws to refuse the frame. */
+  /** Called with each frame's length before memory is allocated for it. Throw to reject the frame. */
   readonly onLength: (byteLength: number) => void;
-  /** The frame has its own memory. */
+  /** Called with each complete frame, which does not share memory with the input. */
   readonly onFrame: (frame: Uint8Array) => void;
 }
 
 const MAX_LENGTH_BYTES = 5;
 
-/** The parts one after the other, each as a frame. */
+/** Encodes each part as a frame and concatenates the frames. */
 export function frames(...parts: readonly Uint8Array[]): Uint8Array {
   const bytes = Buffer.allocUnsafe(parts.reduce((sum, part) => sum + MAX_LENGTH_BYTES + part.length, 0));
   let at = 0;
@@ -32,8 +32,9 @@ export function frames(...parts: readonly Uint8Array[]): Uint8Array {
 }
 
 /**
- * Returns a function that takes the bytes of a stream, split in any way. It throws what the events throw, and
- * SWARM_BAD_MESSAGE. libp2p's decoder drops empty frames, has one limit for all frames, and keeps each received part.
+ * Returns a decoder that accepts a stream's bytes split at arbitrary boundaries. The decoder throws SWARM_BAD_MESSAGE
+ * and any error thrown by the callbacks. libp2p's own decoder is unsuitable because it drops empty frames, applies the
+ * same limit to all frames, and retains every received fragment.
  */
 export function createFrameDecoder({ onLength, onFrame }: FrameEvents): (chunk: Uint8Array) => void {
   let length = 0;
@@ -66,8 +67,8 @@ export function createFrameDecoder({ onLength, onFrame }: FrameEvents): (chunk: 
 }
 
 /**
- * Passes on the bytes of a stream. `onEnd` is called once and never during this call: after the last byte, when the
- * stream breaks, or with the error that `onChunk` has thrown. No bytes follow it.
+ * Delivers a stream's bytes to `onChunk`. `onEnd` is called exactly once, and never synchronously: after the last byte,
+ * when the stream fails, or with the error that `onChunk` threw. No data is delivered after that.
  */
 export function readStream(
   stream: Stream,
@@ -92,15 +93,15 @@ export function readStream(
   if (stream.readableEnded) queueMicrotask(end);
 }
 
-/** One object for all streams, because every call ends with it and a stack trace takes time. */
+/** Shared by all streams, because every call finishes with this error and capturing a stack trace is slow. */
 export const ENDED: SwarmError = new SwarmError('SWARM_UNREACHABLE', 'the stream to the peer has ended', {
   canRetry: true,
 });
 
-/** Other streams of the connection wait for one part at most. */
+/** Writes are split into parts of this size, so other streams on the connection wait for at most one part. */
 const PART_BYTES = 64 * 1024;
 
-/** Sends the bytes as fast as the peer reads them. Rejects with SWARM_UNREACHABLE if the stream ends. */
+/** Sends the bytes, respecting backpressure from the peer. Rejects with SWARM_UNREACHABLE if the stream closes. */
 export async function writeStream(
   stream: Stream,
   traffic: Traffic,
@@ -116,12 +117,12 @@ export async function writeStream(
   }
 }
 
-/** Queues the bytes. Returns false if the stream has ended. */
+/** Queues the bytes for sending. Returns false if the stream is closed. */
 export function trySend(stream: Stream, traffic: Traffic, bytes: Uint8Array): boolean {
   try {
     stream.send(bytes);
   } catch {
-    return false; // the stream has ended
+    return false; // the stream is closed
   }
   traffic.sentBytes += bytes.length;
   return true;
@@ -129,7 +130,7 @@ export function trySend(stream: Stream, traffic: Traffic, bytes: Uint8Array): bo
 
 const WRITE_EVENTS = ['drain', 'idle', 'close'] as const;
 
-/** `onDrain()` of libp2p 3.3 only works once. */
+/** Replaces `onDrain()`, which only works once in libp2p 3.3. */
 function nextWriteEvent(stream: Stream): Promise<void> {
   return new Promise((resolve) => {
     const wake = (): void => {

@@ -1,4 +1,4 @@
-/** The messages that follow Noise, before a connection has streams. */
+/** Messages exchanged after the Noise handshake and before the connection carries streams. */
 import type { MessageStream } from '@libp2p/interface';
 import { lpStream } from '@libp2p/utils';
 import type { AbortOptions } from '@quarry/runtime';
@@ -6,7 +6,7 @@ import type { AbortOptions } from '@quarry/runtime';
 export interface HandshakeFrames {
   write(frame: Uint8Array): Promise<void>;
   read(): Promise<Uint8Array>;
-  /** Leaves all later bytes to the next reader of the connection. */
+  /** Stops reading, and leaves any remaining bytes for the connection's next reader. */
   release(): void;
 }
 

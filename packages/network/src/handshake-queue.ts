@@ -5,19 +5,21 @@ import { createLimitedConnections } from './limited-connections.ts';
 import { createRequestLimit } from './peer-limits.ts';
 
 /**
- * Decides when the handshakes of a port begin. Each costs milliseconds before the caller has proved anything. Laws:
- * - Handshakes that prove no certificate begin at a limited rate. So do the handshakes of a peer that connects again
- *   and again. All others are not limited.
- * - The hosts of the cluster take turns, however many addresses each has. Unknown addresses take turns among
- *   themselves, at a rate of their own. So more connections, addresses or keys do not keep a host of the cluster out.
+ * Schedules inbound handshakes on a port. Each handshake costs milliseconds before the caller is authenticated.
+ * Contract:
+ * - Handshakes that do not present a valid certificate are rate-limited, as are those of a peer that keeps
+ *   reconnecting. All other handshakes are unlimited.
+ * - Cluster hosts are served round-robin, regardless of how many addresses each has. Unknown addresses are served
+ *   round-robin from a separate queue with its own rate limit. An attacker therefore cannot lock out a cluster host by
+ *   using more connections, addresses or keys.
  */
 export interface HandshakeQueue {
-  /** Calls `begin` or `drop` once, unless the connection has closed before its turn. */
+  /** Queues a handshake, and calls either `begin` or `drop` once, unless the connection closes while queued. */
   add(address: string, handshake: Handshake): void;
-  /** Call it when a handshake from this address has proved a certificate. */
+  /** Records that a handshake from this address presented a valid certificate. */
   noteCertified(address: string, peer: PeerId): void;
   setHosts(hosts: HostsByAddress): void;
-  /** Drops the handshakes that wait. */
+  /** Drops all queued handshakes. */
   close(): void;
 }
 
@@ -27,14 +29,14 @@ interface Handshake {
   readonly drop: () => void;
 }
 
-/** For each IP address of the cluster, a name for the host or hosts that announce it. */
+/** Maps each IP address in the cluster to a key that identifies the host or hosts announcing it. */
 export type HostsByAddress = ReadonlyMap<string, string>;
 
-/** The rate of each of the two lines. Together they take about a sixth of a slow core. */
+/** The rate limit for each of the two queues. Together they use about a sixth of a slow CPU core. */
 const HANDSHAKES = { tokensPerSecond: 20, burst: 128 };
-/** A peer opens up to twelve data connections at once, and replaces those of cancelled streams. */
+/** A peer opens up to twelve data connections concurrently, and replaces those whose streams were canceled. */
 const FREE_HANDSHAKES = { burst: 32, perSecond: 4 };
-/** Maximum number of waiting connections in each line. */
+/** Maximum number of waiting connections per queue. */
 const MAX_WAITING = 1024;
 const MAX_PROVEN_ADDRESSES = 8192;
 
@@ -42,7 +44,7 @@ export function createHandshakeQueue(clock: Clock): HandshakeQueue {
   const known = createLine(clock);
   const unknown = createLine(clock);
   const isFree = createRequestLimit(clock, FREE_HANDSHAKES);
-  /** A host behind NAT does not announce the address from which it connects. */
+  /** Addresses learned from successful handshakes, because a host behind NAT does not announce its source address. */
   const proven = new Map<string, PeerId>();
   let announced: HostsByAddress = new Map();
   const hostAt = (address: string): string | undefined => proven.get(address) ?? announced.get(address);
@@ -62,7 +64,9 @@ export function createHandshakeQueue(clock: Clock): HandshakeQueue {
   };
 }
 
-/** The newest handshake of an owner comes first, because the callers of older ones may have given up. */
+/**
+ * Creates one handshake queue. Each owner's newest handshake starts first, because older callers may have timed out.
+ */
 function createLine(clock: Clock) {
   const waiting = createLimitedConnections<Handshake>({ max: MAX_WAITING, drops: 'oldest' });
   const turns = createTokenBucket({ ...HANDSHAKES, nowMs: clock.now() });
@@ -99,11 +103,14 @@ interface AnnouncingHost {
   readonly peer: string;
   /** Multiaddrs. */
   readonly addresses: readonly string[];
-  /** `HOST:PORT` or `[HOST]:PORT`. */
+  /** Endpoints in the form `HOST:PORT` or `[HOST]:PORT`. */
   readonly dataAddresses: readonly string[];
 }
 
-/** An address that several hosts announce gets its own turns, so a host cannot make another one share its turns. Pure. */
+/**
+ * Maps announced addresses to hosts. An address announced by several hosts gets its own round-robin slot, so that one
+ * host cannot take a share of another's slot by announcing its address.
+ */
 export function hostsByAddress(members: readonly AnnouncingHost[]): HostsByAddress {
   const hosts = new Map<string, string>();
   for (const { peer, addresses, dataAddresses } of members) {

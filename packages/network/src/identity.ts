@@ -8,14 +8,14 @@ import { SwarmError } from './swarm-error.ts';
 import { peerIdOf } from './addresses.ts';
 import { createSecretFile, readSecretFile } from './secret-file.ts';
 
-/** The Ed25519 key of a node. Its public half determines `peerId`, and verifies the signatures. */
+/** A node's Ed25519 key pair. The public key determines `peerId` and verifies the node's signatures. */
 export interface Identity extends Signer {
   readonly peerId: PeerId;
   readonly privateKey: Ed25519PrivateKey;
 }
 
 export const SEED_BYTES = 32;
-/** The bytes before the seed in the PKCS #8 form of an Ed25519 key (RFC 8410). */
+/** The prefix that precedes the seed in the PKCS #8 encoding of an Ed25519 key (RFC 8410). */
 const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
 const WHAT = 'the identity of this host';
 const RULES = {
@@ -24,26 +24,26 @@ const RULES = {
   fix: 'run "chmod 600" on it, and replace it if another user may have read it',
 };
 
-/** Creates an identity in memory. `random` must be the system's, except in tests. */
+/** Creates an identity in memory. Outside of tests, `random` must be the system's random source. */
 export function createIdentity(random: Random): Promise<Identity> {
   return Promise.resolve(identityFromSeed(random.bytes(SEED_BYTES)));
 }
 
-/** The secret from which `identityFromSeed` makes this identity again. */
+/** Returns the secret seed from which `identityFromSeed` recreates this identity. */
 export function seedOf({ privateKey }: Identity): Uint8Array {
   return privateKey.raw.subarray(0, SEED_BYTES);
 }
 
 export function identityFromSeed(seed: Uint8Array): Identity {
-  // libp2p derives the public half in JavaScript, which takes 60 ms.
+  // Derive the public key with node:crypto, because libp2p's JavaScript implementation takes 60 ms.
   const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, seed]), format: 'der', type: 'pkcs8' });
   const publicKey = Buffer.from(key.export({ format: 'jwk' }).x ?? '', 'base64url');
   return identityOf(privateKeyFromRaw(Uint8Array.of(...seed, ...publicKey)) as Ed25519PrivateKey);
 }
 
 /**
- * Loads the identity from the file, or creates the file (mode 0600). If two processes start at once, both get the same
- * identity. The file contains the private key in libp2p's protobuf encoding. Rejects with SWARM_BAD_IDENTITY.
+ * Loads the identity from a file, or creates the file with mode 0600. Two processes that start concurrently get the
+ * same identity. The file contains the private key in libp2p's protobuf encoding. Rejects with SWARM_BAD_IDENTITY.
  */
 export async function loadIdentity(path: string, random: Random): Promise<Identity> {
   const kept = await readSecretFile(path, RULES);
@@ -55,7 +55,9 @@ export async function loadIdentity(path: string, random: Random): Promise<Identi
   return decodeIdentity(path, first);
 }
 
-/** Creates the file of `loadIdentity`. Resolves to false if it exists already. Rejects with SWARM_BAD_IDENTITY. */
+/**
+ * Creates the file that `loadIdentity` reads. Resolves to false if it already exists. Rejects with SWARM_BAD_IDENTITY.
+ */
 export function saveIdentity(path: string, { privateKey }: Identity): Promise<boolean> {
   return createSecretFile(path, privateKeyToProtobuf(privateKey), WHAT);
 }
@@ -69,7 +71,8 @@ async function decodeIdentity(path: string, bytes: Uint8Array): Promise<Identity
   }
   if (privateKey.type !== 'Ed25519')
     throw badIdentity(path, `a key of type ${privateKey.type}, not Ed25519`, undefined);
-  // The file contains both halves of the key. If one is damaged, other nodes would refuse the signatures.
+  // The file stores both the private and the public key. If either is corrupt, other nodes would reject this host's
+  // signatures.
   const probe = new TextEncoder().encode('quarry identity check');
   if (!(await privateKey.publicKey.verify(probe, await privateKey.sign(probe)))) {
     throw badIdentity(path, 'a damaged key', undefined);

@@ -1,12 +1,12 @@
 import type { PeerId } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
 
-/** A host that starts also lacks some protocols, but for less than this time. */
+/** A host that is starting up also rejects some protocols, but for less than this long. */
 const STARTING_MS = 10_000;
-/** Longer than the longest pause between two attempts to use a tracker. */
+/** Must exceed the maximum delay between attempts to reach a tracker. */
 const FORGET_MS = 60_000;
 
-/** Finds connected peers that keep rejecting a protocol. Remembers one protocol for each peer. */
+/** Detects connected peers that persistently reject a protocol. Tracks one protocol per peer. */
 export interface IncompatiblePeers {
   rejected(peer: PeerId, protocol: string): void;
   accepted(peer: PeerId, protocol: string): void;

@@ -1,8 +1,4 @@
-/**
- * network: connections between hosts, on libp2p with Noise. It carries messages, and does not know what they mean.
- * `network.ts` is the port, and `libp2p-network.ts` implements it. A host needs a certificate that the cluster key has
- * signed (`credentials.ts`), and gets one for a join token (`join-exchange.ts`).
- */
+/** Authenticated connections between hosts, built on libp2p and Noise. See ../README.md. */
 export * from './messages.ts';
 export type * from './network.ts';
 export {

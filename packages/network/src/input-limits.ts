@@ -1,4 +1,4 @@
-/** Bounds the time that the bytes from another host take. A megabyte of empty frames can cost libp2p seconds. */
+/** Limits the CPU time spent on input from each peer. A megabyte of empty frames can keep libp2p busy for seconds. */
 import type { MultiaddrConnection } from '@libp2p/interface';
 import type { AbstractMessageStream } from '@libp2p/utils';
 import type { PeerId } from '@quarry/content';
@@ -7,40 +7,42 @@ import type { Clock, TokenBucket } from '@quarry/runtime';
 
 export interface InputLimits {
   /**
-   * Reads the connection only while the peer has time left. All connections of a peer share its time.
-   * Closes the connection if one read causes too many answers, because a read cannot be interrupted.
+   * Reads from the connection only while the peer has CPU budget left. All of a peer's connections share one budget.
+   * Because processing a read cannot be interrupted, the connection is closed if one read triggers too many writes.
    */
   chargeTo(peer: PeerId, connection: MultiaddrConnection): void;
 }
 
-/** The choice of the protocol, Noise and one frame take less than 1,000 bytes. A listener may add its first streams. */
+/** Protocol negotiation, Noise and one frame need less than 1,000 bytes. A listener may also send its first streams. */
 const MAX_HANDSHAKE_BYTES = { inbound: 2048, outbound: 16_384 };
 const MAX_HANDSHAKE_WRITES = 16;
-/** A peer may use a quarter of the main thread. A token is a millisecond of CPU time. */
+/** Each peer can use up to a quarter of the main thread. One token is one millisecond of CPU time. */
 const TIME = { tokensPerSecond: 250, burst: 1000 };
-/** Eight calls for each handler cause a few hundred writes. A read of tiny questions could cause 20,000, in one go. */
+/**
+ * Eight calls per handler trigger a few hundred writes, whereas one read full of tiny requests could trigger 20,000.
+ */
 const MAX_WRITES_PER_READ = 2000;
 const MAX_PEERS = 8192;
 
 interface Account {
   readonly peer: PeerId;
   readonly time: TokenBucket;
-  /** Whether a read of the peer is being handled or paid for. */
+  /** True while a read from the peer is being processed, or the peer is throttled for the CPU time it used. */
   isBusy: boolean;
-  /** Writes to the peer since that read began. Undefined once it is handled. */
+  /** Number of writes to the peer since the current read started. Undefined once the read has been processed. */
   writes: number | undefined;
   readonly paused: MultiaddrConnection[];
 }
 
 interface InputDeps {
   readonly clock: Clock;
-  /** Whether the time of a peer is not limited. */
+  /** Returns whether the peer is exempt from the CPU limit. */
   readonly isTrusted: (peer: PeerId) => boolean;
-  /** Called when a read of a peer with limited time is handled. The peer pays for this call too. */
+  /** Called after each read from a rate-limited peer. The CPU time of this call is also charged to the peer. */
   readonly afterRead: (peer: PeerId) => void;
 }
 
-/** Closes the connection if the other side sends or requests more than a handshake needs, until `chargeTo` is called. */
+/** Until `chargeTo` is called, closes the connection if the peer sends or requests more data than a handshake needs. */
 export function limitHandshake(connection: MultiaddrConnection): void {
   const abort = (): void => connection.abort(new Error('the host sends more than a handshake needs'));
   let receivedBytes = 0;
@@ -71,7 +73,7 @@ export function createInputLimits({ clock, isTrusted, afterRead }: InputDeps): I
     return account;
   };
   const runCharged = (account: Account, read: () => void): void => {
-    // Elapsed time would charge a peer for a busy machine.
+    // Measure CPU time, because wall-clock time would penalize the peer when this host is busy.
     const cpuBeforeMs = clock.cpuMs();
     account.isBusy = true;
     account.writes = 0;
@@ -107,15 +109,15 @@ export function createInputLimits({ clock, isTrusted, afterRead }: InputDeps): I
         if (!account.isBusy) return runCharged(account, deliver);
         account.paused.push(connection);
         connection.pause();
-        deliver(); // libp2p keeps the bytes until the connection resumes
+        deliver(); // libp2p buffers the bytes until the connection resumes
       });
     },
   };
 }
 
 /**
- * Calls `onRead` for each read of the socket, in place of an earlier `onRead`. A listener for messages cannot do that:
- * it would take the bytes that libp2p keeps for the next step of a handshake.
+ * Routes each socket read through `onRead`, replacing any previous `onRead`. A message listener would not work, because
+ * it would consume the bytes that libp2p buffers for the next handshake step.
  */
 function interceptReads(
   connection: MultiaddrConnection,
@@ -127,7 +129,7 @@ function interceptReads(
   Object.assign(connection, { onData });
 }
 
-/** Calls `onWrite` before each write, in place of an earlier `onWrite`. */
+/** Calls `onWrite` before each write, replacing any previous `onWrite`. */
 function watchWrites(connection: MultiaddrConnection, onWrite: () => void): void {
   const original = Object.getPrototypeOf(connection) as AbstractMessageStream;
   connection.send = (data) => {
@@ -136,12 +138,15 @@ function watchWrites(connection: MultiaddrConnection, onWrite: () => void): void
   };
 }
 
-/** All connections of libp2p's transports have this class. */
+/** The cast is safe because every libp2p transport connection extends this class. */
 function streamOf(connection: MultiaddrConnection): AbstractMessageStream {
   return connection as MultiaddrConnection & AbstractMessageStream;
 }
 
-/** libp2p does much of its work in promises. Node runs such a tick only when no microtask is left. */
+/**
+ * Runs `action` after libp2p's promise callbacks, which do much of its work. Node.js runs a tick scheduled from a
+ * microtask only once the microtask queue is empty.
+ */
 function afterMicrotasks(action: () => void): void {
   queueMicrotask(() => process.nextTick(action));
 }

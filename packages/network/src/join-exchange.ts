@@ -1,7 +1,8 @@
 /**
- * A new host gets its certificate for a ticket. To libp2p this is a second kind of encryption on the same port: Noise
- * proves both identities, then each side sends one message. Both always fail the upgrade afterwards, so a host without
- * a certificate never has a connection on which it could open a stream.
+ * The join protocol, in which a new host exchanges a ticket for a certificate. It is registered with libp2p as a second
+ * connection encrypter on the same port: Noise authenticates both identities, then each side sends one message. Both
+ * sides then deliberately fail the upgrade, so a host without a certificate never gets a connection on which it could
+ * open a stream.
  */
 import { noise } from '@chainsafe/libp2p-noise';
 import type { NoiseComponents } from '@chainsafe/libp2p-noise';
@@ -40,7 +41,7 @@ const refusals: Readonly<Record<JoinRefusal, (name: string) => string>> = {
     'the seeder has issued too many certificates. Run "quarry hosts" there, approve or remove the hosts that wait, and try again later',
 };
 
-/** The side of the seeder. The limits for unfinished handshakes apply to all of it. */
+/** The seeder's side of the join protocol. The limits on incomplete handshakes apply to the entire exchange. */
 export function answerJoins(findHandler: () => JoinHandler | undefined): Encrypter {
   return (components) => {
     const plain = joinNoise(components);
@@ -64,9 +65,9 @@ export function answerJoins(findHandler: () => JoinHandler | undefined): Encrypt
 }
 
 /**
- * Resolves to the answer of a seeder that has accepted the ticket. The addresses end in the peer id of the seeder, and
- * no other host sees the ticket. Rejects with SWARM_BAD_IDENTITY and `details.verdict` if the seeder refuses,
- * else like a dial.
+ * Presents a ticket to the seeder, and resolves to the response if the ticket is accepted. The addresses end in the
+ * seeder's peer ID, so no other host sees the ticket. Rejects with SWARM_BAD_IDENTITY and `details.verdict` if the
+ * seeder refuses, or with the usual dial errors.
  */
 export async function redeemTicket(
   { addresses, ticket }: Pick<JoinToken, 'addresses' | 'ticket'>,
@@ -111,7 +112,7 @@ async function requestAt(
     privateKey: identity.privateKey,
     transports: [tcp()],
     connectionEncrypters: [encrypter],
-    // Noise fails unless both sides name the same multiplexer.
+    // The Noise handshake fails unless both sides offer the same multiplexer.
     streamMuxers: [yamux()],
   });
   try {

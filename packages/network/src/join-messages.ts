@@ -1,4 +1,4 @@
-/** What a new host and a seeder send each other. */
+/** The messages exchanged between a joining host and a seeder. */
 import type { PeerId } from '@quarry/content';
 import { MAX_CERTIFICATE_BYTES, MAX_NAME_BYTES } from './certificate.ts';
 import * as pb from './protobuf.ts';
@@ -6,25 +6,25 @@ import type { Message } from './protobuf.ts';
 
 export interface JoinRequest {
   readonly ticket: Uint8Array;
-  /** The name and the zone of the new host. */
+  /** The joining host's name and zone. */
   readonly name: string;
   readonly zone: string;
 }
 
-/** The order is part of the protocol. */
+/** Do not reorder: verdicts are sent by index. */
 const verdicts = ['revoked', 'expired', 'accepted', 'banned', 'removed', 'name-taken', 'too-many'] as const;
 export type JoinRefusal = Exclude<(typeof verdicts)[number], 'accepted'>;
 
 export interface JoinAnswer {
-  /** A forged ticket counts as revoked. */
+  /** A forged ticket is reported as revoked. */
   readonly verdict: 'accepted' | JoinRefusal;
-  /** The public half of the cluster key. */
+  /** The cluster's public key. */
   readonly cluster?: Uint8Array | undefined;
-  /** For a new node. */
+  /** Sent only to a joining node. */
   readonly certificate?: Uint8Array | undefined;
-  /** For a new seeder: the cluster key in its text form. */
+  /** The cluster key in text form. Sent only to a joining seeder. */
   readonly clusterKey?: string | undefined;
-  /** Whether the node still needs the approval of an operator. */
+  /** Whether the node still requires an operator's approval. */
   readonly isWaiting?: boolean | undefined;
 }
 
@@ -42,7 +42,7 @@ export const joinAnswer: Message<JoinAnswer> = pb.message<JoinAnswer>('JoinAnswe
   isWaiting: [5, pb.optional(pb.bool)],
 });
 
-/** `peer` is verified. `address` is the IP address of the caller. */
+/** Handles a join request. `peer` is authenticated, and `address` is the caller's IP address. */
 export type JoinHandler = (
   request: JoinRequest & { readonly peer: PeerId; readonly address: string },
 ) => Promise<JoinAnswer>;

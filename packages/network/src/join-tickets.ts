@@ -9,40 +9,41 @@ import type { ClusterKey } from './cluster-key.ts';
 import type { JoinHandler } from './join-messages.ts';
 import { createSecretFile, readSecretFile } from './secret-file.ts';
 
-/** The secret part of join tokens. Only the seeder that has issued a ticket can check it. */
+/** Issues and redeems tickets, the secret part of a join token. Only the issuing seeder can verify a ticket. */
 export interface JoinTickets {
-  /** `expiresMs`: Unix milliseconds. */
+  /** `expiresMs` is a Unix timestamp in milliseconds. */
   issue(role: Role, expiresMs: number): Promise<Uint8Array>;
-  /** A new node gets a certificate, and a new seeder gets the cluster key. */
+  /** Verifies a ticket. A joining node receives a certificate, and a joining seeder receives the cluster key. */
   readonly redeem: JoinHandler;
-  /** Ends all tickets that were issued so far. */
+  /** Invalidates all tickets issued so far. */
   revoke(): Promise<void>;
 }
 
 export interface JoinTicketDeps {
   readonly clusterKey: ClusterKey;
-  /** The signatures of the cluster's bans. A ticket ends when they change, because the banned host may have it. */
+  /** The signatures of the cluster's bans. Any change invalidates all tickets, because a banned host may hold one. */
   readonly bans: () => readonly Uint8Array[];
   readonly clock: Clock;
   readonly random: Random;
 }
 
 const TIME_BYTES = 6;
-/** The role, and the time at which the ticket ends. */
+/** A ticket's terms are its role and its expiry time. */
 const TERMS_BYTES = 1 + TIME_BYTES;
 const MAC_BYTES = 16;
 export const ticketBytes: number = TERMS_BYTES + MAC_BYTES;
 
 const RULES = { what: 'the key for join tokens', forbiddenMode: 0o077, fix: 'run "quarry join --revoke"' };
 
-/** The role that a host gets for this ticket. */
+/** Returns the role that this ticket grants. */
 export function roleOfTicket(ticket: Uint8Array): Role {
   return roles[ticket[0] ?? 0] ?? 'node';
 }
 
 /**
- * A ticket is its terms, and an HMAC of them, the cluster and its bans with the key in `keyFile`. So the seeder keeps
- * no list, and all tickets end if that file is lost or the cluster gets another key.
+ * A ticket consists of its terms and an HMAC over the terms, the cluster's public key and the bans, keyed with the
+ * contents of `keyFile`. The seeder therefore needs no list of tickets, and all tickets become invalid if that file is
+ * lost or the cluster key changes.
  */
 export function createJoinTickets({ clusterKey, bans, clock, random }: JoinTicketDeps, keyFile: string): JoinTickets {
   const cluster = clusterKey.publicKey;

@@ -5,13 +5,13 @@ import { peerOfPublicKey, publicKeyOfPeer } from './addresses.ts';
 import { ticketBytes } from './join-tickets.ts';
 import { SwarmError } from './swarm-error.ts';
 
-/** Everything that a new host needs to join a cluster. Secret, because it contains the ticket. */
+/** Everything a new host needs to join a cluster. A token is secret because it contains the ticket. */
 export interface JoinToken {
-  /** The seeder admits a host for it, until it expires or is revoked. */
+  /** Admits a host to the cluster until it expires or is revoked. */
   readonly ticket: Uint8Array;
-  /** The seeder that made the token. */
+  /** The seeder that issued the token. */
   readonly seeder: PeerId;
-  /** Multiaddrs of the seeder that end in /p2p/<peer id>. */
+  /** The seeder's multiaddrs, each ending in /p2p/<peer ID>. */
   readonly addresses: readonly string[];
 }
 
@@ -20,8 +20,8 @@ const KEY_BYTES = 32;
 const CHECKSUM_BYTES = 4;
 
 /**
- * The text form has about 100 characters: `qjoin1_` and, as base64url, the ticket (after its length), the seeder's
- * public key, its addresses (each after its length) and a checksum.
+ * Encodes a token as about 100 characters of text: `qjoin1_`, followed by the base64url encoding of the length-prefixed
+ * ticket, the seeder's public key, its length-prefixed addresses, and a checksum.
  */
 export function encodeJoinToken({ ticket, seeder, addresses }: JoinToken): string {
   const parts = [
@@ -33,7 +33,7 @@ export function encodeJoinToken({ ticket, seeder, addresses }: JoinToken): strin
   return TOKEN_PREFIX + Buffer.concat([body, checksum(body)]).toString('base64url');
 }
 
-/** Throws SWARM_BAD_IDENTITY for text that is not a complete token. The message never contains the text. */
+/** Throws SWARM_BAD_IDENTITY if the text is not a complete token. The error message never contains the text. */
 export function parseJoinToken(text: string): JoinToken {
   const word = text.trim();
   const bytes = Buffer.from(word.slice(TOKEN_PREFIX.length), 'base64url');

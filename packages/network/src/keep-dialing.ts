@@ -7,15 +7,15 @@ interface KeepDiallingDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** Resolves to the connected peer. Undefined: it is this node itself. */
+  /** Resolves to the connected peer, or to undefined if the address belongs to this node. */
   readonly dial: (address: string, signal: AbortSignal) => Promise<PeerId | undefined>;
-  /** Resolves when the peer is not connected. */
+  /** Resolves once the peer is disconnected. */
   readonly disconnected: (peer: PeerId, signal: AbortSignal) => Promise<void>;
-  /** Has the address while this node cannot connect to it. */
+  /** Maps the address to its last error for as long as this node cannot connect to it. */
   readonly unreachable: Map<string, SwarmError>;
 }
 
-/** A peer that closes a new connection within this time has refused it. */
+/** A connection that the peer closes within this time is treated as refused. */
 const REFUSED_WITHIN_MS = 1000;
 
 interface KeepDiallingOptions {
@@ -24,7 +24,7 @@ interface KeepDiallingOptions {
   readonly signal: AbortSignal;
 }
 
-/** Keeps a connection to the address until the signal aborts. Never rejects. */
+/** Maintains a connection to the address, redialing with backoff, until the signal is aborted. Never rejects. */
 export async function keepDialing(
   deps: KeepDiallingDeps,
   address: string,
@@ -36,7 +36,7 @@ export async function keepDialing(
   while (!signal.aborted) {
     try {
       const peer = await deps.dial(address, signal);
-      if (peer === undefined) return; // All hosts may have the same bootstrap list, so it may contain this node.
+      if (peer === undefined) return; // Hosts may share one bootstrap list that includes this node.
       unreachable.delete(address);
       deps.logger.info('connected to a bootstrap address', { address, peer });
       const connectedAtMs = clock.now();
@@ -49,7 +49,7 @@ export async function keepDialing(
       if (signal.aborted) return;
       failures += 1;
       if (error instanceof SwarmError) unreachable.set(address, error);
-      // Log only the first failure as a warning, because the others look the same.
+      // Warn only about the first failure, because the retries would repeat the same message.
       const fields = { address, error: isCodedError(error) ? error.toJSON() : String(error) };
       if (failures === 1) deps.logger.warn('cannot connect to a bootstrap address', fields);
       else deps.logger.debug('cannot connect to a bootstrap address', fields);
@@ -58,7 +58,7 @@ export async function keepDialing(
     try {
       await clock.sleep(pauseMs * (0.5 + deps.random.next() / 2), { signal });
     } catch {
-      return; // the signal
+      return; // the signal was aborted
     }
   }
 }

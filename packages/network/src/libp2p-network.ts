@@ -1,6 +1,6 @@
 /**
- * The Network port on libp2p. The connection gater refuses banned peers, and cluster-noise refuses hosts without a
- * certificate. A call goes from call-client over its own stream to the call-server of the other host.
+ * The libp2p implementation of the Network interface. The connection gater rejects banned peers, and cluster-noise
+ * rejects hosts without a certificate. Each call travels on its own stream from call-client to the remote call-server.
  */
 import { setMaxListeners } from 'node:events';
 import type { Connection, Libp2p, Stream } from '@libp2p/interface';
@@ -41,42 +41,45 @@ export interface NetworkDeps extends Credentials {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** Whether a peer that is not banned may connect. Called for each connection and stream. Default: yes. */
+  /** Decides whether a peer that is not banned can connect. Called for each connection and stream. Default: allow. */
   readonly admits?: ((peer: PeerId) => boolean) | undefined;
-  /** Called each time that another running process proves that it has the identity of this host. */
+  /** Called whenever another running process proves that it holds this host's identity. */
   readonly onClone?: ((clone: Clone) => void) | undefined;
 }
 
-/** The Network port, with additional information about a real network. */
+/** The Network interface, extended with operations and diagnostics that only apply to a real network. */
 export interface Libp2pNetwork extends Network {
-  /** Dials an address, or several of one peer. Resolves to the peer that answered. */
+  /** Dials one address, or several addresses of the same peer. Resolves to the peer that was reached. */
   dialAddress(address: string | readonly string[], options?: AbortOptions): Promise<PeerId>;
-  /** Like `dialAddress`, but any seeder may answer for the named peer: a restored seeder has a new peer id. */
+  /**
+   * Like `dialAddress`, but accepts any seeder instead of the specified peer, because a restored seeder has a new peer
+   * ID.
+   */
   dialBootstrap(addresses: readonly string[], options?: AbortOptions): Promise<PeerId>;
-  /** The peers that have answered at the bootstrap addresses. They may be disconnected now. */
+  /** The peers that were reached at the bootstrap addresses. They may have disconnected since. */
   bootstrapPeers(): readonly PeerId[];
   traffic(): Traffic;
   /**
-   * The first address of each bootstrap peer that this node could not connect to at its last attempt, with the reason.
-   * SWARM_REFUSED: the peer closed the connection at once, for example because it has banned this node.
+   * The bootstrap peers whose last connection attempt failed, as a map from the peer's first address to the error.
+   * SWARM_REFUSED means that the peer closed the connection immediately, for example because it has banned this node.
    */
   unreachable(): ReadonlyMap<string, SwarmError>;
-  /** Hosts that tried to connect without a certificate of this cluster, the latest first. */
+  /** Hosts that tried to connect without a certificate for this cluster, most recent first. */
   strangers(): readonly Stranger[];
-  /** Connected peers whose version of Quarry lacks a protocol that this host needs. */
+  /** Connected peers whose version of Quarry does not support a protocol that this host needs. */
   readonly incompatible: IncompatiblePeers['list'];
-  /** Answers hosts that have a join token instead of a certificate. */
+  /** Registers the handler for hosts that present a join token instead of a certificate. */
   handleJoins(handler: JoinHandler): void;
-  /** Names the addresses whose handshakes a flood must not delay. */
+  /** Sets the cluster's known addresses, whose handshakes must not be delayed by a connection flood. */
   setHosts(hosts: HostsByAddress): void;
 }
 
-/** Maximum number of incoming streams of one protocol on one connection. */
+/** Maximum number of inbound streams per protocol and connection. */
 const MAX_STREAMS = { calls: 256, messages: 8, bytes: 32 };
-/** Maximum number of certificates to remember: four times the hosts of the largest cluster. */
+/** Maximum number of cached certificates: four times the number of hosts in the largest cluster. */
 const MAX_CERTIFICATES = 16_384;
 
-/** Resolves when the node listens. Rejects with SWARM_BAD_ADDRESS if it cannot, and closes everything. */
+/** Resolves once the node is listening. If it cannot listen, closes everything and rejects with SWARM_BAD_ADDRESS. */
 export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<NetworkOptions>): Promise<Libp2pNetwork> {
   const options = networkOptions(chosen);
   const { clock, identity, logger } = deps;
@@ -195,7 +198,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   };
 }
 
-/** Opens and accepts the streams of libp2p. */
+/** Opens and accepts libp2p streams. */
 function createStreams(deps: {
   readonly node: Libp2p;
   readonly logger: Logger;
@@ -251,16 +254,16 @@ function createStreams(deps: {
   };
 }
 
-/** Empty for text that is no peer id, because other hosts can name any peer. */
+/** Returns an empty list for an invalid peer ID, because peer IDs received from other hosts can be arbitrary text. */
 function connectionsTo(node: Libp2p, peer: PeerId): Connection[] {
   try {
     return node.getConnections(toLibp2pPeerId(peer));
   } catch {
-    return []; // not a peer id
+    return []; // invalid peer ID
   }
 }
 
-/** Older connections may be dead if the peer has restarted. */
+/** Prefers the newest connection, because older ones may be stale if the peer has restarted. */
 function newestConnection(node: Libp2p, peer: PeerId): Connection | undefined {
   return connectionsTo(node, peer).findLast(({ status }) => status === 'open');
 }

@@ -1,23 +1,23 @@
 /**
- * A limited number of connections. If there are too many, the owner with the most loses one, so a host that opens
- * many connections only loses its own.
+ * A bounded set of connections. When the limit is exceeded, the owner with the most connections loses one, so a host
+ * that opens many connections only displaces its own.
  */
 export interface LimitedConnections<T> {
-  /** Returns the connection to drop, if there are too many: perhaps the new one. It does not count any more. */
+  /** If the limit is exceeded, removes and returns the connection to drop, which may be the one just added. */
   add(connection: T, owner: string): T | undefined;
   remove(connection: T): void;
-  /** Removes and returns the newest connection of an owner. The owners take turns. */
+  /** Removes and returns the newest connection of the next owner, in round-robin order. */
   take(): T | undefined;
   readonly size: number;
 }
 
 export function createLimitedConnections<T>(options: {
   readonly max: number;
-  /** Which connection of the owner to drop. */
+  /** Which of the owner's connections to drop. */
   readonly drops: 'oldest' | 'newest';
 }): LimitedConnections<T> {
   const owners = new Map<T, string>();
-  /** In the order of their turns. */
+  /** Connections by owner, in round-robin order. */
   const byOwner = new Map<string, T[]>();
 
   const remove = (connection: T): void => {

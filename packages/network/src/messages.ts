@@ -1,4 +1,7 @@
-/** Messages, errors and limits. This file does not load libp2p, so threads and the simulator can import it. */
+/**
+ * Message encoding, errors and limits. This entry point does not load libp2p, so worker threads and the simulator can
+ * import it.
+ */
 export * as pb from './protobuf.ts';
 export type { FieldType, Message } from './protobuf.ts';
 export { isBadMessage, SwarmError } from './swarm-error.ts';

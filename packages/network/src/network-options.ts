@@ -1,31 +1,31 @@
 import type { PeerId } from '@quarry/content';
 
 export interface NetworkOptions {
-  /** Multiaddrs to listen on. Empty: this node only dials. */
+  /** Multiaddrs to listen on. If empty, this node only makes outbound connections. */
   readonly listen: readonly string[];
-  /** Multiaddrs to announce instead of those in `listen`, for a node behind a relay or a NAT. */
+  /** Multiaddrs to announce instead of those in `listen`, for a node behind a relay or NAT. */
   readonly announce: readonly string[];
-  /** Multiaddrs that this node keeps connected. With `/p2p/…` at the end, that peer or a seeder must answer. */
+  /** Multiaddrs to stay connected to. An address ending in `/p2p/…` accepts only that peer or a seeder. */
   readonly bootstrap: readonly string[];
-  /** Peers that were banned in an earlier run. */
+  /** Peers that were banned in a previous run. */
   readonly banned: readonly PeerId[];
-  /** A call without progress for this time is cancelled (SWARM_STALLED). */
+  /** A call that makes no progress for this long is canceled with SWARM_STALLED. */
   readonly idleTimeoutMs: number;
   readonly dialTimeoutMs: number;
-  /** Pause between attempts to reach a bootstrap address. It grows from the first value to the second. */
+  /** Delay between attempts to reach a bootstrap address. It backs off from `redialFirstMs` to `redialMaxMs`. */
   readonly redialFirstMs: number;
   readonly redialMaxMs: number;
-  /** A connection that this node has opened is closed after this time without a stream, except to a bootstrap peer. */
+  /** Outbound connections are closed after this long without a stream, except those to bootstrap peers. */
   readonly idleConnectionMs: number;
-  /** Maximum number of incoming connections. Two nodes that dial each other at once hold two for a while. */
+  /** Maximum number of inbound connections. Two nodes that dial each other simultaneously briefly use two. */
   readonly maxConnections: number;
-  /** Maximum number of simultaneous calls to one handler of one peer. Other calls wait. */
+  /** Maximum number of concurrent outbound calls per peer and handler. Further calls are queued. */
   readonly maxCallsPerHandler: number;
-  /** Maximum number of calls of one peer that are served at once, over all handlers. Other calls wait. */
+  /** Maximum number of concurrent inbound calls per peer, across all handlers. Further calls are queued. */
   readonly maxServedPerPeer: number;
-  /** Calls of one peer that are served in a second, and twice as many at once. Large ones count more. */
+  /** Inbound calls served per peer and second, with a burst of twice as many. Large calls count as several. */
   readonly servedPerSecond: number;
-  /** Memory for the unanswered requests of all peers. The largest request, that for pins, has 1 MiB. */
+  /** Memory limit for the pending requests of all peers. The largest request, a pin request, is 1 MiB. */
   readonly maxRequestMemoryBytes: number;
 }
 
@@ -46,7 +46,9 @@ export const networkDefaults: NetworkOptions = Object.freeze({
   maxRequestMemoryBytes: 64 * 1024 * 1024,
 });
 
-/** Throws a TypeError for unknown names, because a misspelt limit would have no effect. */
+/**
+ * Applies the defaults. Throws a TypeError for unknown options, because a misspelled limit would be silently ignored.
+ */
 export function networkOptions(chosen: Partial<NetworkOptions>): NetworkOptions {
   const unknown = Object.keys(chosen).filter((name) => !Object.hasOwn(networkDefaults, name));
   if (unknown.length > 0) throw new TypeError(`unknown network options: ${unknown.join(', ')}`);

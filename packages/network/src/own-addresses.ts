@@ -1,4 +1,6 @@
-/** Which of its addresses a host gives to others. A hypervisor may have hundreds, and most of them lead nowhere. */
+/**
+ * Selects the addresses that a host announces. A hypervisor can have hundreds, most of which other hosts cannot reach.
+ */
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { isIP } from 'node:net';
@@ -9,14 +11,14 @@ import { moveToFront, resolveName, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { waitAtMost } from './deadlines.ts';
 
-/** Bridges and cables of containers and virtual machines. Their addresses are the same on many hosts. */
+/** Bridges and virtual interfaces of containers and VMs. Their addresses are identical on many hosts. */
 const VIRTUAL = /^(docker|virbr|veth|vnet|tap|qbr|qv[bo]|cali|cni|flannel|kube-|lxc|lxd|podman|br-[0-9a-f]{12}$)/;
 const LOCAL = /^(127\.|::1$|169\.254\.|fe[89ab].:)/i;
 const MAX_REMOTE_HOSTS = 4096;
-/** People copy a join token by hand. */
+/** Limits the length of a join token, which operators copy by hand. */
 const MAX_IN_TOKEN = 8;
 const LOOKUP_MS = 2000;
-/** Addresses for documentation (RFC 5737, RFC 3849). Only a default route leads there. */
+/** Addresses reserved for documentation (RFC 5737, RFC 3849), which only a default route matches. */
 const REMOTE_ADDRESSES = ['203.0.113.1', '2001:db8:ffff::1'];
 
 type Interfaces = Readonly<Record<string, readonly { readonly address: string }[] | undefined>>;
@@ -24,9 +26,10 @@ type Interfaces = Readonly<Record<string, readonly { readonly address: string }[
 const hostOf = (multiaddr: string): string => multiaddr.split('/')[2] ?? '';
 
 /**
- * The multiaddrs that other hosts can most likely use, the best first. `proven` are IP addresses that are known to
- * work. The IP versions take turns, and so do the interfaces, so that one with many addresses hides no other.
- * Addresses of virtual interfaces count only if there are no better ones, and after them loopback addresses. Pure.
+ * Returns the multiaddrs that other hosts are most likely to reach, best first. `proven` lists IP addresses that are
+ * known to work. The result alternates between IP versions and between interfaces, so that one with many addresses does
+ * not crowd out the others. Virtual interfaces are used only if there is nothing better, and loopback addresses only as
+ * a last resort.
  */
 export function mostUseful(
   addresses: readonly string[],
@@ -57,17 +60,17 @@ export function mostUseful(
 }
 
 /**
- * Returns a function that lists the multiaddrs of this host as they are now. Call it before the node starts. The list
- * of libp2p is of no use, because it omits public addresses until a service on the internet has confirmed them.
+ * Returns a function that lists this host's current multiaddrs. Call this before the node starts. libp2p's own list is
+ * unsuitable because it omits public addresses until a service on the internet has confirmed them.
  */
 export function watchOwnAddresses(node: Libp2p, announce: readonly string[]): () => string[] {
   if (announce.length > 0) return () => node.getMultiaddrs().map(String);
   const listeners: Listener[] = [];
-  /** The local IP address of the last connection with each remote one. So one host proves only one address. */
+  /** The local IP address of the latest connection with each remote address, so each host confirms only one address. */
   const used = new Map<string, string>();
   node.addEventListener('transport:listening', ({ detail }) => listeners.push(detail));
   node.addEventListener('connection:open', ({ detail }) => {
-    // libp2p has no public way to the local address of a connection.
+    // libp2p has no public API for a connection's local address.
     const { localAddress, remoteAddress } = (detail as { maConn?: { socket?: Socket } }).maConn?.socket ?? {};
     if (localAddress && remoteAddress && localAddress !== remoteAddress)
       setRecent(used, remoteAddress, localAddress, MAX_REMOTE_HOSTS);
@@ -80,16 +83,17 @@ export function watchOwnAddresses(node: Libp2p, announce: readonly string[]): ()
 }
 
 /**
- * Chooses the addresses for a join token among those of this host. No host may have connected yet, so the best guesses
- * are the addresses of the host's name, and those from which it reaches `neighbours` (names or IP addresses) and its
- * default routers. The name itself comes last if it leads to this host: it still works when the address has changed.
+ * Selects which of this host's addresses to put in a join token. No host may have connected yet, so the best guesses
+ * are the addresses that the hostname resolves to, and the source addresses used to reach `neighbors` (hostnames or IP
+ * addresses) and the default gateways. If the hostname resolves to this host, it is appended too, because it keeps
+ * working after an address change.
  */
 export async function addressesForNewHosts(
   addresses: readonly string[],
   { neighbours, clock }: { readonly neighbours: readonly string[]; readonly clock: Clock },
 ): Promise<string[]> {
   const resolve = async (name: string): Promise<string[]> => {
-    // A name without an address gives no hint.
+    // Ignore names that do not resolve, because they are only hints.
     const found = await waitAtMost(clock, LOOKUP_MS, resolveName(name, { isConfigured: true })).catch(() => undefined);
     return (found ?? []).map(({ address }) => address);
   };
@@ -101,7 +105,9 @@ export async function addressesForNewHosts(
   return [...chosen.slice(0, MAX_IN_TOKEN), ...(own ? [own.replace(/^\/ip.\/[^/]+/, `/dns/${name}`)] : [])];
 }
 
-/** The local IP address that the kernel would use for a destination. Sends no packet. Empty if there is no route. */
+/**
+ * Returns the source address that the kernel would use for a destination, or '' if there is no route. Sends no packets.
+ */
 async function sourceFor(destination: string): Promise<string> {
   const socket = createSocket(isIP(destination) === 6 ? 'udp6' : 'udp4');
   try {
@@ -109,7 +115,7 @@ async function sourceFor(destination: string): Promise<string> {
     await once(socket, 'connect');
     return socket.address().address;
   } catch {
-    return ''; // there is no route to the destination
+    return ''; // no route to the destination
   } finally {
     socket.close();
   }

@@ -4,7 +4,7 @@ import type { Clock, TokenBucket } from '@quarry/runtime';
 
 const MAX_PEERS = 16_384;
 
-/** Limits the requests of each peer. Refused requests do not count. */
+/** Creates a per-peer rate limiter that returns whether a request is allowed. Rejected requests are not counted. */
 export function createRequestLimit(
   clock: Clock,
   options: { readonly burst: number; readonly perSecond: number },

@@ -1,6 +1,6 @@
 /**
- * Protobuf messages (proto3), described by tables. protons-runtime reads and writes the wire format. A table also has
- * the limit of each field, so a decoded message is valid and bounded. Unknown fields are skipped.
+ * Protobuf (proto3) messages defined by field tables. protons-runtime reads and writes the wire format. The tables also
+ * specify each field's limits, so every decoded message is validated and bounded in size. Unknown fields are skipped.
  */
 import { reader, writer } from 'protons-runtime';
 import type { Reader, Writer } from 'protons-runtime';
@@ -13,17 +13,17 @@ const FIXED64 = 1;
 const DELIMITED = 2;
 const FIXED32 = 5;
 
-/** The type of a field. */
+/** Encodes, decodes and validates one type of field. */
 export interface FieldType<T> {
-  /** As written in a `.proto` file. */
+  /** The type as written in a `.proto` file. */
   readonly proto: string;
-  /** The type that this one repeats, makes optional, or is sent as. */
+  /** The underlying type of a repeated, optional or mapped type. */
   readonly inner?: FieldType<unknown>;
-  /** Writes the tag and the value. A default value is left out unless `isAlways` is set. */
+  /** Writes the tag and the value. Default values are omitted unless `isAlways` is set. */
   write(to: Writer, field: number, value: T, isAlways?: boolean): void;
-  /** `before`: the value from earlier occurrences of the field. Throws if the value is not valid. */
+  /** Throws if the value is invalid. `before` is the value accumulated from earlier occurrences of the field. */
   read(from: Reader, wireType: number, before: T | undefined): T;
-  /** The value of a field that is missing. Throws if the field is required. */
+  /** Returns the value to use when the field is absent. Throws if the field is required. */
   missing(): T;
 }
 
@@ -31,13 +31,13 @@ export interface Message<T> extends FieldType<T> {
   readonly fields: readonly { readonly name: string; readonly number: number; readonly type: FieldType<unknown> }[];
   encode(value: T): Uint8Array;
   /**
-   * Fields of type `bytes` share the memory of the input.
-   * @throws SwarmError SWARM_BAD_MESSAGE, and nothing else
+   * Decoded `bytes` fields share memory with the input.
+   * @throws SwarmError SWARM_BAD_MESSAGE, and no other error
    */
   decode(bytes: Uint8Array): T;
 }
 
-/** The number and the type of each field. Never use a number again for another meaning. */
+/** The number and type of each field. Never reuse a field number for a different purpose. */
 export type Fields<T> = { readonly [Name in keyof T]-?: readonly [number: number, type: FieldType<T[Name]>] };
 
 export function message<T extends object>(name: string, table: Fields<T>): Message<T> {
@@ -79,7 +79,7 @@ export function message<T extends object>(name: string, table: Fields<T>): Messa
   };
 }
 
-/** A whole number from 0 to `max`. A fraction is rounded. NaN and negative numbers are sent as 0. */
+/** An integer from 0 to `max`. When encoding, fractions are rounded, and NaN and negative numbers become 0. */
 export function uint(max: number = Number.MAX_SAFE_INTEGER): FieldType<number> {
   return {
     proto: 'uint64',
@@ -111,7 +111,7 @@ export function bytes(maxBytes: number): FieldType<Uint8Array> {
   };
 }
 
-/** A type that is sent as another one. `decode` throws if the value is not valid. */
+/** A type that is encoded as another type on the wire. `decode` must throw if the value is invalid. */
 export function mapped<T, Wire>(
   wire: FieldType<Wire>,
   { encode, decode }: { readonly encode: (value: T) => Wire; readonly decode: (value: Wire) => T },
@@ -127,20 +127,20 @@ export function mapped<T, Wire>(
 
 export const bool: FieldType<boolean> = { ...mapped(uint(1), { encode: Number, decode: Boolean }), proto: 'bool' };
 
-/** A limit from 1, or Infinity, which is sent as 0. */
+/** A limit of at least 1, or Infinity, which is encoded as 0. */
 export const limit: FieldType<number> = mapped<number, number>(uint(), {
   encode: (value) => (value > Number.MAX_SAFE_INTEGER ? 0 : Math.max(1, value)),
   decode: (value) => (value === 0 ? Infinity : value),
 });
 
-/** One of these names, sent as its index. An index that this version does not know means the first name. */
+/** An enum of these names, encoded by index. An index unknown to this version decodes as the first name. */
 export function oneOf<const Name extends string>(names: readonly [Name, ...Name[]]): FieldType<Name> {
   return mapped<Name, number>(uint(), { encode: (name) => names.indexOf(name), decode: (at) => names[at] ?? names[0] });
 }
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** UTF-8 without control characters, so it can be printed. */
+/** A UTF-8 string. By default, control characters are rejected so that the string is safe to print. */
 export function text<T extends string = string>(maxBytes: number, form: RegExp = /^\P{Cc}*$/u): FieldType<T> {
   const decode = (value: Uint8Array): T => {
     const decoded = utf8.decode(value);
@@ -152,10 +152,10 @@ export function text<T extends string = string>(maxBytes: number, form: RegExp =
   };
 }
 
-/** Required. */
+/** A required peer ID. */
 export const peerId: FieldType<PeerId> = text<PeerId>(128, /^[1-9A-HJ-NP-Za-km-z]+$/);
 
-/** The id of a pack or manifest, or a locator: 32 bytes, as hexadecimal digits. Required. */
+/** A required pack ID, manifest ID or locator: 32 bytes on the wire, hexadecimal in memory. */
 export function id<T extends string>(): FieldType<T> {
   return mapped<T, Uint8Array>(bytes(32), {
     encode: (value) => Buffer.from(value, 'hex'),
@@ -166,7 +166,7 @@ export function id<T extends string>(): FieldType<T> {
   });
 }
 
-/** A list of numbers from 0 to `max`, which is at most 255. Each takes one byte. */
+/** A list of integers from 0 to `max`, encoded as one byte each. `max` must not exceed 255. */
 export function smallNumbers(max: number, maxCount: number): FieldType<readonly number[]> {
   return mapped<readonly number[], Uint8Array>(bytes(maxCount), {
     encode: (values) => Uint8Array.from(values),
@@ -186,7 +186,7 @@ export function optional<T>(type: FieldType<T>): FieldType<T | undefined> {
   };
 }
 
-/** A list of texts, bytes or messages. For numbers use `smallNumbers`. */
+/** A list of strings, byte arrays or messages. For numbers, use `smallNumbers`. */
 export function repeated<T>(type: FieldType<T>, maxCount: number): FieldType<readonly T[]> {
   return {
     proto: `repeated ${type.proto}`,

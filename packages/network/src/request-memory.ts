@@ -1,12 +1,12 @@
 import type { PeerId } from '@quarry/content';
 
 /**
- * Limits the memory for requests that are not answered yet, over all peers together. Every request is accepted. If the
- * limit is exceeded, the peer with the most memory loses its oldest requests. So a peer that sends large requests and
- * does not finish them cannot keep out others.
+ * Limits the total memory held by the pending requests of all peers. Every request is admitted, but when the limit is
+ * exceeded, the oldest requests of the peer using the most memory are canceled. A peer that sends large, incomplete
+ * requests therefore cannot lock out the others.
  */
 export interface RequestMemory {
-  /** Counts a request until the returned function is called. `cancel` is called if the peer loses it. */
+  /** Reserves memory for a request until the returned function is called. Calls `cancel` if the request is evicted. */
   reserve(peer: PeerId, bytes: number, cancel: () => void): () => void;
 }
 

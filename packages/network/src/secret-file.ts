@@ -4,18 +4,20 @@ import { dirname } from 'node:path';
 import { errorCode, syncDirectory } from '@quarry/runtime';
 import { SwarmError } from './swarm-error.ts';
 
-/** Larger than any key. Larger files are not read. */
+/** Larger than any valid key. Files above this size are rejected without being read. */
 const MAX_SECRET_BYTES = 4096;
 
 export interface SecretFileRules {
-  /** Name of the secret in error messages, such as `the cluster key`. */
+  /** How error messages refer to the secret, such as `the cluster key`. */
   readonly what: string;
-  /** Permission bits that must not be set, and what the operator should do if they are. */
+  /** Permission bits that must not be set. `fix` tells the operator what to do if they are. */
   readonly forbiddenMode: number;
   readonly fix: string;
 }
 
-/** Reads a small secret. Undefined if there is no such file. Throws SWARM_BAD_IDENTITY for all other errors. */
+/**
+ * Reads a small secret file. Returns undefined if it does not exist, and throws SWARM_BAD_IDENTITY for any other error.
+ */
 export async function readSecretFile(path: string, rules: SecretFileRules): Promise<Uint8Array | undefined> {
   try {
     await using file = await open(path, 'r');
@@ -49,8 +51,9 @@ export async function readSecretFile(path: string, rules: SecretFileRules): Prom
 }
 
 /**
- * Creates the file with mode 0600, completely or not at all, even if the machine crashes. Writes and syncs a temporary
- * file, and then links it to its name, which fails if the file exists. Resolves to whether the file was created.
+ * Atomically creates a file with mode 0600, so that a crash cannot leave it incomplete. Writes and syncs a temporary
+ * file, then hard-links it to the final name, which fails if that name exists. Resolves to whether the file was
+ * created.
  */
 export async function createSecretFile(path: string, bytes: Uint8Array, what: string): Promise<boolean> {
   const beside = `${path}.${randomBytes(6).toString('hex')}.new`;

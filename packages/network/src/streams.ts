@@ -12,11 +12,11 @@ interface StreamDeps {
   readonly traffic: Traffic;
 }
 
-/** Time that a peer has to read the last messages of a closed stream. */
+/** How long the peer has to read the remaining messages after a stream is closed. */
 const CLOSE_TIMEOUT_MS = 5000;
-/** Memory of a waiting message besides its bytes. */
+/** Memory charged to each buffered message in addition to its payload. */
 const MESSAGE_OVERHEAD_BYTES = 128;
-/** An eighth of the smallest window. */
+/** The minimum size of a window update: one eighth of the smallest yamux window. */
 const WINDOW_UPDATE_BYTES = 32 * 1024;
 
 /** Private members of a yamux stream. */
@@ -28,19 +28,19 @@ interface Windowed {
 
 export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, limits: MessageLimits): MessageStream {
   let listener: Parameters<MessageStream['listen']>[0] | undefined;
-  /** Messages that arrived before `listen`. */
+  /** Messages received before `listen` was called. */
   const early: Uint8Array[] = [];
   let earlyBytes = 0;
   let isClosed = false;
   batchWindowUpdates(stream as Stream & Windowed);
 
-  /** Without an error the peer still receives the queued messages. */
+  /** Without an error, the stream closes gracefully and the peer still receives the queued messages. */
   const close = (error?: Error): void => {
     if (isClosed) return;
     isClosed = true;
     if (error) stream.abort(error);
     else closeInTime(stream, clock);
-    // Not during `send` or `close`, because their caller may be changing its own state.
+    // Defer the callback, because the caller of `send` or `close` may be in the middle of updating its state.
     const known = listener;
     if (known) queueMicrotask(() => known.onClose());
   };
@@ -80,7 +80,7 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
   };
 }
 
-/** yamux answers each message with a window update. For small messages, that doubles the work of both hosts. */
+/** Batches window updates. yamux sends one per message, which doubles the work on both hosts for small messages. */
 function batchWindowUpdates(stream: Windowed): void {
   const send = stream.sendWindowUpdate.bind(stream);
   stream.sendWindowUpdate = () => {
@@ -99,14 +99,18 @@ function closeInTime(stream: Stream, clock: Clock): void {
   stream.close().catch(abort);
 }
 
-/** Like a socket: each direction ends by itself, and a reset or a lost connection destroys it with an error. */
+/**
+ * Wraps a stream as a socket-like Duplex: each direction closes independently, and a reset or lost connection destroys
+ * it with an error.
+ */
 export function toDuplex(stream: Stream, traffic: Traffic): Duplex {
   const duplex = new Duplex({
     read() {
       if (stream.readStatus === 'paused' && stream.status !== 'aborted') stream.resume();
     },
     write(chunk: Uint8Array, _encoding, done) {
-      // The writer may use its buffer again after `done`, while libp2p still has the last part in its queue.
+      // Copy the chunk, because the caller may reuse its buffer after `done` while libp2p still has the last part
+      // queued.
       callbackify(() => writeStream(stream, traffic, Buffer.from(chunk)))(done);
     },
     final(done) {
@@ -117,7 +121,7 @@ export function toDuplex(stream: Stream, traffic: Traffic): Duplex {
       done(error);
     },
   });
-  // An error before the owner has added its listener must not end the process.
+  // An error emitted before the owner attaches its listener must not crash the process.
   duplex.on('error', () => {});
   let isFinished = stream.status === 'open' && stream.remoteWriteStatus === 'closed';
   stream.addEventListener('remoteCloseWrite', () => void (isFinished = true));

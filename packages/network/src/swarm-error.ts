@@ -1,36 +1,38 @@
 import { CodedError } from '@quarry/runtime';
 
 export type SwarmErrorCode =
-  /** No reachable host has the chunks, and nothing arrived for `limits.giveUpMs`. */
+  /** No reachable host has the chunks, and no data arrived for `limits.giveUpMs`. */
   | 'SWARM_NO_SOURCE'
-  /** Probes show that this host gets no data from other hosts. `quarry doctor` names the reason. */
+  /** Probes show that this host cannot receive data from other hosts. `quarry doctor` reports the reason. */
   | 'SWARM_PARTITIONED'
-  /** A host sent a message that does not follow the protocol. */
+  /** A host sent a message that violates the protocol. */
   | 'SWARM_BAD_MESSAGE'
   /** A host declared or sent more data than allowed. */
   | 'SWARM_TOO_LARGE'
-  /** There is no connection to the host, or it broke during the answer. */
+  /** There is no connection to the host, or the connection was lost during the response. */
   | 'SWARM_UNREACHABLE'
-  /** The host is connected, but did not send or receive anything in time. */
+  /** The host is connected, but the transfer made no progress before the timeout. */
   | 'SWARM_STALLED'
-  /** The host has no certificate of this cluster. */
+  /** The host does not have a certificate for this cluster. */
   | 'SWARM_OTHER_CLUSTER'
-  /** The host refused the request, or does not know this kind of request. */
+  /** The host refused the request or does not support this request type. */
   | 'SWARM_REFUSED'
-  /** No seeder can or may read an image, so this host reads it from Glance. The message has the reason. */
+  /**
+   * No seeder is able or allowed to read the image, so this host reads it from Glance. The message gives the reason.
+   */
   | 'SWARM_NOT_SIGNED'
   /** The host is banned. */
   | 'SWARM_BANNED'
-  /** The network was not started yet, or was closed. */
+  /** The network has not been started yet, or has been closed. */
   | 'SWARM_CLOSED'
-  /** A key of this host is missing or damaged, or a seeder has refused its join token. */
+  /** One of this host's keys is missing or corrupt, or a seeder refused its join token. */
   | 'SWARM_BAD_IDENTITY'
-  /** An address is wrong or in use. */
+  /** An address is invalid, incorrect or already in use. */
   | 'SWARM_BAD_ADDRESS';
 
 export class SwarmError extends CodedError<SwarmErrorCode> {}
 
-/** Whether a peer broke the protocol, which is a reason to ban it. */
+/** Returns whether the error is a protocol violation, which justifies banning the peer. */
 export function isBadMessage(error: unknown): error is SwarmError {
   return error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE';
 }

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { mostUseful } from '../src/own-addresses.ts';
 
-/** The hosts that `mostUseful` chooses among the addresses of these interfaces. */
+/** Returns the IP addresses that `mostUseful` selects from these interfaces. */
 function choose(interfaces: Record<string, string[]>, proven: string[] = []): string[] {
   const entries = Object.entries(interfaces).map(([name, own]) => [name, own.map((address) => ({ address }))] as const);
   const addresses = Object.values(interfaces).flatMap((own) =>

@@ -1,4 +1,4 @@
-// A host with a certificate writes the frames of yamux and Noise by itself.
+// Simulates a malicious host that has a valid certificate and writes raw yamux and Noise frames.
 import type { Socket } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { multiaddr } from '@multiformats/multiaddr';
@@ -27,7 +27,7 @@ interface Noise {
 }
 
 async function connectHostile() {
-  // On this clock, the host does not have to wait for its share of the CPU time.
+  // This clock runs ten times faster, so that the per-peer CPU limit does not throttle the sender.
   const node = await startNode({}, { clock: { ...systemClock, now: () => 10 * systemClock.now() } });
   const { libp2p } = await startRawNode();
   const connection = await libp2p.dial(multiaddr(node.addresses()[0]));
@@ -36,7 +36,7 @@ async function connectHostile() {
   socket.pause();
   return {
     encrypt: (bytes: Uint8Array): Uint8Array => noise.encrypt(bytes).subarray(),
-    /** Resolves to whether the node has closed the connection before the last write. */
+    /** Resolves to whether the node closed the connection before the last write. */
     async isClosedWithin(writes: number, bytesOf: (write: number) => Uint8Array): Promise<boolean> {
       for (let write = 0; write < writes && !socket.destroyed; write += 1) {
         await new Promise((resolve) => socket.write(bytesOf(write), resolve));
@@ -74,7 +74,7 @@ test('whole frames of any number do not', async () => {
 test('a host that reads no answers loses its connection', async () => {
   const host = await connectHostile();
   const pings = Array.from({ length: 400 }, (_, id) => header(PING, SYN, 0, id));
-  // The padding keeps each read below the limit on its answers.
+  // The padding keeps each read below the limit on writes per read.
   const batch = Buffer.concat([...pings, header(DATA, 0, UNKNOWN_STREAM, 54_000), Buffer.alloc(54_000)]);
   expect(await host.isClosedWithin(2500, () => host.encrypt(batch))).toBe(true);
 });

@@ -8,7 +8,7 @@ const SMALL = { maxRequestBytes: 10, maxBytes: 10 };
 const echo: CallHandler = async (request) => request.bytes;
 const code = (name: string) => ({ code: `SWARM_${name}` });
 
-/** A handler that answers only when the test lets it. Returns the calls that have reached it. */
+/** Registers handlers that respond only when the test tells them to. Returns the calls they have received. */
 function handleSlowly(node: Libp2pNetwork, ...names: string[]) {
   const calls: { readonly signal: AbortSignal; readonly answer: () => void }[] = [];
   for (const name of names)

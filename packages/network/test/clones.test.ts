@@ -49,7 +49,7 @@ test('a comparison that has timed out is repeated', async () => {
   await until(() => hosts[1]?.found[0]?.isThisHost === true);
 });
 
-/** One check of a host, in which a hostile peer plays the other end. */
+/** Opens a clone check on the victim, with a malicious peer acting as the other end. */
 async function openCheck(hostile: Libp2pNetwork, victim: Libp2pNetwork) {
   await hostile.dial(victim.peerId, victim.addresses());
   await connected(victim, hostile.peerId);

@@ -15,7 +15,7 @@ const memberAt = (peer: string, ...hosts: string[]) => ({
 function setUp() {
   const clock = createVirtualClock();
   const queue = createHandshakeQueue(clock);
-  /** `peer`: the certificate that the handshake proves. */
+  /** `peer` is the identity that the handshake authenticates, if any. */
   const connect = (address: string, peer?: string, isOpen = true) => {
     const handshake = { state: 'waiting' };
     const begin = (): void => {

@@ -15,7 +15,7 @@ test('the key file of a node gives its credentials back, or is reported as damag
   await writeFile(path, text, { mode: 0o600 });
   const { certificate, identity } = credentials;
   expect(await loadHostKey(path)).toMatchObject({ certificate, identity: { peerId: identity.peerId } });
-  // The last letter of base64url has bits that do not count.
+  // Skip the last base64url character, which contains unused bits.
   for (let at = 0; at < text.length - 2; at += 7) {
     const changed = text.slice(0, at) + (text[at] === 'A' ? 'B' : 'A') + text.slice(at + 1);
     for (const damaged of [changed, text.slice(0, at)]) {

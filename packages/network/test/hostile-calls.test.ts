@@ -1,4 +1,4 @@
-// A host with a certificate that breaks the rules of a call.
+// Tests against a host that has a valid certificate but violates the call protocol.
 import type { Stream } from '@libp2p/interface';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
@@ -20,7 +20,7 @@ describe('a caller', () => {
       served.push(signal);
       return new Uint8Array(answerBytes);
     });
-    /** Resolves when the node has received the bytes. */
+    /** Resolves once the node has received the bytes. */
     const send = async (stream: Stream, part: Uint8Array): Promise<Stream> => {
       const before = node.traffic().receivedBytes;
       stream.send(part);

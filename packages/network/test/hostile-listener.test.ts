@@ -6,10 +6,10 @@ import { newCredentials, startNode } from './nodes.ts';
 
 test.for(['with', 'without'])('a dial %s a peer id ends if the listener sends too long a handshake', async (kind) => {
   await using server = createServer((socket) => {
-    socket.on('error', () => {}); // the caller resets the connection
+    socket.on('error', () => {}); // the dialer resets the connection
     socket.once('data', () => {
       socket.write('\u0013/multistream/1.0.0\n\u0007/noise\n');
-      // This is half of a Noise message, so only the limit can end the dial.
+      // Send only half of a Noise message, so that only the size limit can abort the dial.
       socket.once('data', () => socket.write(Buffer.alloc(2 ** 15, 0xff)));
     });
   });

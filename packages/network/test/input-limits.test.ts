@@ -9,7 +9,10 @@ import { createInputLimits } from '../src/input-limits.ts';
 const READ_MS = 50;
 const SECONDS = 20;
 
-/** Each connection sends a numbered read whenever it may. A read takes its time in a promise, as in libp2p. */
+/**
+ * Each connection delivers a numbered read whenever it is not paused. As in libp2p, the CPU time for a read is spent in
+ * a microtask.
+ */
 async function flood(peer: string, connectionCount: number) {
   const virtual = createVirtualClock();
   let workMs = 0;
@@ -44,7 +47,7 @@ async function flood(peer: string, connectionCount: number) {
 test.for([1, 2, 40])('a node with %i connections gets a quarter of the time, and loses no byte', async (count) => {
   const { share, received } = await flood('node', count);
   expect(share).toBeGreaterThan(0.2);
-  expect(share).toBeLessThan(0.32); // with its first second
+  expect(share).toBeLessThan(0.32); // includes the initial one-second burst
   for (const bytes of received) expect(bytes).toEqual([0, ...bytes.slice(1).map((_, at) => at + 1)]);
 });
 

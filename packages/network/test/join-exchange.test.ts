@@ -36,7 +36,7 @@ async function startSeeder() {
   const seen: Uint8Array[] = [];
   network.handleJoins(async (request) => {
     seen.push(request.ticket);
-    return await openTickets().redeem(request); // as after a restart
+    return await openTickets().redeem(request); // reopened, as after a restart
   });
   const [address = ''] = network.addresses();
   const issue = (role: Role = 'node') => openTickets().issue(role, clock.wallMs() + 1000);
@@ -101,7 +101,7 @@ test('another host at the address of the seeder does not see the ticket', async 
   expect(other.seen).toEqual([]);
 });
 
-/** Tries to open a stream after the handshake for joining. `before` is sent unencrypted before a wrong ticket. */
+/** Tries to open a stream after the join handshake. Sends `before` unencrypted, followed by an invalid ticket. */
 async function dialAsStranger(address: string, before: Uint8Array): Promise<void> {
   const protocol = '/quarry/join/2';
   const encrypter = (components: NoiseComponents) => {
@@ -125,7 +125,7 @@ async function dialAsStranger(address: string, before: Uint8Array): Promise<void
   await stranger.dialProtocol(multiaddr(address), CALL_PROTOCOL);
 }
 
-/** Two zeros are an empty message of Noise. */
+/** An empty Noise message is two zero bytes. */
 const emptyMessages = (count: number): Uint8Array => new Uint8Array(2 * count);
 
 test('the handshake for joining gives changed code no connection', async () => {

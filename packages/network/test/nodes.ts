@@ -1,4 +1,4 @@
-// Real nodes on loopback for tests: each ends with its test, whatever came of it.
+// Starts real network nodes on loopback. Each node is closed when its test finishes, whether or not the test passed.
 import { setTimeout } from 'node:timers/promises';
 import type { Connection, Libp2p, Stream, StreamMuxer } from '@libp2p/interface';
 import { tcp } from '@libp2p/tcp';
@@ -32,7 +32,7 @@ interface HostOptions {
 
 const commonKey = newClusterKey();
 
-/** A new identity, unless `host` names one, with a certificate of the common cluster. */
+/** Issues credentials for the shared test cluster, with a new identity unless `host` specifies one. */
 export async function newCredentials(host: HostOptions = {}): Promise<Credentials> {
   const { identity = await createIdentity(systemRandom), clusterKey = commonKey, role = 'node' } = host;
   return await certify(identity, { role, name: 'test', zone: '' }, clusterKey);
@@ -56,7 +56,7 @@ export async function startNode(
   return node;
 }
 
-/** Two nodes. The first has dialled the second. */
+/** Starts two nodes, and connects the first to the second. */
 export async function startPair(
   options: Partial<NetworkOptions> = {},
   deps: Partial<NetworkDeps> = {},
@@ -72,7 +72,9 @@ export interface RawNode {
   open(node: Libp2pNetwork, protocol: string): Promise<Stream>;
 }
 
-/** A host that shows this certificate, and follows no other rule. */
+/**
+ * Starts a bare libp2p node that presents the given certificate but does not follow any other Quarry protocol rules.
+ */
 export async function startRawNode(given?: Credentials): Promise<RawNode> {
   const credentials = given ?? (await newCredentials());
   const libp2p = await createLibp2p({
@@ -86,17 +88,19 @@ export async function startRawNode(given?: Credentials): Promise<RawNode> {
   return { libp2p, open: (node, protocol) => libp2p.dialProtocol(multiaddr(node.addresses()[0]), protocol) };
 }
 
-/** Opens a stream without choosing a protocol. */
+/** Opens a stream without negotiating a protocol. */
 export async function openUnnamedStream(connection: Connection): Promise<Stream> {
   return await (connection as unknown as { readonly muxer: StreamMuxer }).muxer.createStream();
 }
 
-/** Resolves when the other side has reset the stream, or both sides have closed it. */
+/** Resolves when the remote side has reset the stream, or both sides have closed it. */
 export function ended(stream: Stream): Promise<void> {
   return until(() => stream.status !== 'open');
 }
 
-/** Resolves when the peer has received what the node has sent, and the node has received the peer's reaction. */
+/**
+ * Waits for one round trip, so that the peer has received everything sent so far and the node has seen its reaction.
+ */
 export async function roundTrip(node: Libp2pNetwork, peer: Libp2pNetwork): Promise<void> {
   await node.call(peer.peerId, 'unknown', bytes(''), { maxBytes: 0 }).catch(() => {});
 }
@@ -127,15 +131,12 @@ export function disconnected(node: Libp2pNetwork, peer: PeerId): Promise<void> {
   });
 }
 
-/**
- * Polls until the condition holds, with pauses in which the nodes can use the processor. The timeout of the test ends
- * it.
- */
+/** Polls until the condition is true, yielding between checks so that the nodes can run. Relies on the test timeout. */
 export async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await setTimeout(1);
 }
 
-/** Bytes of which no range equals another one nearby. Another `seed` gives other bytes. */
+/** Generates test data in which nearby ranges differ from each other. Each `seed` produces different data. */
 export function pattern(byteLength: number, seed = 0): Uint8Array {
   const content = new Uint8Array(byteLength);
   for (let i = 0; i < byteLength; i += 1) content[i] = i * 31 + (i >> 8) + seed;

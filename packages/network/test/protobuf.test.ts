@@ -57,7 +57,7 @@ const anyOuter: fc.Arbitrary<Outer> = fc.record({
 });
 const comparable = (value: Outer) => ({ ...value, data: [...value.data] });
 
-/** Writes a value as one type and reads it as another one. */
+/** Encodes a value as one field type and decodes it as another. */
 function convert<A, B>(from: FieldType<A>, value: A, to: FieldType<B>): B {
   const bytes = pb.message<{ a: A }>('A', { a: [1, from] }).encode({ a: value });
   return pb.message<{ b: B }>('B', { b: [1, to] }).decode(bytes).b;

@@ -14,7 +14,7 @@ test('the peer with the most memory loses its oldest requests', () => {
   expect(cancelled).toEqual([]);
   reserve(member, 30, 'honest');
   expect(cancelled).toEqual(['first']);
-  endFirst(); // its memory is free already
+  endFirst(); // its memory was already released
   reserve(attacker, 30, 'third');
   expect(cancelled).toEqual(['first']);
   reserve(member, 30, 'honest too');

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { expect, test } from 'vitest';
 
-// Its own process has nothing else that keeps it alive, like a daemon that has closed its listeners.
+// Runs in a separate process that nothing else keeps alive, like a daemon that has closed its listeners.
 const SCRIPT = `
   import { silentLogger, systemClock } from '@quarry/runtime';
   import { createLibp2p } from 'libp2p';

@@ -1,4 +1,5 @@
-// Who gets in. Strangers here are as capable as they come: they speak the same protocols with the same libraries.
+// Tests of connection admission. The unauthenticated peers here are fully capable attackers: they use the same
+// protocols and libraries as Quarry.
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { noise } from '@chainsafe/libp2p-noise';
@@ -29,7 +30,7 @@ import {
   until,
 } from './nodes.ts';
 
-/** A libp2p node without a certificate. `prologueBytes`: its guess of the cluster's public key, if any. */
+/** Starts a libp2p node without a certificate. `prologueBytes` is its guess at the cluster's public key, if any. */
 async function startStranger(prologueBytes?: Uint8Array): Promise<Libp2p> {
   const stranger = await createLibp2p({
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
@@ -127,7 +128,7 @@ describe('a stranger without any key', () => {
       ];
       socket.on('data', (data: Buffer) => {
         got.push(data);
-        // One answer for the multistream header and one for each thing asked. That to `ls` has two lines.
+        // Expect one line for the multistream header and one per request, except that the response to `ls` has two.
         if (Buffer.concat(got).toString().split('\n').length > asks.length + 2) socket.destroy();
       });
       socket.on('close', () => resolve(Buffer.concat(got).toString()));
@@ -264,7 +265,7 @@ describe('a banned peer', () => {
     const gone = [disconnected(host, liar.peerId), disconnected(liar, host.peerId)];
     host.ban(liar.peerId, 'sent a bad chunk');
     await Promise.all(gone);
-    // The dial is dropped when the other side knows the identity. This side may count it as a connection until then.
+    // The host drops the connection once it learns the dialer's identity, so the dial may appear to succeed.
     await liar.dial(host.peerId, host.addresses()).catch(() => undefined);
     await disconnected(liar, host.peerId);
     expect(host.peers()).toEqual([]);

@@ -1,4 +1,7 @@
-/** Creates `_base/quarry`. The unit of the daemon does that as root, because the directory must exist at its start. */
+/**
+ * Creates `_base/quarry`. The daemon's systemd unit does this as root, because the directory must exist before the
+ * daemon starts.
+ */
 import { readlink, rm, symlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { createBaseDirectory } from '@quarry/files/protocol';
@@ -6,9 +9,11 @@ import { exists, ownDirectoryIn } from './writer/instance-files.ts';
 import { findUnfitFileSystem } from './writer/nova-config.ts';
 
 /**
- * Creates the directory if base files are on, or if it exists: earlier lazy files must still become complete. Points
- * `link` to it. systemd follows the link, so `ReadWritePaths=` need not know `instances_path`. Does nothing on a
- * file system that cannot have base files of Quarry. `quarry doctor` reports that.
+ * Sets up the directory and points `link` at it. systemd follows the link, so `ReadWritePaths=` does not need to know
+ * `instances_path`. An existing directory is set up even if base files are disabled, because earlier lazy files must
+ * still be completed.
+ *
+ * Does nothing on a file system that cannot hold Quarry's base files, which `quarry doctor` reports.
  */
 export async function provideBaseDirectory(
   baseDirectory: string,
@@ -18,7 +23,7 @@ export async function provideBaseDirectory(
   if (!isOn && !(await exists(directory))) return;
   if ((await findUnfitFileSystem({ instancesPath: dirname(baseDirectory), baseDirectory })) !== undefined) return;
   await createBaseDirectory(baseDirectory, uid);
-  if ((await readlink(link).catch(() => undefined)) === directory) return; // no link yet
+  if ((await readlink(link).catch(() => undefined)) === directory) return; // the link may not exist yet
   await rm(link, { force: true });
   await symlink(directory, link);
 }

@@ -1,4 +1,4 @@
-/** The parts of this package that commands use. Loads nothing that only the daemon needs. */
+/** Entry point for CLI commands. It avoids loading the modules that only the daemon needs. */
 export { provideBaseDirectory } from './base-directory.ts';
 export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findings.ts';
 export { createNovaApi, findNovaUrl } from './nova-api.ts';

@@ -1,4 +1,7 @@
-/** What depends on Quarry in Nova's directory, and what Quarry leaves there. Needs neither the daemon nor the writer. */
+/**
+ * Finds the instances that depend on Quarry, and removes Quarry's files from Nova's directory. Works without the daemon
+ * and the disk writer.
+ */
 import { lstat, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readLazyOwners } from '@quarry/files';
@@ -7,11 +10,14 @@ import { listLazyLinks, ownDirectoryIn, removeUnfinished, type NovaPaths } from 
 
 const pathsOf = (instancesPath: string): NovaPaths => ({ instancesPath, baseDirectory: join(instancesPath, '_base') });
 
-/** The ids of the instances, also stopped ones, whose base file is not complete. Rejects with the system's errors. */
+/**
+ * Returns the IDs of the instances, including stopped ones, whose base file is incomplete. Rejects with file system
+ * errors.
+ */
 export async function findLazyInstances(instancesPath: string): Promise<string[]> {
   const nova = pathsOf(instancesPath);
   const linked = (await listLazyLinks(nova.baseDirectory)).map(({ path }) => path);
-  // The link of an abandoned file is gone.
+  // Also check the owners recorded for each lazy file, because an abandoned lazy file no longer has a symlink.
   const owned = (await readLazyOwners(ownDirectoryIn(nova.baseDirectory))).map(
     (image) => baseFilesOf(nova, image).base,
   );
@@ -24,8 +30,9 @@ export async function findLazyInstances(instancesPath: string): Promise<string[]
 }
 
 /**
- * Removes `_base/quarry`, the links into it, and the writer's unfinished files. Complete base files and disks stay.
- * Call it as Nova's user, when `findLazyInstances` finds none and the services are stopped.
+ * Removes `_base/quarry`, the symlinks into it, and the disk writer's unfinished files. Complete base files and disks
+ * are kept. Call this as Nova's user, and only after the services have stopped and `findLazyInstances` has returned no
+ * instances.
  */
 export async function removeOwnFiles(instancesPath: string): Promise<void> {
   const nova = pathsOf(instancesPath);

@@ -3,18 +3,18 @@ import { messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { BUSY_STATUSES, isNovaBusy, NovaError } from './nova-error.ts';
 
-/** What Nova reports about an instance. Users cannot write any of it. */
+/** What the Nova API reports about an instance. Unlike image properties, users cannot write any of these fields. */
 export interface NovaInstance {
   readonly vmState: string | undefined;
   readonly taskState: string | undefined;
-  /** The image from which the instance is started: during an unshelve, the snapshot. */
+  /** The image that the instance boots from. During an unshelve, this is the snapshot. */
   readonly image: string | undefined;
-  /** Size of the flavor's root disk in GiB. 0: the disk has the size of the image. */
+  /** Size of the flavor's root disk in GiB. 0 means that the disk is as large as the image. */
   readonly flavorGiB: number | undefined;
   readonly project: string | undefined;
-  /** SHA-224 of the project's id and the host's name, in hex. Empty if the instance has no host. */
+  /** Hex SHA-224 of the project ID and the host name. Empty if the instance is not assigned to a host. */
   readonly hostId: string | undefined;
-  /** When Nova has last saved the instance, in Unix milliseconds. */
+  /** When Nova last updated the instance, in Unix milliseconds. */
   readonly updatedAtMs?: number | undefined;
 }
 
@@ -31,7 +31,7 @@ interface ServerAnswer {
   };
 }
 
-/** Headers of a request. Only those with tokens are used. */
+/** Request headers, of which only the token headers are used. */
 export type Tokens = Readonly<Record<string, string>>;
 
 const TOKENS = ['x-auth-token', 'x-service-token'];
@@ -40,36 +40,40 @@ export function tokensIn(headers: Tokens): Tokens {
   return Object.fromEntries(Object.entries(headers).filter(([name]) => TOKENS.includes(name)));
 }
 
-/** The first version that shows the flavor's sizes with the instance (Pike). */
+/** The first microversion that includes the flavor's sizes in the server details (Pike). */
 const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 
 /**
- * Timeout for an answer of the Nova API, which is slow in a mass unshelve. Its proxy usually gives up after a minute.
- * Nova alone needs no such answer, so its action must go on without one.
+ * Timeout for a response from the Nova API, which is slow during a mass unshelve. The API's proxy usually gives up
+ * after a minute. Stock Nova does not depend on this request, so Nova's action must continue even if no response
+ * arrives.
  */
 export const NOVA_ANSWER_MS = 60_000;
-/** Maximum number of tries of a request that a busy API has reset, or that its proxy has given up. */
+/** Maximum number of attempts for a request that a busy API resets or that its proxy gives up on. */
 const MAX_TRIES = 3;
 
 export interface NovaApi {
   readonly url: string;
-  /** Asks with the tokens of a download. Undefined if Nova does not show the instance to this caller. */
+  /**
+   * Queries an instance with the tokens of a download request. Resolves to undefined if the instance is not visible to
+   * this caller.
+   */
   show(
     instance: string,
     caller: { readonly headers: Tokens },
     options: AbortOptions,
   ): Promise<NovaInstance | undefined>;
-  /** Rejects unless this is version 2.1 of the Nova API. Its version document needs no token. */
+  /** Rejects unless the URL serves version 2.1 of the Nova API. Reads the version document, which requires no token. */
   check(options: AbortOptions): Promise<void>;
 }
 
 interface Endpoint {
   readonly url: string;
-  /** Certificate authorities that are trusted in addition to those of the host. Empty: none. */
+  /** CA certificates to trust in addition to the host's. Empty for none. */
   readonly caFile?: string | undefined;
 }
 
-/** `url` ends with the version of the API, as in "http://controller:8774/v2.1". */
+/** Creates a client for the Nova API. `url` must end with the API version, as in "http://controller:8774/v2.1". */
 export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   const base = url.replace(/\/+$/, '');
   const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
@@ -84,13 +88,14 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
       throw new Error(`Nova does not answer at ${base} (${messageOf(cause)})`, { cause });
     }
   };
-  /** Resolves to the body. Undefined if Nova does not show the instance. */
+  /** Resolves to the response body, or to undefined if Nova responds with 404. */
   const getServer = async (instance: string, tokens: Tokens, options: AbortOptions): Promise<string | undefined> => {
     const { status, body } = await get(`/servers/${instance}`, { ...tokens, ...MICROVERSION }, options);
     if (status === 200) return body;
     if (status === 404) return undefined;
     const { 'x-service-token': serviceToken, ...ofUser } = tokens;
-    // Nova rejects an expired service token, also beside a user's token that is still valid.
+    // Nova rejects an expired service token even if the user's token is still valid, so retry with the user's token
+    // only.
     if (status === 401 && serviceToken !== undefined) return await getServer(instance, ofUser, options);
     const message = `Nova does not show the instance (HTTP ${status}) at ${base}`;
     throw new NovaError('NOVA_API_REFUSED', message, { details: { status } });
@@ -114,7 +119,7 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
     async check(options) {
       const response = await get('/', {}, options);
       const parsing = Promise.resolve(response.body).then(JSON.parse);
-      // An answer that is not JSON gets the error below.
+      // A response that is not JSON is reported by the errors below.
       const answer = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
       if (answer?.version?.id === 'v2.1') return;
       const { status } = response;
@@ -140,9 +145,9 @@ async function repeatIfBusy<T>(request: () => Promise<T>, { signal }: AbortOptio
 const NOVA_PORT = '8774';
 
 /**
- * Looks for the Nova API on the host of Glance: at its usual port, and at the path that DevStack gives it. The daemon
- * sends tokens there, so no other host is tried.
- * @throws AggregateError with the error of each address, if neither answers as Nova within the signal's time
+ * Looks for the Nova API on the Glance host, at Nova's default port and at the path that DevStack uses. No other host
+ * is tried, because the daemon will send tokens to the resulting URL.
+ * @throws AggregateError with the error from each address, if neither responds as Nova before the signal aborts
  */
 export async function findNovaUrl({ url: glanceUrl, caFile }: Endpoint, options: AbortOptions): Promise<string> {
   const atPort = Object.assign(new URL('/v2.1', glanceUrl), { port: NOVA_PORT });

@@ -3,10 +3,13 @@ import { novaLazyDirectory } from '@quarry/files/protocol';
 import { createFileNames, within, type Clock, type FileNames } from '@quarry/runtime';
 import type { NameChange, DiskWriter } from './writer/disk-writer.ts';
 
-/** A writer that hangs must not stop the cache's work on other files for ever. */
+/** Timeout for each call, so that a hung disk writer does not block the cache's work on other files indefinitely. */
 const CALL_MS = 60_000;
 
-/** Has the writer change the names in `_base/quarry`, and changes all others in this process. Paths are absolute. */
+/**
+ * Creates a `FileNames` that delegates operations in `_base/quarry` to the disk writer and performs all others in this
+ * process. Paths must be absolute.
+ */
 export function createNovaFileNames(
   { writer, clock }: { readonly writer: Pick<DiskWriter, 'changeName'>; readonly clock: Clock },
   instancesPath: string,

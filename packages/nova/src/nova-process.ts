@@ -1,32 +1,33 @@
-/** Finds nova-compute and libvirt among the processes of this host, also in containers. Source: proc(5). */
+/** Finds the nova-compute and libvirt processes on this host, including those in containers. Source: proc(5). */
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 export interface NovaProcess {
-  /** The directory of the process in `/proc`. Only its own user and root can read `root` and `environ` there. */
+  /** The process's directory in `/proc`. Only the process's user and root can read `root` and `environ` in it. */
   readonly directory: string;
-  /** Differs from that of a later process with the same directory. */
+  /** The start time, which distinguishes this process from a later one with the same PID. */
   readonly startTicks: string;
-  /** The effective user, as this host numbers it. */
+  /** The effective user ID, as seen from this host. */
   readonly uid: number;
-  /** The command line. */
+  /** The command-line arguments, starting with the program. */
   readonly words: readonly string[];
-  /** Whether it has CAP_DAC_OVERRIDE for the files of other users, as root usually has. */
+  /** Whether the process has CAP_DAC_OVERRIDE for other users' files, as root usually does. */
   readonly ignoresModes: boolean;
 }
 
 const PROGRAM = 'nova-compute';
-/** The daemons of libvirt that start QEMU. */
+/** The libvirt daemons that start QEMU. */
 const LIBVIRT_PROGRAMS = /^Name:\s*(?:libvirtd|virtqemud)$/m;
 /** From linux/capability.h. */
 const CAP_DAC_OVERRIDE = 1n << 1n;
-/** A field of `stat`, counted from the one after the name of the program. */
+/** Index of the start time in `/proc/PID/stat`, counting from the field after the program name. */
 const START_TIME_AT = 19;
 const ROOT = 0;
 
 /**
- * Any local user can give a process the name of nova-compute. With `owner`, only the processes of that user and of root
- * count. Without it, the caller must examine all results, and not only the first.
+ * Lists the processes named nova-compute. Any local user can give a process that name, so pass `owner` to accept only
+ * the processes of that user and of root. Without `owner`, the caller must check every result instead of trusting the
+ * first.
  */
 export async function findNovaProcesses(root = '/', owner?: number): Promise<readonly NovaProcess[]> {
   const found: NovaProcess[] = [];
@@ -37,7 +38,7 @@ export async function findNovaProcesses(root = '/', owner?: number): Promise<rea
   return found;
 }
 
-/** Undefined if the process is another program, or has ended. */
+/** Returns undefined if the process is not nova-compute or has exited. */
 export async function describeNovaProcess(pid: string, root = '/'): Promise<NovaProcess | undefined> {
   const directory = join(root, 'proc', pid);
   const words = (await readOfProcess(directory, 'cmdline')).split('\0');
@@ -47,14 +48,17 @@ export async function describeNovaProcess(pid: string, root = '/'): Promise<Nova
   const status = await readOfProcess(directory, 'status');
   const uid = uidIn(status);
   const capabilities = BigInt(`0x${/^CapEff:\s*(\w+)/m.exec(status)?.[1] ?? 0}`);
-  // In a user namespace, any user has all capabilities, but only for her own files.
+  // Inside a user namespace any user can hold all capabilities, but they apply only to that user's own files.
   const mapsAllUsers = /^\s*0\s+0\s+4294967295$/m.test(await readOfProcess(directory, 'uid_map'));
   const ignoresModes = (uid === ROOT || mapsAllUsers) && (capabilities & CAP_DAC_OVERRIDE) !== 0n;
   const fields = (await readOfProcess(directory, 'stat')).replace(/^.*\) /s, '').split(' ');
   return { directory, startTicks: fields[START_TIME_AT] ?? '', uid, words, ignoresModes };
 }
 
-/** The directory in `/proc` of root's libvirt. `earlier` is the last result, which usually saves the search. */
+/**
+ * Returns the `/proc` directory of the libvirt daemon that runs as root. Pass the previous result as `earlier`, which
+ * usually avoids a search.
+ */
 export async function findLibvirt(root: string, earlier: string | undefined): Promise<string | undefined> {
   if (earlier !== undefined && (await isLibvirt(earlier))) return earlier;
   for (const pid of await listProcesses(root)) {
@@ -70,12 +74,12 @@ async function isLibvirt(directory: string): Promise<boolean> {
 }
 
 function readOfProcess(directory: string, name: string): Promise<string> {
-  return readFile(join(directory, name), 'utf8').catch(() => ''); // a process that has ended has no files
+  return readFile(join(directory, name), 'utf8').catch(() => ''); // the process has exited
 }
 
-/** In ascending order, so that a process usually comes before its children. */
+/** Returns the PIDs in ascending order, so that a process usually comes before its children. */
 async function listProcesses(root: string): Promise<readonly string[]> {
-  const names = await readdir(join(root, 'proc')).catch(() => []); // without /proc, no process is found
+  const names = await readdir(join(root, 'proc')).catch(() => []); // /proc may be unavailable
   return names.filter((name) => /^\d+$/.test(name)).toSorted((a, b) => Number(a) - Number(b));
 }
 

@@ -5,19 +5,19 @@ import { isAbsolute, join } from 'node:path';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { NovaProcess } from './nova-process.ts';
 
-/** Where nova-compute finds its settings: in these files, and in those of the directories. Later ones win. */
+/** The default configuration files and directories of nova-compute. Later files override earlier ones. */
 const FILES = ['usr/share/nova/nova-dist.conf', 'etc/nova/nova.conf', 'etc/nova/nova-compute.conf'];
 const DIRECTORIES = ['etc/nova/nova.conf.d', 'etc/nova/nova-compute.conf.d'];
-/** Nova's sample file with all its comments has a twentieth of this size. */
+/** About 20 times the size of Nova's fully commented sample configuration. */
 const MAX_FILE_BYTES = 4 * 2 ** 20;
 
 export interface NovaFiles {
   readonly texts: readonly string[];
-  /** Files and directories that could not be read, each with the reason. The settings in them are unknown. */
+  /** The files and directories that could not be read, each with the reason. Any settings in them are unknown. */
   readonly unreadable: readonly string[];
 }
 
-/** A file of settings, or a directory with such files. A usual one may be missing. */
+/** A configuration file or a directory of such files. A default location is allowed to be missing. */
 interface Source {
   readonly path: string;
   readonly isDirectory: boolean;
@@ -27,7 +27,7 @@ interface Source {
 const usualSources = (paths: readonly string[], isDirectory: boolean): Source[] =>
   paths.map((path) => ({ path, isDirectory, isUsual: true }));
 
-/** Reads `files`. Without them, reads those of the usual files below `root` that exist. */
+/** Reads `files` if given. Otherwise reads the default configuration files that exist under `root`. */
 export function readNovaFiles({
   files,
   root = '/',
@@ -39,7 +39,10 @@ export function readNovaFiles({
   return readSources(below(root, [...usualSources(FILES, false), ...usualSources(DIRECTORIES, true)]));
 }
 
-/** Reads what a running nova-compute has read, in the order of oslo.config. Its environment is the last text. */
+/**
+ * Reads the configuration of a running nova-compute, in the same order as oslo.config. Settings from the process's
+ * environment come last.
+ */
 export async function readFilesOfProcess({ directory, words }: NovaProcess): Promise<NovaFiles> {
   const named = [...words.join('\0').matchAll(/\0--config-(file|dir)[=\0]([^\0]+)/g)].map(([, kind, path = '']) => ({
     path: join(isAbsolute(path) ? 'root' : 'cwd', path),
@@ -57,7 +60,9 @@ export async function readFilesOfProcess({ directory, words }: NovaProcess): Pro
   };
 }
 
-/** `OS_GLANCE__API_SERVERS` sets `api_servers` in the section `[glance]`. */
+/**
+ * Converts environment variables to INI text. For example, `OS_GLANCE__API_SERVERS` sets `api_servers` in `[glance]`.
+ */
 function settingsIn(environment: string): string[] {
   return environment.split('\0').flatMap((variable) => {
     const [, section, name = '', value] = /^OS_(\w+?)__(\w+)=(.*)$/.exec(variable) ?? [];
@@ -89,7 +94,10 @@ async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
   return { texts, unreadable };
 }
 
-/** A process that only has Nova's name can name a pipe or an endless file. */
+/**
+ * Reads only regular files of limited size, because a process that impersonates nova-compute could specify a pipe or an
+ * endless file as its configuration.
+ */
 async function readSettingsFile(path: string): Promise<string> {
   await using file = await open(path, constants.O_NONBLOCK);
   const found = await file.stat();
@@ -105,12 +113,12 @@ async function filesIn(directory: string): Promise<readonly string[]> {
     .map((name) => join(directory, name));
 }
 
-/** Returns the values by `section.name`. Later texts win. */
+/** Returns the values keyed by `section.name`. Later texts override earlier ones. */
 export function parseNovaSettings(texts: readonly string[]): ReadonlyMap<string, string> {
   return new Map(texts.flatMap(parseIni));
 }
 
-/** Settings as `section.name` and value, in their order. Lines that continue a value are left out. */
+/** Returns pairs of `section.name` and value in file order. Continuation lines are ignored. */
 function parseIni(text: string): (readonly [string, string])[] {
   let section = 'DEFAULT';
   const settings: (readonly [string, string])[] = [];

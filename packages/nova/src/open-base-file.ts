@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { baseFilesOf } from './writer/instance-files.ts';
 
 /**
- * Opens Nova's base file of an image for reading. Undefined if there is none that this process may read. The link to a
- * lazy file does not count, because reading that file would fetch its chunks.
+ * Opens Nova's base file of an image for reading. Returns undefined if the file is missing or this process cannot read
+ * it. A symlink to a lazy file is not followed, because reading that file would fetch its chunks.
  */
 export async function openBaseFile(instancesPath: string, image: string): Promise<FileHandle | undefined> {
   try {
@@ -14,7 +14,7 @@ export async function openBaseFile(instancesPath: string, image: string): Promis
       constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK,
     );
   } catch {
-    return undefined; // the caller has other sources
+    return undefined; // the caller falls back to other sources
   }
 }
 

@@ -1,10 +1,10 @@
 import type { Clock } from '@quarry/runtime';
 
-/** Time for which an image gets the ordinary download after a failure. The user can repeat the action meanwhile. */
+/** How long an image uses the ordinary download after a failure, which gives the user time to retry the action. */
 const REMEMBER_MS = 60 * 60_000;
 const MAX_FAILURES = 1024;
 
-/** The images for which Quarry has recently failed to do the work of Nova. */
+/** Tracks the images for which a preparation has recently failed. */
 export function createRecentFailures(clock: Clock): { has(image: string): boolean; add(image: string): void } {
   const endTimes = new Map<string, number>();
   return {

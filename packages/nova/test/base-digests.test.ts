@@ -1,4 +1,4 @@
-// The promise: digests are those of the bytes that the file has now, and an unchanged file is read once a week.
+// Invariant: the digests always match the file's current content, and an unchanged file is scanned only once a week.
 import { execSync } from 'node:child_process';
 import { closeSync, existsSync, mkdtempSync, openSync, readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { rmSync, statSync, writeFileSync } from 'node:fs';
@@ -20,7 +20,7 @@ const BYTES = 16 * CLUSTER;
 const WEEK_MS = 7 * 24 * 3_600_000;
 const { signal } = new AbortController();
 
-/** The clock gives the base file the age `ageMs` whenever a pass begins. */
+/** Uses a clock by which the base file is always `ageMs` old when a scan starts. */
 function start({ ageMs = 2100, parent = tmpdir() } = {}) {
   const directory = mkdtempSync(join(parent, 'quarry-digests-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));
@@ -38,7 +38,7 @@ function start({ ageMs = 2100, parent = tmpdir() } = {}) {
   };
   const baseDigests = createBaseDigests({ clock, comparisons, compute: { digestRanges } }, directory);
   onTestFinished(() => baseDigests.close());
-  /** Checks the digests, and resolves to the bytes that were read for them. */
+  /** Checks the digests against the file, and resolves to the number of bytes read to compute them. */
   const read = async (): Promise<number> => {
     const earlierBytes = state.readBytes;
     const { digests } = await baseDigests.read(path, { signal });
@@ -53,7 +53,9 @@ function start({ ageMs = 2100, parent = tmpdir() } = {}) {
   return { directory, path, state, timers, comparisons, baseDigests, read };
 }
 
-/** A real pass waits two seconds for this. The kernel's clock ticks at least every 10 ms. */
+/**
+ * Waits for the kernel's clock to tick, which it does at least every 10 ms. A real scan allows two seconds for this.
+ */
 async function awaitTick(): Promise<void> {
   await systemClock.sleep(25);
 }
@@ -110,7 +112,7 @@ async function expectPasses({ state, comparisons, read }: ReturnType<typeof star
 const OVERLAY = 'qemu-img create -f qcow2 -F raw -b base disk && qemu-io -c "write 0 4k" disk';
 const HOLE = 'fallocate --punch-hole --offset 192K --length 128K base';
 const INTO_HOLE = 'dd if=other of=base bs=4k count=1 seek=50 conv=notrunc';
-/** The name, the command, and a command before the first pass. */
+/** Each case has a name, a command that changes the file, and an optional command to run before the first scan. */
 const CHANGES: readonly (readonly [string, string, string?])[] = [
   ['a commit of an overlay', `${OVERLAY} && qemu-img commit disk`],
   ['a write that keeps the mtime', 'touch -r base t && dd if=other of=base count=1 conv=notrunc && touch -r t base'],
@@ -124,7 +126,7 @@ const CHANGES: readonly (readonly [string, string, string?])[] = [
   ['its replacement', 'touch -r base other && mv other base'],
 ];
 
-/** `touchedBytes` are read after a touch. */
+/** `touchedBytes` is the number of bytes that are expected to be read again after a touch. */
 function testChanges(parent: () => string, touchedBytes: number, changes = CHANGES): void {
   const expectAfter = async (command: string, readBytes: number, before = 'true'): Promise<void> => {
     const { directory, read } = start({ parent: parent() });

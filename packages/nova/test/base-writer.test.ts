@@ -1,4 +1,4 @@
-// The writer's part for base files, with real files and a real lock.
+// Tests the disk writer's base file operations with real files and a real lock.
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { truncateSync } from 'node:fs';
@@ -43,7 +43,7 @@ const namesInBase = async (): Promise<string[]> =>
 
 const lock = (): ReturnType<NovaHost['lock']> => host.lock(image);
 
-/** The writer as the daemon reaches it: through its socket. */
+/** Connects to the disk writer through its socket, as the daemon does. */
 async function connectTo(served: DiskWriter): Promise<DiskWriter> {
   const socketPath = join(host.nova.instancesPath, 'writer.sock');
   const server = createWriterServer(served, silentLogger).listen(socketPath);
@@ -164,7 +164,7 @@ describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () 
   });
 });
 
-/** What the standby decides when a client reads the record of the image. */
+/** Returns what the standby decides when a client reads the image's metadata. */
 function planWithoutNode(request: string) {
   const guard = createDiskGuard(writerDeps.clock, { instancesPath: join(base, '../..'), novaUrl: '' });
   const requester = { caller: { headers: { 'x-openstack-request-id': request } }, findAllowed: async () => undefined };
@@ -250,7 +250,7 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
     const { ino } = await fs.stat(base);
     expect([await writer.lookAtBaseImage({ image }), await add()]).toEqual([{ kind: 'file', path: base }, false]);
     expect([(await fs.stat(base)).ino, await namesInBase()]).toEqual([ino, [basename(base)]]);
-    await lock(); // the writer has released it
+    await lock(); // the disk writer has released the lock
   });
 
   test('that is a link goes only if that is allowed, and no disk and no action of Nova can need it', async () => {

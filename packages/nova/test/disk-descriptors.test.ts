@@ -1,4 +1,4 @@
-// The promise: whatever descriptors and ranges the daemon sends, they change only the data clusters of the new disk.
+// Invariant: whatever descriptors and ranges the daemon sends, they affect only the data clusters of the new disk.
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, constants, existsSync, openSync, readdirSync, readlinkSync } from 'node:fs';
@@ -26,7 +26,7 @@ const O_PATH = 0o10000000;
 const own = noise(2 * DISK_BYTES, 1);
 const secret = noise(2 * DISK_BYTES, 2);
 
-/** The server of a writer that only writes the disk. */
+/** Starts the server with a minimal disk writer that only writes the disk. */
 async function start() {
   const host = await createNovaHost();
   const at = (name: string): string => join(host.nova.instancesPath, name);
@@ -40,7 +40,7 @@ async function start() {
   const post = (path: string, headers = {}) =>
     httpRequest({ socketPath: at('socket'), method: 'POST', path, headers, agent: false }).on('error', () => {});
 
-  /** Sends one batch with any table. Resolves to the code of the error. */
+  /** Sends one batch with an arbitrary table. Resolves to the error code, if any. */
   const send = async (fds: readonly number[], table: readonly number[]): Promise<string | undefined> => {
     const upgrading = post('/c', { connection: 'upgrade', upgrade: 'descriptors' }).end();
     const channel = detachSocket((await once(upgrading, 'upgrade'))[1] as Socket);
@@ -74,7 +74,7 @@ test('a disk has the header and tables of the writer, and bytes that the daemon 
     openSync(at('pipe'), constants.O_RDWR),
     ...[at(''), '/dev/zero', '/proc/self/environ'].map((path) => openSync(path, 'r')),
   ];
-  /** A file of the writer, which the daemon can name only by its number. */
+  /** A file that the disk writer has open. The daemon can refer to it only by its descriptor number. */
   const ofWriter = openSync(at('secret'), 'r');
   onTestFinished(() => [...opened, ofWriter].forEach(closeSync));
   const usually = <T>(usual: T, other: fc.Arbitrary<T>) =>

@@ -1,4 +1,5 @@
-// A snapshot whose chunks only Glance has. Its store has no ranges, and its file has the clusters in reverse order.
+// Uses a snapshot whose chunks are available only from Glance. The store does not support range requests, and the file
+// has its clusters in reverse order.
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { dedupScope, rawImageRef, imageKeyOf, imageRef } from '@quarry/content';
@@ -32,7 +33,7 @@ const numbers = Array.from({ length: CLUSTERS }, (_, i) => CLUSTERS - 1 - i);
 const clusters = new Map(numbers.map((i) => [i, disk.subarray(i * CLUSTER, (i + 1) * CLUSTER)]));
 const fileBytes = writeQcow2({ virtualBytes: disk.length, clusters, tablesAfter: 4 });
 
-/** `isConverted`: the raw image has packs of its own, as that of a compressed image. */
+/** With `isConverted`, the raw image has its own packs, as the raw image of a compressed image does. */
 async function sign(isConverted: boolean) {
   const seeder = createTestNode();
   const source = { ref: imageRef(snapshot), dedupScope: dedupScope('project:p1'), imageBytes: fileBytes.length };

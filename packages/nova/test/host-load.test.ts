@@ -2,7 +2,7 @@ import { createVirtualClock, within } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createHostLoad } from '../src/prepare/host-load.ts';
 
-/** Starts requests together, which all need `workMs`. Resolves to the number of those that end in time. */
+/** Starts concurrent requests that each take `workMs`. Resolves to the number that finish before their timeout. */
 async function countInTime(requests: number, workMs: number): Promise<number> {
   const clock = createVirtualClock();
   const load = createHostLoad(10_000);

@@ -1,4 +1,5 @@
-// A real process with this name would disturb the tests that run beside this one. The test cloud has one.
+// Uses a fake /proc, because a real process named nova-compute would interfere with tests that run in parallel. The
+// test cloud covers the real process.
 import { execFileSync } from 'node:child_process';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

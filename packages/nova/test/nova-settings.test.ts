@@ -9,7 +9,7 @@ test('a directory of settings that cannot be listed is reported, and a missing o
   onTestFinished(() => rm(root, { recursive: true }));
   await mkdir(join(root, 'etc/nova'), { recursive: true });
   await writeFile(join(root, 'etc/nova/nova.conf'), '[DEFAULT]');
-  // Unlike a lack of permission, a link to itself also stops root.
+  // Use a symlink loop, which fails even for root, unlike missing permissions.
   const directory = join(root, 'etc/nova/nova.conf.d');
   await symlink(directory, directory);
   expect(await readNovaFiles({ root })).toEqual({ texts: ['[DEFAULT]'], unreadable: [`${directory} (ELOOP)`] });

@@ -1,4 +1,4 @@
-// Prepares the disks of random guests, and compares them with the disks that Nova alone makes with qemu-img.
+// Prepares disks for randomly generated guests, and compares them with the disks that stock Nova creates with qemu-img.
 import { execFileSync } from 'node:child_process';
 import {
   existsSync,
@@ -48,7 +48,7 @@ const MIB = 2 ** 20;
 const { signal } = new AbortController();
 const project = dedupScope('project:p1');
 
-/** The base image: data and zeros, cluster by cluster. */
+/** Generates a base image with a random mix of data clusters and zero clusters. */
 function baseImageOf(bytes: number, seed: number): Buffer {
   const random = createSeededRandom(seed);
   const image = noise(bytes, seed);
@@ -56,7 +56,7 @@ function baseImageOf(bytes: number, seed: number): Buffer {
   return image;
 }
 
-/** The same disk after the guest has written, discarded and left alone some clusters. */
+/** Returns the disk after a guest has overwritten some clusters, discarded others and left the rest unchanged. */
 function usedDisk(baseImage: Buffer, bytes: number, seed: number): Buffer {
   const random = createSeededRandom(seed + 1000);
   const disk = Buffer.concat([baseImage, Buffer.alloc(bytes - baseImage.length)]);
@@ -72,7 +72,7 @@ function usedDisk(baseImage: Buffer, bytes: number, seed: number): Buffer {
 
 test('each cluster of two disks is shared, zeroed or data, as its bytes are', () => {
   const anyDisk = fc.array(fc.nat(2), { maxLength: 30 });
-  /** Kind 0 is zeros. The digests differ only in their last byte. */
+  /** Kind 0 is an all-zero cluster. The digests of the other kinds differ only in their last byte. */
   const digestsOf = (kinds: readonly number[], runLength: number): DiskDigests => {
     const runs: { first: number; digests: Buffer }[] = [];
     for (const [first, kind] of kinds.entries()) {
@@ -132,7 +132,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     };
   }
 
-  /** Both images are private, so they share no pack. */
+  /** Publishes a raw image. The snapshot and the base image are both private, so they share no packs. */
   function publish(id: string, bytes: Buffer): Promise<FoundManifest> {
     const { ref, imageBytes, hash } = imageOf(id);
     const rawImageOf = { ref, imageBytes, hash };
@@ -140,8 +140,8 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   }
 
   /**
-   * Prepares the disk on a host with an empty cache. Resolves to the bytes that it has fetched for the snapshot. With
-   * `lazy`, plain files stand for those that FUSE would show.
+   * Prepares the disk on a host with an empty cache, and resolves to the number of bytes fetched for the snapshot. With
+   * `isLazy`, plain files stand in for the files that the FUSE server would expose.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
     const { baseImage, isLazy = false, isGone = false, hasSpace = true, beforePass, error } = conditions;
@@ -177,7 +177,10 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     );
   }
 
-  /** Nova's steps after its download, with and without Quarry. Returns the size of the disk that Nova alone makes. */
+  /**
+   * Runs the steps that follow Nova's download, both with and without Quarry, and compares the disks. Returns the size
+   * of the disk that stock Nova creates.
+   */
   function expectAsNova(disk: Buffer, backing = host.base(baseImageId)): number {
     expect(readFileSync(`${host.base(snapshot)}.part`).equals(disk)).toBe(true);
     renameSync(`${host.base(snapshot)}.part`, host.base(snapshot));
@@ -333,13 +336,13 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
 });
 
 interface Conditions {
-  /** The content of which the seeder has a raw image. */
+  /** The content of the base image, if the seeder should have a raw image of it. */
   readonly baseImage?: Buffer;
   readonly isLazy?: boolean;
   readonly isGone?: boolean;
   readonly hasSpace?: boolean;
-  /** The answer of the writer. */
+  /** The error with which the disk writer rejects. */
   readonly error?: Error;
-  /** Delays the pass over the base file. Gets the manifest of the snapshot. */
+  /** Delays the scan of the base file. Called with the snapshot's manifest. */
   readonly beforePass?: (manifest: Manifest) => Promise<void>;
 }

@@ -1,4 +1,5 @@
-// A real process with Nova's name would disturb the tests that run beside this one. The test cloud has one.
+// Uses a fake /proc, because a real process named nova-compute would interfere with tests that run in parallel. The
+// test cloud covers the real process.
 import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -12,7 +13,7 @@ const OWN_UID = process.getuid?.() ?? 0;
 const NOVA_LAZY = '/var/lib/nova/instances/_base/quarry/lazy';
 
 let root: string;
-/** The directory of instances, as the host knows it. */
+/** The instances directory as seen from the host. */
 let volume: string;
 beforeEach(async () => {
   root = await mkdtemp(join(tmpdir(), 'quarry-running-nova-'));
@@ -27,7 +28,7 @@ async function write(file: string, text: string): Promise<void> {
   await writeFile(path, text);
 }
 
-/** A nova-compute in a container, which has `instances` at the usual path. */
+/** Simulates a nova-compute in a container that has `instances` mounted at Nova's default path. */
 async function startNova(pid: number, settings: string, { uid = OWN_UID, startTicks = 1, instances = volume } = {}) {
   await rm(join(root, `proc/${pid}`), { recursive: true, force: true });
   await write(`${pid}/cmdline`, 'nova-compute\0');
@@ -121,7 +122,7 @@ test.for([
   await write('self/mountinfo', mountLine(50, '0:70', join(volume, '_base/quarry/lazy')));
   await startNova(7, '');
   await write('7/mountinfo', ofNova);
-  // Any user can give a process this name.
+  // A decoy: any user can name a process libvirtd.
   await write('8/status', 'Name:\tlibvirtd\nUid:\t1000\t1000\n');
   await write('8/mountinfo', PROPAGATED);
   if (ofLibvirt !== undefined) {

@@ -1,4 +1,4 @@
-// The writer's own server and client on a socket, with real files.
+// Tests the disk writer's real server and client over a socket, with real files.
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
@@ -86,13 +86,13 @@ const place = async (): Promise<void> => void (await placeWith({}));
 const lookAtBase = () => writer.lookAtBase({ image: snapshot, request });
 const lockSnapshot = async (): Promise<void> => void (await host.lock(snapshot));
 
-/** After Nova has asked for the image again, nothing of a failed preparation is left. */
+/** Expects nothing to remain of a failed preparation once Nova has requested the image again. */
 const expectNothingLeft = (): Promise<void> =>
   expect.poll(() => lookAtBase().then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
 
 const qemuImg = (...words: string[]): string => execFileSync('qemu-img', words, { encoding: 'utf8' });
 
-/** Starts the writer again, and lets the time pass in which Nova may rebase the disk. */
+/** Restarts the disk writer, and advances the clock past the time that Nova has to rebase the disk. */
 async function passRebase(): Promise<void> {
   const clock = createVirtualClock();
   await open({}, clock);
@@ -352,7 +352,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
       await placeWith({ baseImage, data: NONE, batches: noBatches() });
       await worker.close();
       await rename(part, host.base(snapshot));
-      execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as with preallocate_images = space
+      execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as Nova does with preallocate_images = space
       qemuImg('resize', '-q', host.disk, '1G');
       if (isRebased) qemuImg('rebase', '-b', host.base(baseImage), '-F', 'raw', host.disk);
       await passRebase();

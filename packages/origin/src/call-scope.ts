@@ -2,22 +2,22 @@ import type { Clock } from '@quarry/runtime';
 import { OriginError } from './options.ts';
 
 /**
- * Context of one call. It ends with the signal of the caller, when the origin is closed, or after a time without
- * progress.
+ * The context of one origin call. The call is aborted when the caller's signal aborts, when the origin is closed, or
+ * after a period without progress.
  */
 export interface Call {
   readonly signal: AbortSignal;
   /**
-   * Settles like `work`. Rejects with the signal's reason, or with ORIGIN_STALLED after the idle timeout. It does not
-   * stop `work`. `isQueued`: the work is a request that may wait for a worker of the server.
+   * Waits for `work`, but rejects early with the signal's abort reason, or with ORIGIN_STALLED after the idle timeout.
+   * This does not cancel `work`. Set `isQueued` for a request that might have to wait for a server worker.
    */
   wait<T>(work: Promise<T>, what: string, options?: { readonly isQueued: boolean }): Promise<T>;
 }
 
-/** All calls of an origin. They end with ORIGIN_CLOSED when it is closed. */
+/** Tracks all calls to an origin, so that closing the origin fails them with ORIGIN_CLOSED. */
 export interface CallScope {
   run<T>(signal: AbortSignal | undefined, work: (call: Call) => Promise<T>): Promise<T>;
-  /** A stream that can be read once. If the reader leaves, it does not wait for an open read. */
+  /** Runs `work` as a single-use stream. If the consumer stops early, it does not have to wait for a pending read. */
   stream<T>(
     signal: AbortSignal | undefined,
     work: (call: Call) => AsyncGenerator<T, void, undefined>,
@@ -26,8 +26,8 @@ export interface CallScope {
 }
 
 /**
- * A request may wait this many idle timeouts for its answer. It can wait a minute for a worker of a busy Glance, and a
- * new request would begin at the end of that queue.
+ * How many idle timeouts a request can wait for its response. A request can spend a minute waiting for a worker of an
+ * overloaded Glance, and a retry would go to the back of that queue.
  */
 export const QUEUED_TIMEOUTS = 3;
 

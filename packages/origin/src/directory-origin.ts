@@ -10,15 +10,16 @@ import { isListed } from './is-listed.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 
 export interface DirectoryOriginOptions {
-  /** The regular files in this directory are the images. Subdirectories are reported as skipped. */
+  /** The directory whose regular files are served as images. Subdirectories are reported as skipped. */
   readonly directory: string;
-  /** Maximum time of a read. A network file system may hang. */
+  /** Timeout for a single read, because a network file system can hang. */
   readonly idleTimeoutMs?: number;
 }
 
 /**
- * Images in a directory, with their file names. Ignores names that begin with a dot, which are often unfinished
- * uploads. Users should move complete files there: reads of a file that changes end with ORIGIN_CHANGED.
+ * Creates an origin that serves the files in a directory as images, identified by file name. Dotfiles are ignored
+ * because they are often unfinished uploads. Users should move only complete files into the directory, because reading
+ * a file that changes fails with ORIGIN_CHANGED.
  */
 export function createDirectoryOrigin(
   { clock }: { readonly clock: Clock },
@@ -71,10 +72,12 @@ function fileNameOf(ref: ImageRef, directory: string): string {
   throw new OriginError('ORIGIN_NOT_FOUND', message, { details: { ref, directory } });
 }
 
-/** Errors of the whole origin, not of a single file. */
+/** Error codes that affect the entire origin rather than a single file. */
 const FATAL = new Set(['ORIGIN_CLOSED', 'ORIGIN_STALLED']);
 
-/** Describes each file of a directory, sorted by name. Calls `onSkipped` for files that are no images. */
+/**
+ * Yields a description of each image in a directory, sorted by name. Calls `onSkipped` for entries that are not images.
+ */
 async function* listFiles(
   directory: string,
   onSkipped: ListOptions['onSkipped'],
@@ -103,13 +106,13 @@ async function* listFiles(
   }
 }
 
-/** Whether the error concerns the directory, and not a single file. */
+/** Whether the error affects the entire directory rather than a single file. */
 function isFatal(error: unknown): boolean {
   if (!isCodedError(error)) return true;
   return FATAL.has(error.code) || (error.code === 'ORIGIN_UNAVAILABLE' && error.details.name === undefined);
 }
 
-/** Without hidden files, which are often unfinished uploads. */
+/** Returns the sorted directory entries, excluding dotfiles, which are often unfinished uploads. */
 async function entriesOf(directory: string, call: Call): Promise<Dirent[]> {
   let entries: Dirent[];
   try {

@@ -1,8 +1,8 @@
-/** What an origin makes of Glance's record of an image. */
+/** Converts Glance image metadata to an `OriginImage`. */
 import { parseGlanceMetadata, type GlanceMetadata, type ImageRef, type OriginImage } from '@quarry/content';
 import { OriginError } from './options.ts';
 
-/** @throws OriginError ORIGIN_BAD_RESPONSE if `json` is not the record of this image */
+/** @throws OriginError ORIGIN_BAD_RESPONSE if `json` is not valid metadata for the image `ref` */
 export function recordOf(json: unknown, ref: ImageRef): GlanceMetadata {
   const record = parseGlanceMetadata(json);
   if (!record) throw notARecord('the record has no id');
@@ -11,8 +11,8 @@ export function recordOf(json: unknown, ref: ImageRef): GlanceMetadata {
 }
 
 /**
- * Returns the image of a record.
- * @throws OriginError if its data cannot be read in this status
+ * Converts image metadata to an `OriginImage`.
+ * @throws OriginError if the image data cannot be read in the image's current status
  */
 export function imageOf(record: GlanceMetadata): OriginImage {
   const { ref, name, status, imageBytes, hash, format, tags, isOfUser, dedupScope: whose, problem } = record;
@@ -47,14 +47,14 @@ export function imageOf(record: GlanceMetadata): OriginImage {
   }
 }
 
-/** Returns the checksum in a version of `imageOf`. */
+/** Extracts the MD5 checksum from a version string created by `imageOf`. */
 export function checksumIn(version: string): string | undefined {
   return /;md5=([0-9a-f]{32})$/.exec(version)?.[1];
 }
 
 /**
- * The version contains os_hash_algo, os_hash_value and size, and not the id, because users can choose the id of a new
- * image.
+ * Builds a version string from os_hash_algo, os_hash_value and size. The image ID does not identify the content,
+ * because users can choose the ID of a new image.
  */
 function versionOf({ hash, checksum, createdAt }: GlanceMetadata, imageBytes: number): string {
   const content = hash ? `${hash.algorithm}=${hash.value}` : `created=${createdAt.replaceAll(/\s/g, '')}`;

@@ -2,19 +2,20 @@ import { parseGlanceMetadata, type GlanceMetadata, type ListOptions } from '@qua
 import { notARecord } from './glance-image.ts';
 import { originDefaults, OriginError } from './options.ts';
 
-/** Returns the JSON of `/v2/images` with this query, which begins with `?`. */
+/** Fetches the JSON of `/v2/images` with the given query string, which starts with `?`. */
 type GetPage = (query: string) => Promise<unknown>;
 
-/** Number of earlier images at which a list can continue if the last image of a page is deleted. */
+/** Number of earlier image IDs to keep as fallback pagination markers, in case the last image of a page is deleted. */
 const SPARE_MARKERS = 32;
-/** Glance's answers to a marker that is deleted, or that the token may no longer see. */
+/** Statuses that Glance returns for a marker image that was deleted or is no longer visible to the token. */
 const BAD_MARKER: readonly unknown[] = [400, 403, 404];
-/** Answers that ask for fewer requests. */
+/** Statuses that mean the server is overloaded and wants fewer requests. */
 const BUSY: readonly unknown[] = [429, 503];
 
 /**
- * Lists each record that the token can see and that matches `filter`, once. By default Glance omits hidden images,
- * community images of other projects, and shared images that the project has not accepted.
+ * Yields the metadata of every image that matches `filter` and is visible to the token, exactly once. This includes
+ * what Glance omits by default: hidden images, other projects' community images, and shared images that the project has
+ * not accepted.
  */
 export async function* listGlanceRecords(
   getPage: GetPage,
@@ -22,7 +23,7 @@ export async function* listGlanceRecords(
   onSkipped: ListOptions['onSkipped'],
 ): AsyncGenerator<GlanceMetadata, void, undefined> {
   const seen = new Set<string>();
-  // The time of creation never changes, so changes during the list do not move images between pages.
+  // Sort by the immutable creation time, so that updates during the listing do not move images between pages.
   const all = { ...filter, member_status: 'all', sort_key: 'created_at', sort_dir: 'asc' };
   for (const query of [all, { ...all, os_hidden: 'true' }]) {
     for await (const record of listVisibilities(getPage, query, onSkipped)) {
@@ -33,7 +34,10 @@ export async function* listGlanceRecords(
   }
 }
 
-/** Before the Stein release, Glance answers `visibility=all` with 400. Then community images need their own list. */
+/**
+ * Lists images of all visibilities. Before Stein, Glance rejects `visibility=all` with 400, so community images have to
+ * be listed separately.
+ */
 async function* listVisibilities(
   getPage: GetPage,
   query: Readonly<Record<string, string>>,
@@ -48,7 +52,10 @@ async function* listVisibilities(
   }
 }
 
-/** Users decide how large records are. If a page is too much for Glance or for Quarry, a smaller one is requested. */
+/**
+ * Pages through an image list. Users control the size of image metadata, so if a page is too large for Glance or for
+ * Quarry, it is requested again with a smaller limit.
+ */
 async function* listPages(
   getPage: GetPage,
   query: Readonly<Record<string, string>>,
@@ -93,7 +100,10 @@ function mayBeTooLarge({ code, canRetry, details: { status } }: OriginError): bo
   return canRetry ? !BUSY.includes(status) : code === 'ORIGIN_BAD_RESPONSE' && status === undefined;
 }
 
-/** `next` is the marker of the next page. The rest of Glance's link is not used, because proxies rewrite links. */
+/**
+ * Parses one page of the image list. `next` is the marker for the following page. The rest of Glance's link is ignored,
+ * because proxies rewrite links.
+ */
 function parsePage(json: unknown): { readonly images: readonly unknown[]; readonly next: string | undefined } {
   if (typeof json !== 'object' || json === null || !('images' in json) || !Array.isArray(json.images))
     throw notARecord('the answer is not a list');

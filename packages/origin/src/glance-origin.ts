@@ -13,49 +13,55 @@ import { createRangeMemory, failed, plain, readBody, readJson } from './read-bod
 export interface GlanceOriginDeps {
   readonly clock: Clock;
   /**
-   * Returns the Keystone token for a request; undefined if Glance needs none. It is in no message and no log. After a
-   * 401 it is called again with the rejected token. If it returns another one, the request is repeated once.
+   * Returns the Keystone token for a request, or undefined if Glance does not need one. The token never appears in
+   * messages or logs. After a 401, this function is called again with the rejected token, and if it returns a different
+   * token, the request is retried once.
    */
   readonly token?: ((refused?: string) => Promise<string | undefined>) | undefined;
 }
 
-/** Glance, read with the token of this process. */
+/** An origin that reads from Glance with this process's own token. */
 export interface GlanceOrigin extends Origin {
-  /** The record of one image in any status. Rejects like `describe` if Glance does not show it. */
+  /** Returns the metadata of one image, whatever its status. Rejects like `describe` if Glance does not return it. */
   showMetadata(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlanceListing>;
-  /** Finds out whether Glance has an image, even if the token may not see it. Rejects if no answer shows that. */
+  /**
+   * Determines whether an image exists in Glance, even if it is not visible to the token. Rejects if Glance's responses
+   * are inconclusive.
+   */
   presenceOf(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlancePresence>;
   /**
-   * Lists all records that the token can see, including community, hidden and unreadable images. With `changedSinceMs`
-   * (Unix milliseconds of Glance's clock) it lists only images that have changed. Images that are changed or deleted
-   * during the list do not hide other images. Rejects instead of returning an incomplete list. Otherwise like `list`,
-   * but records with a `problem` are listed, and `onSkipped` is called only for records without a valid id.
+   * Lists the metadata of all images visible to the token, including community, hidden and unreadable images. With
+   * `changedSinceMs` (Unix milliseconds on Glance's clock), lists only images that have changed since then. Images that
+   * are updated or deleted during the listing never cause others to be missed, and the listing rejects rather than
+   * returning an incomplete result. Unlike `list`, it includes entries that have a `problem`, and calls `onSkipped`
+   * only for entries without a valid ID.
    */
   listRecords(options?: ListOptions & { readonly changedSinceMs?: number | undefined }): AsyncIterable<GlanceListing>;
 }
 
-/** A record, and its image if that is readable. */
+/** An image's Glance metadata, and the corresponding `OriginImage` if its data is readable. */
 export interface GlanceListing {
   readonly record: GlanceMetadata;
   readonly image: OriginImage | undefined;
 }
 
 export interface GlanceOriginOptions {
-  /** Endpoint of Glance, with or without `/v2`: `http://controller:9292`. */
+  /** The Glance endpoint, with or without `/v2`, for example `http://controller:9292`. */
   readonly url: string;
   readonly idleTimeoutMs?: number;
-  /** File or directory with the certificate authorities of Glance. Default: those of the host. */
+  /** File or directory with the CA certificates for Glance. Defaults to the host's trust store. */
   readonly caFile?: string | undefined;
   /**
-   * Maximum number of bytes that `open` reads and discards to reach an offset, if the store has no ranges (Ceph, Swift,
-   * S3).
+   * Maximum number of bytes that `open` reads and discards to reach an offset when the Glance store does not support
+   * ranges (Ceph, Swift, S3).
    */
   readonly maxDiscardBytes?: number;
 }
 
 /**
- * Glance's image API v2. Some stores support ranges (file, cinder). For others Glance returns 400, and the whole image
- * is read. Each range takes about 18 ms, so callers should request megabytes.
+ * Creates an origin for the Glance Image API v2. Some Glance stores (file, cinder) support range requests. For the
+ * others, Glance returns 400 and the origin falls back to requesting the entire image. Each range request takes about
+ * 18 ms, so callers should request megabytes at a time.
  */
 export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: GlanceOriginOptions): GlanceOrigin {
   const { idleTimeoutMs = originDefaults.idleTimeoutMs, maxDiscardBytes = originDefaults.maxDiscardBytes } = options;
@@ -64,7 +70,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   const scope = createCallScope(clock, idleTimeoutMs, kind);
   const ranges = createRangeMemory();
 
-  /** Returns the headers for authentication. `refused`: headers that Glance has rejected. */
+  /** Returns the authentication headers. `refused` holds the headers that Glance just rejected, if any. */
   const credentials = async (call: Call, refused?: Headers): Promise<Headers> => {
     const secret = token && (await call.wait(token(refused?.['x-auth-token']), 'getting a token'));
     return secret === undefined ? {} : tokenHeader(secret);
@@ -143,7 +149,8 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
           },
           range,
         );
-        // Not during the body: that holds a worker of Glance, and the record would need a second one.
+        // Check the version only after the body, because the download occupies one Glance worker and a concurrent
+        // metadata request would need a second.
         if (!isConfirmed && (await describe(image.ref, call)).version !== image.version) throw changedError(image);
       });
     },
@@ -157,7 +164,11 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
 
 type Headers = Readonly<Record<string, string>>;
 
-/** An id can get other content. False: the headers do not show the version. @throws OriginError ORIGIN_CHANGED */
+/**
+ * Checks the response headers against the image's version, because an image ID can be reused for different content.
+ * Returns false if the headers do not identify the version.
+ * @throws OriginError ORIGIN_CHANGED
+ */
 function confirmsVersion(response: HttpResponse, image: OriginImage): boolean {
   const expected = checksumIn(image.version);
   const answered = response.header('content-md5')?.toLowerCase();

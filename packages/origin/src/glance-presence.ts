@@ -1,13 +1,14 @@
 /**
- * Glance answers 404 both for a deleted image and for one that the token may not see. A list that starts after the
- * image (`marker`) shows the difference, because Glance looks for the marker in its database (`image_get_all`):
+ * Whether an image exists in Glance. Glance returns 404 both for a deleted image and for one that is not visible to the
+ * token. Using the image as the `marker` of a list request tells the two apart, because Glance looks the marker up in
+ * its database (`image_get_all`):
  *
- *   the image         administrator   other user
- *   may not be seen   does not occur  403
- *   was deleted       200             400
- *   never existed     400             400
+ *   image           administrator    other user
+ *   not visible     does not occur   403
+ *   deleted         200              400
+ *   never existed   400              400
  *
- * An image that only the policy `get_image` hides is a valid marker too. Its 404 has another text.
+ * An image that is hidden only by the `get_image` policy is also a valid marker, but its 404 has a different body.
  */
 import { isGlanceId, publicScope } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
@@ -16,20 +17,24 @@ import { httpStatus, type HttpResponse } from './http-client.ts';
 import { failed, readJson } from './read-body.ts';
 
 export type GlancePresence =
-  /** An image without data has no hash. */
+  /** `hash` is undefined if the image has no data. */
   | { readonly kind: 'present'; readonly hash: ImageHash | undefined }
   /**
-   * `hidden`: the token may not see it. `deleted`: Glance remembers the deletion. `absent`: Glance has no such image,
-   * which is also true of all images if its database was lost. `locked`: it is private and deactivated.
+   * - `hidden`: the image is not visible to the token.
+   * - `deleted`: Glance has a record of the deletion.
+   * - `absent`: Glance has no such image, which is also the result for every image if its database was lost.
+   * - `locked`: the image is private and deactivated.
    */
   | { readonly kind: 'hidden' | 'deleted' | 'absent' | 'locked' };
 
 const UNUSED_ID = '00000000-0000-0000-0000-000000000000';
-/** The text of a 404 by the policy. If the database has no image, the text is "No image found with ID". */
+/**
+ * The body text of a 404 caused by policy. If the image is not in the database, the text is "No image found with ID".
+ */
 const POLICY_TEXT = 'The resource could not be found';
 const MAX_TEXT_LENGTH = 4096;
 
-/** `get` requests a path below `/v2/images`. */
+/** Determines whether an image exists in Glance. `get` requests a path relative to `/v2/images`. */
 export async function findPresence(
   ref: ImageRef,
   get: (path: string, what: string) => Promise<HttpResponse>,
@@ -61,9 +66,10 @@ export async function findPresence(
   }
   const status = await listAfter(ref);
   if (status === forbidden || (status === ok && text.includes(POLICY_TEXT))) return { kind: 'hidden' };
-  // A server that ignores the marker answers 200 for every id.
+  // Also try an unused ID, because a server that ignores the marker returns 200 for every ID.
   if (status !== ok || (await listAfter(UNUSED_ID)) !== badRequest) return { kind: 'absent' };
-  // An image that exists is a valid marker too, and the 404 may have come from a database that lagged.
+  // Check once more, because an existing image is also a valid marker, and the 404 could have come from a lagging
+  // database.
   const again = await get(`/${ref}`, what);
   if (again.status === ok) return await presenceIn(again);
   if (again.status !== notFound) throw await failed(again, what, { ref });

@@ -7,36 +7,40 @@ import { originDefaults, OriginError, type OriginErrorCode } from './options.ts'
 
 export interface HttpRequest {
   readonly method: 'GET' | 'POST';
-  /** Path after the base URL, with its leading slash. */
+  /** Path relative to the base URL, including the leading slash. */
   readonly path: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string;
-  /** The requested object, for messages. */
+  /** A description of the requested object, for error messages. */
   readonly what: string;
-  /** Expected size of the body of an image. */
+  /** Expected size of the response body, if the request is for image data. */
   readonly dataBytes?: number | undefined;
 }
 
 export interface HttpResponse {
   readonly status: number;
-  /** `name` in lower case. Undefined if the header is missing or repeated. */
+  /** Returns a header's value, or undefined if the header is missing or repeated. `name` must be lowercase. */
   header(name: string): string | undefined;
-  /** Reads the body once. Rejects with ORIGIN_TRUNCATED or ORIGIN_STALLED. */
+  /** Yields the body. Can be called only once. Rejects with ORIGIN_TRUNCATED or ORIGIN_STALLED. */
   read(): AsyncGenerator<Uint8Array, void, undefined>;
-  /** Discards the body. Reads a small one to its end, so that the connection can be used again. */
+  /** Discards the body. A small body is drained so that the connection can be reused. */
   discard(): Promise<void>;
 }
 
 export interface HttpClient {
   readonly url: string;
   /**
-   * Resolves after the headers, with any status. Rejects with ORIGIN_UNAVAILABLE, ORIGIN_STALLED or ORIGIN_BAD_RESPONSE.
+   * Resolves when the response headers arrive, whatever the status. Rejects with ORIGIN_UNAVAILABLE, ORIGIN_STALLED or
+   * ORIGIN_BAD_RESPONSE.
    */
   request(request: HttpRequest, call: Call): Promise<HttpResponse>;
   close(): Promise<void>;
 }
 
-/** A body of this size is worth a connection of its own, which needs a quarter of undici's CPU time. */
+/**
+ * A body of at least this size is read over a dedicated connection, which takes a quarter of the CPU time that undici
+ * does.
+ */
 const MIN_OWN_CONNECTION_BYTES = 2 ** 20;
 
 const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
@@ -47,13 +51,14 @@ interface HttpClientOptions {
 }
 
 /**
- * HTTP/1.1 client for one origin, without retries. It follows no redirects, because requests carry tokens.
- * The number of connections is not limited: a request that waits for a connection would look like a silent origin.
+ * Creates an HTTP/1.1 client for one origin. It does not retry, and it does not follow redirects because requests carry
+ * tokens. The number of connections is unlimited, because a request waiting for a connection would look like a stalled
+ * origin.
  */
 export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions = {}): HttpClient {
   const base = parseBaseUrl(baseUrl);
   const prefix = base.pathname.replace(/\/+$/, '');
-  // The call measures idle times with its own clock.
+  // Disable undici's timeouts, because `Call` enforces the idle timeout with its own clock.
   const options: Agent.Options = {
     headersTimeout: 0,
     bodyTimeout: 0,
@@ -101,7 +106,7 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
         highWaterMark: originDefaults.bodyBufferBytes,
       });
       const { statusCode, headers: answered, body } = await call.wait(sent, what, { isQueued: true });
-      body.on('error', () => {}); // the reader of the body gets this error
+      body.on('error', () => {}); // the error also reaches the body's reader
       return responseOf(statusCode, answered, body, exchange);
     } catch (cause) {
       ending.abort();
@@ -164,7 +169,7 @@ function responseOf(
   };
 }
 
-/** By lower-case name. Repeated headers have several values. */
+/** Indexes headers by lowercase name. A repeated header becomes an array of values. */
 function headersOf(rawHeaders: readonly string[]): Readonly<Record<string, string | string[]>> {
   const headers: Record<string, string | string[]> = {};
   for (let i = 0; i + 1 < rawHeaders.length; i += 2) {
@@ -204,7 +209,7 @@ function bodyError(cause: unknown, receivedBytes: number, { what, call, isNotHtt
 
 function parseBaseUrl(text: string): URL {
   const bad = (why: string): OriginError =>
-    // The URL may contain a password, so it is not in the message.
+    // Leave the URL out of the message, because it could contain a password.
     new OriginError('ORIGIN_BAD_URL', `the URL of the origin ${why}`);
   let url: URL;
   try {
@@ -220,7 +225,7 @@ function parseBaseUrl(text: string): URL {
   return url;
 }
 
-/** Status codes that origins check. */
+/** HTTP status codes that the origins check for. */
 export const httpStatus = {
   ok: 200,
   created: 201,
@@ -233,7 +238,7 @@ export const httpStatus = {
   rangeNotSatisfiable: 416,
 } as const;
 
-/** Returns the error for a status that is no success. `what` is the requested object, for the message. */
+/** Maps an unsuccessful HTTP status to an error. `what` describes the requested object for the message. */
 export function statusError(status: number, what: string, details: Readonly<Record<string, unknown>>): OriginError {
   const error = (code: OriginErrorCode, problem: string, canRetry = false): OriginError =>
     new OriginError(code, `${what}: ${problem} (HTTP ${status})`, { details: { ...details, status }, canRetry });

@@ -8,9 +8,9 @@ import { originDefaults, OriginError } from './options.ts';
 
 export interface ImageFileState {
   readonly imageBytes: number;
-  /** Consists of inode, size and time of the last write. */
+  /** Derived from the file's inode, size and modification time. */
   readonly version: string;
-  /** Unix milliseconds. */
+  /** Modification time in Unix milliseconds. */
   readonly writtenAtMs: number;
 }
 
@@ -21,7 +21,10 @@ interface OpenFile {
 
 export interface ImageFile extends ImageFileState, OpenFile {}
 
-/** Like `call.wait`, for a system call in `directory`. It does not start after the caller has given up. */
+/**
+ * Like `call.wait`, but for a system call in `directory`. If the caller gives up first, the system call is never
+ * started.
+ */
 export async function waitIn<T>(directory: string, work: () => Promise<T>, what: string, call: Call): Promise<T> {
   const givenUp = new AbortController();
   try {
@@ -32,17 +35,18 @@ export async function waitIn<T>(directory: string, work: () => Promise<T>, what:
   }
 }
 
-/** Never rejects. If the file system hangs, the file is closed later. */
+/** Closes the file and never rejects. If the file system hangs, the close completes in the background. */
 export async function closeImageFile({ directory, handle }: OpenFile, call: Call): Promise<void> {
   const closed = inForeignDirectory(directory, () => handle.close());
-  await call.wait(closed, directory).catch(() => {}); // the file was only read
+  await call.wait(closed, directory).catch(() => {}); // the file was only read, so nothing is lost
 }
 
 const ABSENT = new Set(['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG', 'ENXIO', 'EISDIR']);
 
 /**
- * Opens a regular file directly in `directory`. `name` contains no separator. A symbolic link may lead only to a file
- * in the same directory. Otherwise, users who can write there could publish any file of this host.
+ * Opens a regular file located directly in `directory`. `name` must not contain a path separator. A symbolic link must
+ * point to a file in the same directory, because otherwise anyone with write access there could publish any file on
+ * this host.
  * @throws OriginError ORIGIN_NOT_FOUND, ORIGIN_FORBIDDEN, ORIGIN_UNAVAILABLE
  */
 export async function openImageFile(directory: string, name: string, call: Call): Promise<ImageFile> {
@@ -53,7 +57,7 @@ export async function openImageFile(directory: string, name: string, call: Call)
     root = await waitIn(directory, () => realpath(directory), what, call);
   } catch (cause) {
     if (errorCode(cause) !== 'ENOENT') throw fileError(cause, directory, { directory });
-    // The whole directory is missing, not only the image. The file system may be mounted later.
+    // The directory itself is missing, which is retryable because its file system might be mounted later.
     const message = `the directory ${directory} does not exist. Check that it is mounted`;
     throw new OriginError('ORIGIN_UNAVAILABLE', message, { details: { directory }, cause, canRetry: true });
   }
@@ -67,18 +71,18 @@ export async function openImageFile(directory: string, name: string, call: Call)
         { details },
       );
     }
-    // Without O_NONBLOCK, opening a FIFO would wait for a writer.
+    // Without O_NONBLOCK, opening a FIFO would block until it has a writer.
     const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
     const file = { directory, handle: await waitIn(directory, () => (opening = open(path, flags)), what, call) };
     return { ...file, ...(await stateOf(file, what, call)) };
   } catch (cause) {
-    opening?.then((handle) => closeImageFile({ directory, handle }, call)).catch(() => {}); // it was never open
+    opening?.then((handle) => closeImageFile({ directory, handle }, call)).catch(() => {}); // the open itself failed
     throw call.signal.aborted ? call.signal.reason : fileError(cause, what, details);
   }
 }
 
 /**
- * Reads a range and closes the file. Uses buffers of `pool` if given.
+ * Reads a range and then closes the file. Takes its buffers from `pool` if one is given.
  * @throws OriginError ORIGIN_CHANGED, ORIGIN_TRUNCATED, ORIGIN_STALLED, ORIGIN_UNAVAILABLE
  */
 export async function* readImageFile(
@@ -113,7 +117,7 @@ export async function* readImageFile(
       at += bytesRead;
       yield bytesRead === buffer.length ? buffer : buffer.subarray(0, bytesRead);
     }
-    // If the file has changed during the read, the data may be a mixture of both versions.
+    // If the file changed during the read, the data could be a mix of both versions.
     if ((await stateOf(file, what, call)).version !== version) {
       throw new OriginError('ORIGIN_CHANGED', `${what}: another program wrote to the file while Quarry read it`, {
         details,
@@ -123,7 +127,8 @@ export async function* readImageFile(
     throw call.signal.aborted ? call.signal.reason : fileError(cause, what, details);
   } finally {
     const closed = closeImageFile(file, call);
-    // A read that hangs in the kernel also blocks the close, so nothing waits for it.
+    // Do not wait for the close if a read is still pending, because a read that hangs in the kernel also blocks the
+    // close.
     if (!isReading) await closed;
   }
 }
@@ -146,12 +151,12 @@ function fileError(cause: unknown, what: string, details: Readonly<Record<string
   return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause, canRetry: true });
 }
 
-/** A valid range of an image. */
+/** A byte range that has been validated against the image size. */
 export interface CheckedRange extends ByteRange {
   readonly isWhole: boolean;
 }
 
-/** @throws TypeError if the range is not inside the image */
+/** @throws TypeError if the range is not within the image */
 export function rangeOf(
   image: OriginImage,
   options: { readonly offset?: number | undefined; readonly length?: number | undefined },

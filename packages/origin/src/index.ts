@@ -1,7 +1,4 @@
-/**
- * Sources of images outside the cluster: a directory, and Glance over HTTP.
- * Retries and limits are separate wrappers around the port `Origin`.
- */
+/** Reads images from sources outside the cluster: Glance or a directory. See ../README.md. */
 export { createDirectoryOrigin } from './directory-origin.ts';
 export type { DirectoryOriginOptions } from './directory-origin.ts';
 export { createGlanceOrigin } from './glance-origin.ts';

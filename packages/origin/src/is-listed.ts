@@ -1,6 +1,6 @@
-/** Such as `SHA256SUMS`, `a.raw.md5` or `sha256sum.txt`, and their signatures. */
+/** Matches checksum files such as `SHA256SUMS`, `a.raw.md5` and `sha256sum.txt`, and their signatures. */
 const CHECKSUMS = /(^|[._-])((md5|sha\d+)(sums?)?|checksums?)([.]txt)?([.](asc|gpg))?$/i;
-/** An image or its signature. Other files with the ending `.asc` can be private keys. */
+/** Matches an image or its signature. Other `.asc` files are not matched, because they can be private keys. */
 const IMAGE = /[.](qcow2|raw|img|vmdk|vdi|vhdx?|iso)([.](xz|gz|bz2|zst))?([.]asc)?$/i;
 
 const DOCUMENT = /(^|[.])(readme|txt|md|log|json|ya?ml|toml|conf|cfg|ini|xml|html?|pdf|sh|py|manifest|torrent)$/i;
@@ -8,8 +8,8 @@ const SECRET = /(^|[._-])(key|pem|p12|pfx|asc|gpg|env|token|(open|admin|nova)rc)
 const BACKUP_ENDING = /(~|[.](bak|backup|old|orig|save|rpmsave|dpkg-old|\d+))+$/i;
 
 /**
- * Whether a file of a directory is offered without being named. Images can have any name, so only names of documents,
- * settings and keys are left out.
+ * Whether a file in a directory is served without being specified explicitly. Images can have any name, so only files
+ * that look like documents, configuration or keys are excluded.
  */
 export function isListed(name: string): boolean {
   if (CHECKSUMS.test(name) || IMAGE.test(name)) return true;

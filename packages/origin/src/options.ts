@@ -1,61 +1,71 @@
 import type { OriginImage } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 
-/** Defaults of all origins. Times are in milliseconds, sizes in bytes. */
+/** Defaults for all origins. Times are in milliseconds and sizes are in bytes. */
 export const originDefaults = {
   /**
-   * Maximum time without data. If a file of the store is too short, Glance stops sending but keeps the connection open.
+   * Maximum time without receiving data. If a file in the Glance store is too short, Glance stops sending but keeps the
+   * connection open.
    */
   idleTimeoutMs: 30_000,
-  /** Maximum number of bytes that `open` reads and discards to reach an offset. Longer: ORIGIN_NO_RANGE. */
+  /**
+   * Maximum number of bytes that `open` reads and discards to reach an offset. Larger offsets fail with
+   * ORIGIN_NO_RANGE.
+   */
   maxDiscardBytes: 67_108_864,
-  /** Size of one read from a file. */
+  /** Size of each file read. */
   fileBufferBytes: 1_048_576,
-  /** Read-ahead of each HTTP stream. */
+  /** Read-ahead buffer size for each HTTP stream. */
   bodyBufferBytes: 1_048_576,
-  /** Maximum size of an answer without image data, after long strings are cut. A record of Glance has about 1 KiB. */
+  /**
+   * Maximum size of a response other than image data, after long strings are truncated. Typical Glance image metadata
+   * is about 1 KiB.
+   */
   maxRecordBytes: 4_194_304,
-  /** Maximum number of images per page of Glance's list. Glance's own default is 25, and its maximum 1,000. */
+  /** Maximum page size for Glance image lists. Glance's own default is 25, and its maximum is 1,000. */
   pageImages: 250,
-  /** A token is renewed this time before it expires, or when less than a tenth of its lifetime remains. */
+  /** A token is renewed this long before it expires, or when less than a tenth of its lifetime remains. */
   renewBeforeMs: 120_000,
-  /** Time after which rejected credentials are tried again. */
+  /** How long to wait before retrying credentials that were rejected. */
   refusedMs: 60_000,
-  /** Number of images for which an origin remembers whether ranges work. */
+  /** Number of images for which an origin remembers whether range requests are supported. */
   maxKnownImages: 10_000,
 };
 
 export type OriginErrorCode =
-  /** The image does not exist, or not for this account (404). */
+  /** The image does not exist, or is not visible to this account (404). */
   | 'ORIGIN_NOT_FOUND'
   /** The image was deleted (410). */
   | 'ORIGIN_GONE'
-  /** The origin requires a token, or rejects this one (401). */
+  /** The origin requires a token, or rejected the one that was sent (401). */
   | 'ORIGIN_UNAUTHORIZED'
-  /** This account or process may not read the image, or the image is deactivated (403). */
+  /** This account or process is not allowed to read the image, or the image is deactivated (403). */
   | 'ORIGIN_FORBIDDEN'
-  /** The image has no data: it is queued or being saved, or its data is lost (204). */
+  /** The image has no data, because it is queued or still being saved, or because its data was lost (204). */
   | 'ORIGIN_NO_DATA'
-  /** The image has changed since its description was read. */
+  /** The image has changed since its metadata was read. */
   | 'ORIGIN_CHANGED'
   /** The data ended before the end of the image. */
   | 'ORIGIN_TRUNCATED'
-  /** The origin sent nothing for `origin.idleTimeoutMs`. */
+  /** The origin sent no data for `origin.idleTimeoutMs`. */
   | 'ORIGIN_STALLED'
-  /** The origin cannot send a part from the middle of the image. */
+  /** The origin cannot serve a byte range from the middle of the image. */
   | 'ORIGIN_NO_RANGE'
-  /** The origin cannot be reached, is overloaded or failed (5xx, 429). Try again later. */
+  /** The origin is unreachable, overloaded or failing (5xx, 429). Retry later. */
   | 'ORIGIN_UNAVAILABLE'
-  /** The answer does not follow the protocol, or is a redirect. Quarry follows no redirects. */
+  /** The response violates the protocol, or is a redirect, which Quarry does not follow. */
   | 'ORIGIN_BAD_RESPONSE'
-  /** The URL of the origin cannot be used. */
+  /** The origin URL is unusable. */
   | 'ORIGIN_BAD_URL'
-  /** The credentials cannot be read, are incomplete, or other users can read them. */
+  /** The credentials are unreadable, incomplete, or accessible to other users. */
   | 'ORIGIN_BAD_CREDENTIALS'
   /** The origin was closed. */
   | 'ORIGIN_CLOSED';
 
-/** All errors of origins, except wrong arguments (TypeError) and the signal's reason. Never contains a token. */
+/**
+ * The error type for all origin failures, except invalid arguments (TypeError) and aborts (the signal's reason). Origin
+ * errors never contain a token.
+ */
 export class OriginError extends CodedError<OriginErrorCode> {}
 
 export function changedError(image: OriginImage): OriginError {

@@ -4,9 +4,9 @@ import { httpStatus, statusError, type HttpResponse } from './http-client.ts';
 import type { CheckedRange } from './image-file.ts';
 import { originDefaults, OriginError } from './options.ts';
 
-/** Remembers for which images the origin supports ranges. */
+/** Remembers, per image, whether the origin supports range requests. */
 export interface RangeMemory {
-  /** Undefined if unknown. */
+  /** Returns whether range requests work for the image, or undefined if that is not known yet. */
   find(ref: ImageRef): boolean | undefined;
   learn(ref: ImageRef, hasRanges: boolean): void;
 }
@@ -15,26 +15,26 @@ export interface BodySource {
   readonly image: OriginImage;
   readonly what: string;
   readonly ranges: RangeMemory;
-  /** Whether to try a range. */
+  /** Whether to attempt a range request. */
   readonly canRange: boolean;
   readonly maxDiscardBytes: number;
   /** See `Origin.open`. */
   readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
-  /** `dataBytes`: expected size of the answer. */
+  /** Requests the image data. `dataBytes` is the expected size of the response body. */
   request(headers: Readonly<Record<string, string>>, dataBytes: number): Promise<HttpResponse>;
-  /** Throws ORIGIN_CHANGED if the headers belong to another version of the image. */
+  /** Throws ORIGIN_CHANGED if the response headers indicate a different version of the image. */
   check(response: HttpResponse): void;
 }
 
 /**
- * Reads a range over HTTP. If the origin has no ranges, reads the whole image and discards the start, up to a limit.
- * Returns exactly `length` bytes, or rejects.
+ * Reads a byte range over HTTP. If the origin does not support ranges, requests the entire image and discards the data
+ * before the range, up to a limit. Yields exactly `length` bytes, or rejects.
  */
 export async function* readBody(
   source: BodySource,
   { offset, length, isWhole }: CheckedRange,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  if (length === 0) return; // HTTP has no empty ranges
+  if (length === 0) return; // HTTP cannot express an empty range
   const { image, what, ranges } = source;
   let response: HttpResponse | undefined;
   if (!isWhole && source.canRange) {
@@ -46,7 +46,7 @@ export async function* readBody(
     }
     if (response.status === httpStatus.ok) ranges.learn(image.ref, false);
     else if (response.status === httpStatus.badRequest) {
-      // Glance rejects a range in this way if its store has no ranges.
+      // Glance responds to a range request with 400 if its store does not support ranges.
       ranges.learn(image.ref, false);
       await response.discard();
       response = undefined;
@@ -64,7 +64,7 @@ export async function* readBody(
   yield* exactly(response, what, { offset, length, imageBytes: image.imageBytes }, source.onSkip);
 }
 
-/** Returns the error for a status that is no success. The connection can be used again. */
+/** Returns the error for an unsuccessful response, and discards the body so that the connection can be reused. */
 export async function failed(
   response: HttpResponse,
   what: string,
@@ -134,8 +134,8 @@ function sizeChanged({ image, what }: BodySource, actual: number): OriginError {
 }
 
 /**
- * Returns `length` bytes after `offset` of a body with `imageBytes`. If the range ends with the image, it waits for the
- * end of the body.
+ * Yields `length` bytes starting at `offset` from a body of `imageBytes` bytes. If the range extends to the end of the
+ * image, also waits for the body to end.
  */
 async function* exactly(
   response: HttpResponse,
@@ -166,7 +166,7 @@ async function* exactly(
   }
 }
 
-/** Undoes the compression of a proxy that ignores `Accept-Encoding: identity`. */
+/** Decompresses a response from a proxy that ignores `Accept-Encoding: identity`. */
 export function plain(response: HttpResponse, what: string): HttpResponse {
   const encoding = response.header('content-encoding');
   if (!isCompression(encoding)) return response;
@@ -185,7 +185,10 @@ export function plain(response: HttpResponse, what: string): HttpResponse {
   };
 }
 
-/** `server` names what should have answered, for the message. @throws OriginError ORIGIN_BAD_RESPONSE */
+/**
+ * Reads a JSON response body. `server` is the service that was expected to respond, for the error message.
+ * @throws OriginError ORIGIN_BAD_RESPONSE
+ */
 export async function readJson(response: HttpResponse, what: string, server: 'Glance' | 'Keystone'): Promise<unknown> {
   const { maxRecordBytes } = originDefaults;
   const bad = (why: string, cause?: unknown): OriginError =>

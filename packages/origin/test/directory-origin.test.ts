@@ -90,7 +90,8 @@ describe('a directory of images', () => {
   });
 
   test('one file that cannot be read does not hide the others', async () => {
-    // Root can read every file, so the test switches to another user, who may not enter the temporary directory.
+    // Root can read any file, so the test switches to another user. That user cannot enter the usual temporary
+    // directory, hence /var/tmp.
     const reachable = await mkdtemp('/var/tmp/quarry-origin-');
     const own = createDirectoryOrigin({ clock: systemClock }, { directory: reachable });
     const isRoot = process.getuid?.() === 0;

@@ -1,4 +1,4 @@
-// The list is complete, whatever users do to their images and however a proxy frames it.
+// The image list must be complete regardless of what users do to their images or how a proxy frames the responses.
 import type { ServerResponse } from 'node:http';
 import { gzipSync } from 'node:zlib';
 import { expect, test } from 'vitest';
@@ -14,7 +14,10 @@ const usual = glanceMetadata('', BYTES);
 const imagesOf = (count: number, facts: (i: number) => Image = () => ({})): Image[] =>
   Array.from({ length: count }, (_, i) => ({ ...usual, id: glanceId(i), ...facts(i) }));
 
-/** Lists as Glance does for an account that is no administrator. `isOld`: as before the Stein release. */
+/**
+ * Lists images from a fake Glance that treats the caller as a non-admin user. With `isOld`, it behaves like a release
+ * before Stein.
+ */
 async function listed(images: Image[], send: Send = (response, json) => response.end(json), isOld = false) {
   const server = await startHttpServer(({ url = '' }, response) => {
     const query = new URL(url, 'http://glance').searchParams;

@@ -119,7 +119,8 @@ describe('a connection to Glance', () => {
     expect(await failureOf(reading)).toMatchObject({ code: 'ORIGIN_TRUNCATED' });
   });
 
-  // The client may open a second connection while the first one still delivers its last answer.
+  // Two connections are allowed, because the client can open a second one while the first is still delivering its
+  // response.
   test('is used again for the next requests', async () => {
     const glance = createGlanceLike();
     glance.images.set(ID, BYTES);

@@ -1,4 +1,4 @@
-// The domain of an image, and the records that Glance shows.
+// Tests an image's dedup scope and `showMetadata`.
 import { imageRef } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
 import { afterEach, expect, test } from 'vitest';
@@ -16,7 +16,10 @@ afterEach(async () => {
   for (const close of closers.splice(0).reverse()) await close();
 });
 
-/** A Glance with one image, which only the user with `token` may read. */
+/**
+ * Starts a fake Glance with one image and returns an origin for it. If `token` is given, only that token can read the
+ * image.
+ */
 async function glance(record: object, token?: string): Promise<GlanceOrigin> {
   const server = await startHttpServer((request, response) => {
     if (token !== undefined && request.headers['x-auth-token'] !== token) return void response.writeHead(404).end();

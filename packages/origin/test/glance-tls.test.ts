@@ -64,7 +64,7 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
     expect(await request(join(directory, 'certificate.pem'))).toMatchObject(known);
     writeFileSync(join(directory, 'other.pem'), rootCertificates[0] ?? '');
     await expect(request(join(directory, 'other.pem'))).rejects.toMatchObject({ code: 'ORIGIN_UNAVAILABLE' });
-    // OpenSSL reads the authorities of the host from this file.
+    // OpenSSL loads the host's CA certificates from this file.
     const env = { ...process.env, SSL_CERT_FILE: join(directory, 'certificate.pem') };
     const script = `
       import { systemClock } from '@quarry/runtime';

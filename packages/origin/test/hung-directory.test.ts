@@ -9,7 +9,10 @@ import { expect, onTestFinished, test } from 'vitest';
 import { createDirectoryOrigin } from '../src/index.ts';
 import { makeScratchDirectory } from './support/scratch.ts';
 
-/** A call on the share first opens a FIFO. That keeps a thread in the kernel, as a silent file server does. */
+/**
+ * Makes calls on the share open a FIFO first. That blocks a thread in the kernel, just as an unresponsive file server
+ * would.
+ */
 function letShareHang(): void {
   const files = process.getBuiltinModule('node:fs/promises');
   const { readdir, realpath } = files;
@@ -18,7 +21,8 @@ function letShareHang(): void {
       if (path.endsWith('/share')) await (await files.open(`${path}.fifo`)).close();
       return await call(path, options);
     };
-  // Test files share their modules, so `vi.mock` would miss those that are loaded already.
+  // Patch the built-in module directly. Test files share a module cache, so `vi.mock` would miss modules that are
+  // already loaded.
   const replace = (calls: object): void => {
     Object.assign(files, calls);
     syncBuiltinESMExports();

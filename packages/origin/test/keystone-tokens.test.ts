@@ -1,4 +1,4 @@
-// How often Keystone is asked, and when: what a real one answers is tested in test/integration/keystone.test.ts.
+// Tests when and how often tokens are requested. test/integration/keystone.test.ts tests against a real Keystone.
 import { createVirtualClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';

@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { readCredentials } from '../src/keystone/keystone-credentials.ts';
 import { parseOpenrc } from '../src/keystone/parse-openrc.ts';
 
-/** What `bash` says the variable is after the script has run. */
+/** Runs the script in `bash` and returns the resulting value of the variable. */
 function byShell(script: string, name: string): string {
   return execFileSync('bash', ['--norc', '-c', `${script}\nprintf %s "$${name}"`], {
     encoding: 'utf8',

@@ -1,4 +1,4 @@
-// Runs the laws of the port on all origins. test/integration/glance-origin.test.ts uses a real Glance.
+// Runs the `Origin` conformance tests against all origins. test/integration/glance-origin.test.ts uses a real Glance.
 import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
@@ -11,7 +11,7 @@ import { makeScratchDirectory } from './support/scratch.ts';
 
 const deps = { clock: systemClock };
 
-/** Puts a whole file in place by renaming, as an operator should. */
+/** Puts a complete file in place with an atomic rename, as an operator should. */
 async function place(directory: string, name: string, bytes: Uint8Array): Promise<void> {
   await writeFile(join(directory, '.part'), bytes);
   await rename(join(directory, '.part'), join(directory, name));

@@ -1,29 +1,34 @@
-/** Decides which hosts may keep a private image. An operator approves each host into one group. Pure. */
+/** Decides which hosts are allowed to store a private image. An operator approves each host into one host group. */
 import type { ShelvedOn } from './pin.ts';
 
 export const DEFAULT_GROUP = 'default';
 export const NOT_APPROVED = 'this host waits for approval. Run "quarry hosts approve" on a seeder';
 
-/** The list of hosts, as far as pins need it. */
+/** The subset of the host list that this package needs. */
 export interface HostGroups {
-  /** Undefined unless the host is approved now. */
+  /** Returns the host's group, or undefined if the host is not currently approved. */
   groupOf(host: string): string | undefined;
-  /** Like `groupOf`, but also for a host that was renamed, banned or removed since. */
+  /** Like `groupOf`, but also returns the last group of a host that has since been renamed, banned or removed. */
   lastGroupOf(host: string): string | undefined;
-  /** The last groups of all nodes. Those of removed nodes count, because their snapshots may still exist. */
+  /** The last known groups of all nodes. Removed nodes are included, because their snapshots may still exist. */
   allGroups(): ReadonlySet<string>;
 }
 
-/** A host that has a snapshot, with what its pin says. Without `shelvedOn`, the host has shelved it itself. */
+/**
+ * A host that holds a snapshot, with the `shelvedOn` value from its pin. If that value is missing, this host shelved
+ * the instance itself.
+ */
 export interface Holder {
   readonly host: string;
   readonly shelvedOn?: ShelvedOn | undefined;
 }
 
 /**
- * The host that has shelved a snapshot, with the group in which its copies belong now. A snapshot follows that host out
- * of the default group, but never out of another one: the host may serve other tenants by now.
- * Undefined if there is no holder, if that host waits for approval, or if the holders disagree.
+ * Returns a snapshot's home: the host that shelved the instance, and the group in which the replicas now belong. When
+ * that host changes groups, the snapshot follows it out of the default group but never out of any other group, because
+ * the host may now serve different tenants.
+ *
+ * Returns undefined if there is no holder, if the shelving host is awaiting approval, or if the holders disagree.
  */
 export function findHome(holders: readonly Holder[], hosts: Pick<HostGroups, 'lastGroupOf'>): ShelvedOn | undefined {
   const homes = holders.map(({ host, shelvedOn }): ShelvedOn => {
@@ -35,19 +40,22 @@ export function findHome(holders: readonly Holder[], hosts: Pick<HostGroups, 'la
   return home?.group && homes.every(({ group }) => group === home.group) ? home : undefined;
 }
 
-/** The first group other than the default one stays in a pin, whatever becomes of the host that has shelved. */
+/**
+ * Returns the `shelvedOn` value of a pin after a renewal. The first non-default group recorded in a pin is permanent,
+ * regardless of what later happens to the shelving host.
+ */
 export function renewedHome(saved: ShelvedOn | undefined, wanted: ShelvedOn | undefined): ShelvedOn | undefined {
   const isFinal = (home: ShelvedOn | undefined): boolean => !!home?.group && home.group !== DEFAULT_GROUP;
   return !isFinal(saved) && isFinal(wanted) ? wanted : saved;
 }
 
-/** A host for a prefetch. `isNamed`: the operator has named it, and not only its zone or a number. */
+/** A prefetch target. `isNamed` is true if the operator listed the host explicitly, not just its zone or a count. */
 export interface ChosenHost {
   readonly host: string;
   readonly isNamed: boolean;
 }
 
-/** Why a prefetch must not bring a private image to the host. Undefined: it may. */
+/** Returns the reason why a private image must not be prefetched to the host, or undefined if that is allowed. */
 export function findGroupObstacle(
   { host, isNamed }: ChosenHost,
   holders: readonly Holder[],

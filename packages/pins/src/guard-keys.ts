@@ -1,4 +1,7 @@
-/** The request for a pin of a private image contains the key of that image. So each request passes this wrapper. */
+/**
+ * Access control for image keys. A pin request for a private image contains the image's key, so every outgoing request
+ * passes through this wrapper.
+ */
 import { asImage, publicScope } from '@quarry/content';
 import type { ImageRef, PeerId } from '@quarry/content';
 import { NOT_APPROVED } from './groups.ts';
@@ -9,16 +12,16 @@ import type { RequestPins } from './pin-calls.ts';
 
 export interface KeyGuardDeps {
   readonly isSeeder: boolean;
-  /** Whether the peer is this host, or a seeder. Such a peer has the key already. */
+  /** Whether the peer is this host or a seeder, both of which already have the key. */
   readonly trustsPeer: (peer: string) => boolean;
   readonly hostList: Pick<HostGroups, 'groupOf'>;
-  /** Called before a key is sent. Must not reject. */
+  /** Logs the disclosure of a key. Called before the key is sent, and must not reject. */
   readonly recordKey: (host: PeerId, image: ImageRef, owner: PinOwner) => Promise<void>;
 }
 
 /**
- * Only a seeder sends keys, and only to approved hosts, or to the host that has shelved the snapshot. Other pins of
- * private images are answered as refused, without reaching the host.
+ * Wraps `requestPins` so that only a seeder sends image keys, and only to approved hosts or to the host that shelved
+ * the instance. Any other pin of a private image is reported as refused and is never sent to the host.
  */
 export function guardKeys(deps: KeyGuardDeps, requestPins: RequestPins): RequestPins {
   const findObstacle = (host: PeerId, { record, shelvedOn }: WantedPin): string | undefined => {

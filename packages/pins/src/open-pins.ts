@@ -18,7 +18,9 @@ export type PinsDeps = SnapshotDeps &
   KeyGuardDeps &
   Omit<PinServiceDeps, 'works' | 'self' | 'isApproved'>;
 
-/** Loads the pins of this host, continues their downloads, and answers other hosts until the lifecycle closes. */
+/**
+ * Loads this host's pins, resumes their downloads, and serves pin requests from other hosts until `lifecycle` closes.
+ */
 export async function openPins(
   deps: PinsDeps,
   lifecycle: Lifecycle,

@@ -1,4 +1,4 @@
-/** Both halves of the call `pin`, with which a host makes, renews, ends and lists pins on another host. */
+/** Client and server for the `pin` call, which creates, renews, removes and lists pins on another host. */
 import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
@@ -10,15 +10,15 @@ import { MAX_LISTED_PINS, MAX_NAMED_PINS, MAX_REASON_BYTES, pinAnswer, pinReques
 
 export interface Requester {
   readonly peer: string;
-  /** Whether it is this host, or a seeder. */
+  /** Whether the requester is this host or a seeder. */
   readonly isTrusted: boolean;
 }
 
 export type AnswerPinRequest = (request: PinRequest, from: Requester, options: Abortable) => Promise<PinAnswer>;
 
 /**
- * Sends a request to a member, or to this host. Long lists take several calls.
- * Rejects like `Network.call`, and with RUNTIME_STALLED if the host does not answer in time.
+ * Sends a pin request to a cluster member or to this host, splitting long lists across several calls. Rejects with the
+ * errors of `Network.call`, or with RUNTIME_STALLED if the host does not respond in time.
  */
 export type RequestPins = (host: PeerId, request: Partial<PinRequest>, options: AbortOptions) => Promise<PinAnswer>;
 
@@ -32,12 +32,15 @@ export interface PinCallsDeps {
 const CALL_NAME = 'pin';
 const MAX_REQUEST_BYTES = 2 ** 20;
 const MAX_ANSWER_BYTES = 2 ** 24;
-/** Timeout of one call, in addition to its `waitMs`. */
+/** Timeout for a single call, on top of its `waitMs`. */
 const ANSWER_MS = 5000;
-/** Limit on the requests and named pins of a node. It renews each lazy pin four times a minute. */
+/**
+ * Per-node rate limit, in which each request and each pin in it counts as one. A node renews each lazy pin four times a
+ * minute.
+ */
 const REQUEST_LIMIT = { burst: 2048, perSecond: 128 };
 
-/** Answers the calls of other hosts from now on, and returns the function that calls them. */
+/** Registers the handler for incoming `pin` calls, and returns the function that sends outgoing ones. */
 export function openPinCalls(deps: PinCallsDeps, answer: AnswerPinRequest): RequestPins {
   const { network, findMember, clock } = deps;
   serveCalls(deps, answer);
@@ -79,7 +82,7 @@ function serveCalls({ network, trustsPeer, clock }: PinCallsDeps, answer: Answer
   });
 }
 
-/** Replaces control characters by spaces, and truncates the text between two characters. */
+/** Replaces control characters in the reason with spaces, and truncates it at a character boundary. */
 function withShortReason(status: PinStatus): PinStatus {
   const line = status.reason.replace(/\p{Cc}/gu, ' ').toWellFormed();
   const { read } = new TextEncoder().encodeInto(line, new Uint8Array(MAX_REASON_BYTES));

@@ -1,7 +1,7 @@
 import { CodedError } from '@quarry/runtime';
 
 export type PinErrorCode =
-  /** A host does not keep an image for an owner. The message has the reason, such as a lack of space. */
+  /** A host has refused to store an image for a pin owner. The message gives the reason, such as insufficient space. */
   'PIN_REFUSED';
 
 export class PinError extends CodedError<PinErrorCode> {}

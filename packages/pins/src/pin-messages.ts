@@ -1,4 +1,4 @@
-/** The request and the answer of the call `pin`. */
+/** Request and response messages of the `pin` call. */
 import { decodeImageRecord, encodeImageRecord, imageRef, limits } from '@quarry/content';
 import type { ImageRecord, ImageRef } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
@@ -14,7 +14,7 @@ export const MAX_WAIT_MS = 3000;
 
 const owner = pb.oneOf(pinOwners);
 const image = pb.mapped<ImageRef, string>(pb.text(255), { encode: String, decode: imageRef });
-/** Decoding does not verify the signature. The host does that once for each new pin. */
+/** Decoding does not verify the signature. The host verifies it once for each new pin. */
 const record = pb.mapped<ImageRecord, Uint8Array>(pb.bytes(limits.maxImageRecordBytes), {
   encode: encodeImageRecord,
   decode: decodeImageRecord,

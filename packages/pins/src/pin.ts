@@ -1,24 +1,29 @@
-/** A pin says: keep this image on this host, for this owner, until this time. */
+/** A pin instructs a host to retain an image on behalf of an owner until a given time. */
 import type { ImageRecord, ImageRef, ManifestId } from '@quarry/content';
 
-/** The order is part of the protocol. */
+/** The order of these values is part of the wire protocol. */
 export const pinOwners = ['operator', 'prefetch', 'shelve', 'lazy'] as const;
 export type PinOwner = (typeof pinOwners)[number];
 
 export interface OwnerRules {
-  /** Which other hosts may request the pin. `member`: any host may request it from a seeder. */
+  /** Which remote hosts are allowed to request the pin. `member` means that any host can request it from a seeder. */
   readonly requester: 'none' | 'trusted' | 'member';
-  /** Whether all trusted hosts share one pin. Otherwise each requester has its own. */
+  /** Whether all trusted hosts share a single pin. Otherwise each requester has a separate pin. */
   readonly isShared: boolean;
-  /** A full cache evicts the packs of a weak pin after all others, and the pin then ends. */
+  /**
+   * A full cache can evict the packs of a weak pin, but only after all unpinned packs. The eviction removes the pin.
+   */
   readonly isWeak: boolean;
-  /** Whether the pin keeps its packs when the image is deleted. */
+  /** Whether the pin retains its packs after the image is deleted. */
   readonly outlivesImage: boolean;
-  /** Maximum number of pins on one host. If they are not shared: of each approved host, and of all other hosts. */
+  /**
+   * Maximum number of pins on one host. For unshared pins, the limit applies to each approved requester separately, and
+   * to all other requesters combined.
+   */
   readonly maxPins: number;
 }
 
-/** Maximum life of a pin that any member may request. So the pins of a lost host end by themselves. */
+/** Maximum lifetime of a pin that any member can request, so that the pins of a lost host eventually expire. */
 export const MAX_MEMBER_LIFE_MS: number = 7 * 86_400_000;
 
 export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
@@ -31,82 +36,90 @@ export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
 /** Identifies a pin among those of one requester. */
 export interface PinName {
   readonly owner: PinOwner;
-  /** An image, or the raw image of one. */
+  /** An image or a raw image. */
   readonly image: ImageRef;
   readonly manifest: ManifestId;
 }
 
-/** Where an instance was shelved. The pins of its snapshot carry this, because the seeder saves nothing. */
+/** Where an instance was shelved. This is stored in the snapshot's pins, because the seeder does not persist them. */
 export interface ShelvedOn {
-  /** Empty: the host is unknown, and the copy has begun at the store. */
+  /** The shelving host. Empty if it is unknown and the replica was created from the Glance store. */
   readonly host: string;
-  /** The group of that host when the pin was made. Empty: the host waited for approval. */
+  /** The shelving host's group when the pin was created. Empty if the host was awaiting approval. */
   readonly group: string;
 }
 
-/** A request to make a pin, or to renew it. The record of a private image contains the key of that image. */
+/** A request to create or renew a pin. For a private image, `record` contains the image's key. */
 export interface WantedPin {
   readonly owner: PinOwner;
   readonly record: ImageRecord;
-  /** Time from now until the end of the pin. Infinity: it ends only with the image, or on request. */
+  /** Time until the pin expires. With Infinity, the pin lasts until it is removed or the image is deleted. */
   readonly lifeMs: number;
-  /** Only for the owner `shelve`. For a renewal, see `renewedHome`. */
+  /** Only for `shelve` pins. See `renewedHome` for how a renewal updates it. */
   readonly shelvedOn?: ShelvedOn | undefined;
-  /** Only for the owner `shelve`: the base image that the snapshot names. Users set it, so it only says where to look. */
+  /**
+   * Only for `shelve` pins: the base image that the snapshot refers to. Users control this value, so it is only a hint.
+   */
   readonly baseImage?: ImageRef | undefined;
 }
 
 /**
- * The order is part of the protocol.
- * - `filling`: the host looks for the image or downloads it.
- * - `failed`: the download has failed. The host tries again later, and at the next request.
- * - `refused`: the host has not accepted the pin, or has ended it. The next request is decided again.
- * - `ending`: the host is still removing what the pin has brought.
+ * The order of these values is part of the wire protocol.
+ * - `filling`: the host is locating or downloading the image.
+ * - `failed`: the download failed. The host retries later, and on the next request.
+ * - `refused`: the host rejected or removed the pin. The next request is evaluated from scratch.
+ * - `ending`: the host is still cleaning up the pin's data.
  */
 export const pinStates = ['filling', 'complete', 'failed', 'refused', 'ending'] as const;
 export type PinState = (typeof pinStates)[number];
 
-/** Uncompressed bytes of chunks, without zeros. Both are 0 until the host knows the manifest. */
+/** Uncompressed chunk bytes, excluding zeros. Both values are 0 until the host has the manifest. */
 export interface PinProgress {
   readonly wantedBytes: number;
   readonly presentBytes: number;
 }
 
-/** A pin as its host reports it. Times are relative, so that clocks need not agree. */
+/** A pin as reported by its host. Times are relative, so clocks do not have to be synchronized. */
 export interface PinStatus extends PinName, PinProgress, Pick<WantedPin, 'shelvedOn'> {
-  /** Peer id of the requester. Empty for a shared pin. */
+  /** The requester's peer ID, or empty for a shared pin. */
   readonly requester: string;
   readonly state: PinState;
-  /** Whether a complete copy still lacks the raw image of its snapshot, or blocks of the base image. */
+  /** Whether a `complete` replica is still missing the snapshot's raw image or blocks of the base image. */
   readonly isPartial: boolean;
-  /** One line for operators: why the pin was refused, has failed or is partial. */
+  /** A one-line explanation for operators of why the pin was refused, failed or is partial. */
   readonly reason: string;
-  /** Time until the end of the pin. Infinity: it has none. */
+  /** Time until the pin expires, or Infinity if it never does. */
   readonly lifeMs: number;
 }
 
-/** The one call between hosts. It is idempotent. */
+/** The request of the `pin` call, which covers all pin operations between hosts. It is idempotent. */
 export interface PinRequest {
   readonly add: readonly WantedPin[];
   readonly remove: readonly PinName[];
-  /** Also reports the caller's other pins. A trusted caller gets all pins of the host. */
+  /** Whether the response also lists the caller's other pins. A trusted caller receives all pins on the host. */
   readonly isListing: boolean;
-  /** Maximum time for which the host delays its answer while a named pin is `filling` or `ending`. */
+  /** How long the host can delay its response while a pin in this request is `filling` or `ending`. */
   readonly waitMs: number;
 }
 
 export interface PinAnswer {
-  /** The named pins that exist or were refused, in any order. */
+  /** The status of each pin in the request that exists or was refused, in no particular order. */
   readonly pins: readonly PinStatus[];
-  /** In a listing for a seeder: the size that all copies of shelved snapshots may have. */
+  /** The total capacity for replicas of shelved snapshots. Set only in a listing for a seeder. */
   readonly capacityBytes?: number | undefined;
-  /** Like `capacityBytes`, for the copies together with the packs of their base images. `pins.maxBytes` does not limit it. */
+  /** Like `capacityBytes`, but for replicas plus the packs of their base images. Not limited by `pins.maxBytes`. */
   readonly capacityWithBasesBytes?: number | undefined;
-  /** With `capacityBytes`: whether the copies should move, because the host is being drained or its cache has failed. */
+  /**
+   * Whether replicas should move off this host, because it is draining or its cache has failed. Set together with
+   * `capacityBytes`.
+   */
   readonly isVacating?: boolean | undefined;
 }
 
-/** A host with a small cache keeps only the changes of a snapshot. They spare the store most. */
+/**
+ * Whether a replica should include its base image. A host with a small cache retains only a snapshot's changed blocks,
+ * which save the most reads from the Glance store.
+ */
 export function keepsBase(baseBytes: number, capacityWithBasesBytes: number): boolean {
   return baseBytes <= capacityWithBasesBytes / 2;
 }

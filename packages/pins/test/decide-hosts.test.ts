@@ -35,7 +35,7 @@ test('a prefetch goes to the named nodes, and to so many of each zone', () => {
   expect(peers({ nodes: [], zones: [], percent: 100 })).toEqual(['a1', 'a2', 'b1', 'b2', 'c1']);
   expect(peers({ nodes: [], zones: ['b'], percent: 100 })).toEqual(['b1', 'b2']);
   expect(peers({ nodes: ['a1'], zones: ['b'], percent: 50 })).toHaveLength(2);
-  expect(peers({ nodes: [], zones: [], percent: 50 })).toHaveLength(3); // one of each zone
+  expect(peers({ nodes: [], zones: [], percent: 50 })).toHaveLength(3); // one per zone
 });
 
 test('unknown hosts and zones are reported', () => {

@@ -1,4 +1,4 @@
-// Room goes to the newest snapshots, and is fair between projects.
+// Replica placement prioritizes the newest snapshots, and shares capacity fairly between projects.
 import type { PackId, PeerId } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
@@ -29,7 +29,7 @@ function snapshotOf(secret: string, hosts: readonly number[], facts: Partial<Sna
   return { secret, copies, firstHost: copies[0]?.host, offer: 'none', ...usual, ...derived, ...facts };
 }
 
-/** Applies decisions until nothing moves. A new copy is complete after one round. */
+/** Applies placement decisions until they converge. A new replica completes after one round. */
 function settle(initial: readonly Snapshot[], hosts: readonly HostCapacity[], wantedReplicas = 2): readonly Snapshot[] {
   let snapshots = initial;
   for (let round = 0; round < 30; round += 1) {
@@ -140,7 +140,7 @@ test('a project cannot take the room of others with small snapshots of large bas
   expect(countsOf(settle([...greedy, ...modest], hostsOf([20])))).toEqual([1, 0, 0, 1, 1]);
 });
 
-/** Each host is full of copies from last week, in snapshots of size 1. */
+/** Fills every host with replicas of size 1 that are about three days old. */
 function fillHosts(hosts: readonly HostCapacity[], projectOf: (n: number) => string): Snapshot[] {
   return hosts.flatMap(({ capacityBytes }, host) =>
     Array.from({ length: capacityBytes }, (_, n) =>
@@ -189,7 +189,8 @@ test('whatever its base images, a project takes at most half of the room from th
       return snapshotOf(`${n}`, [n % hostCount], { project: 'greedy', bytes, basePacks, ageMs });
     });
     const kept = countsOf(settle([...others, ...flood], hosts).slice(0, others.length)).filter((count) => count > 0);
-    // A host can have a rest of room that is too small for a snapshot, or for which none has drawn that host.
+    // Each host can have leftover space that is too small for a snapshot, or that no snapshot's candidate hosts
+    // include.
     expect(kept.length).toBeGreaterThanOrEqual((hostCount * CAPACITY) / 2 - hostCount);
   });
   fc.assert(property, { numRuns: propertyRuns(6) });
@@ -277,7 +278,8 @@ test.for([4, 100])('3,000 snapshots on 1,000 hosts with room for %i take less th
   const snapshots = Array.from({ length: 3000 }, (_, n) =>
     snapshotOf(`${n}`, [n % 700], { project: `p${n % 50}`, ageMs: (n * DAY_MS) / 300, basePacks: packsOf(n) }),
   );
-  // The best of three, because a seeder has long compiled this code, and other tests share the processor's caches.
+  // Take the best of three runs, because this code is already JIT-compiled on a real seeder and other tests compete for
+  // the CPU caches.
   const seconds = [1, 2, 3].map(() => {
     const before = process.threadCpuUsage();
     expect(decideReplicas(snapshots, hosts, 2).length).toBeGreaterThan(300);

@@ -1,4 +1,4 @@
-// Which hosts get the key of a private image.
+// Tests which hosts receive the key of a private image.
 import type { ImageKey, PeerId } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
@@ -13,7 +13,7 @@ const HOSTS = 5;
 const snapshots = await Promise.all([4, 5, 6, 7].map((pack) => imageOf(`vm${pack}`, [0, pack])));
 const [web] = snapshots as [(typeof snapshots)[number]];
 
-/** Reports each record that arrives at the host, whatever the host does with it. */
+/** Reports every image record that reaches the host, regardless of how the host handles it. */
 function tap({ handlers }: World, { peer }: Host, onRecord: (image: string) => void): void {
   const handler = handlers.get(peer);
   if (!handler) throw new Error('the host is stopped');
@@ -62,7 +62,10 @@ test('a key reaches only approved hosts in the group of the host that has shelve
     const { groups, expelled } = world;
     const logged = new Set<string>();
     const seeder = await world.add('seeder', { recordKey: async (host, image) => void logged.add(`${host} ${image}`) });
-    /** For each snapshot: its first host, and the groups that this host has had since. A dedicated one at the shelve stays. */
+    /**
+     * For each snapshot: the shelving host, and every group that the host has been in since. If the host was in a
+     * dedicated group at shelve time, that group is final.
+     */
     const shelves = new Map<string, { host: PeerId; groups: Set<string | undefined>; isFixed: boolean }>();
     const leaks: string[] = [];
     const nodes: Host[] = [];
@@ -124,7 +127,7 @@ test('a key reaches only approved hosts in the group of the host that has shelve
       }
       if (kind === 'drain') node.state.isDraining = true;
       if (kind === 'evict') await node.cache.evict(0);
-      if (kind === 'remove') expelled.add(node.peer); // it stays connected, as if it had changed code
+      if (kind === 'remove') expelled.add(node.peer); // it stays connected, as if it ran modified code
       await world.clock.advance(pauseMs);
     }
     await running.lifecycle.close();

@@ -1,4 +1,4 @@
-// A seeder keeps a raw image exactly while a host needs it.
+// A seeder retains a raw image for exactly as long as a host needs it.
 import { fullChunkSet, type PeerId } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
@@ -171,7 +171,7 @@ test('lazy files take half of the room, and a quarter for one approved host or f
       expect(status?.state).toBe(fits ? 'complete' : 'refused');
       if (fits) kept.set(payer, own);
     }
-    // Guests depend on these pins, so a smaller cache ends none.
+    // Guests depend on these pins, so shrinking the cache must not remove any.
     const before = seeder.pins().list().length;
     seeder.state.maxPinnedBytes = 1;
     await seeder.stop().then(() => seeder.start());

@@ -1,4 +1,4 @@
-// The pins of one host: who may make them, what they keep, and when they end.
+// Tests the pins on a single host: who can create them, what they retain, and when they are removed.
 import { fullChunkSet } from '@quarry/content';
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -123,7 +123,7 @@ test('an end survives a restart: the latest one of a prefetch, and the last one 
     const lastMs = all.at(-1) ?? 0;
     expect([...node.pins().list(), ...seeder.pins().list()]).toMatchObject([
       { lifeMs: Math.max(...all) },
-      // After its start, a seeder gives hosts an hour to renew their pins.
+      // After startup, a seeder gives hosts an hour to renew their pins.
       { lifeMs: Math.max(3_600_000, Math.min(lastMs, 7 * DAY_MS)) },
     ]);
   });

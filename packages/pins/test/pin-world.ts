@@ -1,6 +1,6 @@
 /**
- * Hosts with real pins and real messages, on a virtual clock. Their caches are in memory, and their swarm takes each
- * chunk from a library of all packs.
+ * A test cluster that runs the real pin code and wire messages on a virtual clock. Caches are in memory, and a fake
+ * swarm serves every chunk from a fixed library of packs.
  */
 import { generateKeyPairSync, sign } from 'node:crypto';
 import {
@@ -59,7 +59,7 @@ export const packId = (seed: number): PackId => sampleOf(seed).descriptor.id;
 
 const manifests = new Map<string, Manifest>();
 
-/** A signed image of these whole packs. */
+/** Builds a signed image from the complete packs with these seeds. */
 export async function imageOf(name: string, seeds: readonly number[], signer = seederKey): Promise<FoundManifest> {
   const owner = seeds.some((seed) => seed >= 4) ? PROJECT : publicScope;
   const builder = createManifestBuilder({ dedupScope: owner, chunker: fixed64k });
@@ -80,7 +80,7 @@ export async function imageOf(name: string, seeds: readonly number[], signer = s
   return { record: await signImageRecord({ ...fields, publishedAtMs: 0 }, signer), manifest };
 }
 
-/** The signed raw image of an image, of these whole packs. */
+/** Builds the signed raw image of an image from the complete packs with these seeds. */
 export async function rawImageOf({ record }: FoundManifest, seeds: readonly number[]): Promise<FoundManifest> {
   const ref = rawImageRef(record.ref);
   const { manifest } = await imageOf(ref, seeds);
@@ -115,7 +115,7 @@ function isValid(record: ImageRecord): boolean {
   }
 }
 
-/** The parts of `ShelvedReplicasDeps` for a seeder that begins no copy at the store. */
+/** A subset of `ShelvedReplicasDeps` for a seeder that never replicates from the Glance store. */
 export const WITHOUT_STORE = {
   snapshots: () => [],
   swarm: { seedersFor: () => [], askSeeder: () => Promise.reject(new Error('there is no seeder')) },
@@ -128,7 +128,7 @@ export const WITHOUT_STORE = {
   secretOf: (image: string) => image,
 };
 
-/** A signed snapshot as a seeder lists it. */
+/** Returns a seeder's listing entry for a signed snapshot. */
 export function listedOf({ record }: FoundManifest): GlanceSnapshot {
   return { ...record, name: `${record.ref}-shelved`, stage: 'seeded', seeded: { atMs: -Infinity } };
 }
@@ -136,16 +136,16 @@ export function listedOf({ record }: FoundManifest): GlanceSnapshot {
 export type World = ReturnType<typeof createWorld>;
 export type Host = Awaited<ReturnType<World['add']>>;
 
-/** A host whose name begins with `seeder` is a trusted seeder. */
+/** Creates an empty test cluster. Hosts whose names start with `seeder` are trusted seeders. */
 export function createWorld() {
   const clock = createVirtualClock();
   const handlers = new Map<string, CallHandler>();
   const caches = new Map<PeerId, PackCache>();
   const members = new Map<PeerId, Member>();
   const tombstones = new Set<string>();
-  /** A host that is not named here is in the default group. Undefined: it waits for approval. */
+  /** The group of each host. A host without an entry is in the default group, and undefined means awaiting approval. */
   const groups = new Map<string, string | undefined>();
-  /** The raw images that hosts find, and the answer of each seeder about a snapshot. */
+  /** The raw images that hosts can find, and the state that every seeder reports for a snapshot. */
   const signing = {
     rawImages: [] as ImageRecord[],
     answer: (_kind: SignRequest['kind']): SignAnswer['state'] => 'gone',
@@ -169,7 +169,7 @@ export function createWorld() {
       maxWithBasesBytes: Infinity,
       freeBytes: Infinity,
       isDraining: false,
-      /** What a download does before it caches chunks. */
+      /** A hook that runs before a download caches chunks. */
       beforeFetch: async (_signal: AbortSignal | undefined): Promise<void> => {},
       /** Whether only Glance has the chunks. */
       isSourceLost: false,
@@ -271,7 +271,7 @@ export function createWorld() {
       logger: silentLogger,
       pins: () => opened.pins,
       requestPins: ((...request) => opened.requestPins(...request)) as typeof opened.requestPins,
-      /** Sends a request, and lets time pass until it is answered. */
+      /** Sends a pin request, and advances the clock until the response arrives. */
       async request(to: { readonly peer: PeerId }, request: Parameters<typeof opened.requestPins>[1]) {
         return (await run(opened.requestPins(to.peer, { waitMs: 3000, ...request }, {}))).pins;
       },
@@ -282,7 +282,7 @@ export function createWorld() {
       async start(): Promise<void> {
         opened = await run(open());
       },
-      /** Caches a whole image, as a download does. */
+      /** Caches an entire image, as a download would. */
       async download(image: FoundManifest): Promise<void> {
         await listImage({ catalog }, image, {});
         for (const pack of image.manifest.packs) await writeChunks(cache, pack, Array(PACK_CHUNKS).keys());
@@ -292,12 +292,12 @@ export function createWorld() {
         await removeImage({ cache, catalog }, record.ref);
       },
       has: ({ manifest }: FoundManifest): boolean => manifest.packs.every((pack) => isWhole(cache, pack)),
-      /** The present chunks of each pack, by its number. */
+      /** Returns the cached chunks of each pack, keyed by the pack's seed. */
       content: (): Record<number, number[]> => contentOf(cache),
     };
   }
 
-  /** Advances the clock until the work has ended. */
+  /** Advances the clock until `work` settles. */
   async function run<T>(work: Promise<T>, stepMs = 100): Promise<T> {
     let hasEnded = false;
     void Promise.allSettled([work]).then(() => (hasEnded = true));
@@ -309,7 +309,7 @@ export function createWorld() {
     throw new Error('the work does not end');
   }
 
-  /** As the tracker reports them. Each pack is one segment. */
+  /** Fakes the tracker's report of which host holds which chunks. Each pack is a single segment. */
   const holdings = async (packs: readonly { readonly pack: PackId }[]) => {
     const wholeOf = (cache: PackCache) =>
       new Map(packs.flatMap(({ pack }) => (isWhole(cache, pack) ? [[pack, cache.present(pack) as ChunkSet]] : [])));
@@ -338,7 +338,7 @@ function contentOf(cache: PackCache): Record<number, number[]> {
   return content;
 }
 
-/** A download that lasts until it is aborted. */
+/** Simulates a download that hangs until it is aborted. */
 export function hang(signal: AbortSignal | undefined): Promise<void> {
   return new Promise((_, reject) => signal?.addEventListener('abort', () => reject(signal.reason as Error)));
 }

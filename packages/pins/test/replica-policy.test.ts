@@ -1,4 +1,4 @@
-// Copies take an eighth of the link, and a huge one lets the others pass.
+// Replication uses an eighth of the link, and a very large replica yields to the others.
 import type { ImageFile } from '@quarry/download';
 import { bytesInRanges } from '@quarry/image';
 import { createSemaphore } from '@quarry/runtime';

@@ -9,8 +9,8 @@ const HOUR_MS = 3_600_000;
 const SNAPSHOT_BYTES = 20e9;
 
 /**
- * Returns the number of snapshots that an hour delivers, if hosts copy them at once. Before them wait `refusedCount`
- * snapshots, which the seeder refuses each time after it has begun.
+ * Returns the number of snapshots delivered in one hour, assuming that hosts replicate them immediately. The first
+ * `refusedCount` snapshots in the queue are refused by the seeder every time, after it has started on them.
  */
 async function countDeliveries(readMs: number, refusedCount = 0): Promise<number> {
   const clock = createVirtualClock();

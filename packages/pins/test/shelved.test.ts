@@ -1,4 +1,5 @@
-// A shelved snapshot is on two hosts, and the seeder knows which snapshots need the store.
+// Tests that each shelved snapshot is replicated to two hosts, and that the seeder knows which snapshots still depend
+// on the Glance store.
 import type { ImageKey, ImageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
@@ -37,7 +38,7 @@ async function start(zones: readonly string[]) {
   let readings = 0;
   const deps: ShelvedReplicasDeps = {
     ...seeder,
-    // A real clock never gives the same time twice.
+    // A real clock never returns the same time twice.
     clock: { ...world.clock, now: () => world.clock.now() + (readings += 1) / 1e9 },
     trust,
     hosts: world.replicaHosts,
@@ -462,7 +463,7 @@ test('a snapshot is ready if connected compute hosts have all its packs, and els
 
 describe('the count', async () => {
   const compressedRawImage = await imageOf('raw-image:web', [1, 5, 6]);
-  /** The seeder has the snapshot, and a node has it too. */
+  /** Starts a cluster in which both the seeder and a node have cached the snapshot. */
   async function startCounting() {
     const world = createWorld();
     const seeder = await world.add('seeder');
@@ -485,7 +486,7 @@ describe('the count', async () => {
     const { seeder, node, count } = await startCounting();
     await seeder.download(compressedRawImage);
     expect(await count(reading('file'))).toEqual(ready);
-    // Nova then gets the file from the host, and converts it.
+    // Without the raw image, Nova downloads the file from the host and converts it.
     expect(await count(reading('rawImage'))).toEqual(needing(0));
     expect(await count(reading('file', 'rawImage'))).toEqual(needing(0));
     await node.cache.evict(0);

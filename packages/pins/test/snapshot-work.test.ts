@@ -1,11 +1,11 @@
-// The pin of a shelved snapshot also keeps its raw image, whenever a seeder signs that.
+// The pin of a shelved snapshot also retains its raw image, no matter when a seeder signs the raw image.
 import { imageRef } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { expect, test } from 'vitest';
 import { createWorld, DAY_MS, imageOf, PACK_BYTES, packId, rawImageOf, wanted } from './pin-world.ts';
 
 const HOUR_MS = 3_600_000;
-// As for a compressed snapshot, only the raw image shares a pack with the base image.
+// As with a compressed snapshot, only the raw image shares a pack with the base image.
 const file = await imageOf('web', [4]);
 const rawImage = await rawImageOf(file, [0, 5, 6]);
 

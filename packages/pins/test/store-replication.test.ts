@@ -1,4 +1,5 @@
-// A recent snapshot that no host has gets its copies from the store, if it has a place. Otherwise it has a reason.
+// A recent snapshot that no host holds is replicated from the Glance store if there is capacity for it. Otherwise the
+// seeder reports why it is not ready.
 import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
 import type { FoundManifest, SignAnswer, SignRequest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
@@ -12,7 +13,10 @@ const MINUTE_MS = 60_000;
 const images = await Promise.all([4, 5, 6, 7, 8, 9].map((pack) => imageOf(`vm${pack}`, [pack])));
 const [web] = images as [FoundManifest];
 
-/** Glance has a snapshot of each age, and no seeder has read it. `rooms` are in packs. */
+/**
+ * Starts a cluster in which Glance has one snapshot of each age, none of which a seeder has read. `capacities` are in
+ * packs.
+ */
 async function start(capacities: readonly number[], agesInDays: readonly number[]) {
   const world = createWorld();
   const { clock, groups } = world;
@@ -56,7 +60,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
     swarm,
     noteShelvedOn: (ref, shelvedOn) => void glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), shelvedOn }),
     adopt: ({ ref }) => void adoptions.push(ref),
-    // A real clock goes on during a round.
+    // A real clock advances during a round.
     clock: { ...clock, wallMs: () => clock.wallMs() + (ticks += 0.001) },
     isDeciding: () => true,
     reportOffer() {},
@@ -84,7 +88,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
 }
 
 test('the store sends only the newest snapshots that fit, and more room of the named size brings the others', async () => {
-  // The lottery would leave out a third host.
+  // Use at most two hosts, because randomized placement would exclude a third.
   const capacities = fc.array(fc.integer({ min: 1, max: 3 }), { minLength: 1, maxLength: 2 });
   const ages = fc.uniqueArray(fc.constantFrom(2, 3, 9, 20, 29, 31, 200), { minLength: 1, maxLength: 6 });
   const property = fc.asyncProperty(capacities, ages, async (sizes, days) => {

@@ -1,18 +1,21 @@
 import { CLUSTER_BITS, CLUSTER_BYTES, ENTRIES_PER_TABLE, ENTRY_BYTES, MAGIC, READS_AS_ZEROS } from './format.ts';
 
-/** A disk that differs from its backing file in some clusters of 64 KiB. Without one, all other clusters are zeros. */
+/**
+ * A disk that overrides some 64 KiB clusters of its backing file. Without a backing file, all other clusters read as
+ * zeros.
+ */
 export interface OverlayDisk {
   readonly virtualBytes: number;
   /** Path of the raw backing file, 1 to 1,023 bytes. */
   readonly backingFile?: string | undefined;
-  /** Guest clusters with data of their own, in ascending order. */
+  /** Guest clusters whose data is stored in the overlay, in ascending order. */
   readonly data: Uint32Array;
-  /** Guest clusters that read as zeros although the backing file has data there, in ascending order. */
+  /** Guest clusters that must read as zeros even though the backing file has data there, in ascending order. */
   readonly zeroed?: Uint32Array | undefined;
 }
 
 export interface EncodedDisk {
-  /** The start of the file: header and tables, each made when it is read. The clusters of `data` follow in order. */
+  /** The file's header and tables, generated lazily. The caller appends the clusters listed in `data`, in order. */
   readonly head: Iterable<Uint8Array<ArrayBuffer>>;
   readonly fileBytes: number;
 }
@@ -22,19 +25,21 @@ const HEADER_BYTES = 104;
 const BACKING_FORMAT_EXTENSION = 0xe2792aca;
 const BACKING_FORMAT = 'raw';
 const EXTENSION_HEAD_BYTES = 8;
-/** A refcount of 2 bytes for each cluster: 2 to the power of 4 bits. */
+/** Refcounts are 2^4 bits (2 bytes) per cluster. */
 const REFCOUNT_ORDER = 4;
 const REFCOUNTS_PER_BLOCK = CLUSTER_BYTES / 2;
-/** Highest bit of a table entry: the refcount of the cluster is exactly 1. */
+/** The highest bit of a table entry, which indicates that the cluster's refcount is exactly 1. */
 const IS_ONLY_USER = 0x80000000;
 const MAX_BACKING_FILE_BYTES = 1023;
 
-/** Clusters of the file: header, refcount table, refcount blocks, L1 table, L2 tables, data. */
+/**
+ * The file layout, in clusters and in this order: header, refcount table, refcount blocks, L1 table, L2 tables, data.
+ */
 interface Layout {
   readonly refcountBlocks: number;
   readonly l1Entries: number;
   readonly l1: number;
-  /** The cluster of the L2 table for each L1 entry, or 0. */
+  /** For each L1 entry, the cluster number of its L2 table, or 0 if it has none. */
   readonly l2: Uint32Array;
   readonly data: number;
   readonly end: number;
@@ -44,7 +49,7 @@ const NO_CLUSTERS = new Uint32Array();
 const REFCOUNT_TABLE = 1;
 const FIRST_REFCOUNT_BLOCK = 2;
 
-/** Makes a qcow2 file that can be written from front to back. */
+/** Encodes the metadata of a qcow2 file that can be written sequentially. */
 export function encodeDisk(disk: OverlayDisk): EncodedDisk {
   const layout = layOut(disk);
   return { head: encodeHead(disk, layout), fileBytes: layout.end * CLUSTER_BYTES };
@@ -74,7 +79,10 @@ function* encodeHead(disk: OverlayDisk, layout: Layout): Generator<Uint8Array<Ar
   }
 }
 
-/** The L2 table of a guest cluster, and its entry there. After the end of a list, the table is -1. */
+/**
+ * The L2 table index of a guest cluster, and its entry index in that table. An undefined cluster, from reading past the
+ * end of a list, maps to table -1.
+ */
 const tableOf = (guest = -1): number => Math.floor(guest / ENTRIES_PER_TABLE);
 const entryOf = (guest = 0): number => guest % ENTRIES_PER_TABLE;
 
@@ -82,10 +90,10 @@ function layOut({ virtualBytes, data, zeroed = NO_CLUSTERS }: OverlayDisk): Layo
   const l1Entries = Math.ceil(virtualBytes / CLUSTER_BYTES / ENTRIES_PER_TABLE);
   const l1Clusters = Math.ceil((l1Entries * ENTRY_BYTES) / CLUSTER_BYTES);
   const l2 = new Uint32Array(l1Entries);
-  // An iterator would take seconds for a disk of 1 TiB.
+  // Use an indexed loop, because an iterator would take seconds for a 1 TiB disk.
   for (const clusters of [data, zeroed]) for (let i = 0; i < clusters.length; i += 1) l2[tableOf(clusters[i])] = 1;
   const l2Tables = l2.reduce((sum, isUsed) => sum + isUsed, 0);
-  // The refcount blocks count themselves, too.
+  // The refcount blocks also need refcounts for their own clusters.
   const counted = FIRST_REFCOUNT_BLOCK + l1Clusters + l2Tables + data.length;
   const refcountBlocks = Math.ceil(counted / (REFCOUNTS_PER_BLOCK - 1));
   const l1 = FIRST_REFCOUNT_BLOCK + refcountBlocks;
@@ -103,7 +111,7 @@ function writeHeader(head: Uint8Array, disk: OverlayDisk, layout: Layout): void 
   header.writeUInt32BE(layout.l1Entries, 36);
   header.writeBigUInt64BE(BigInt(layout.l1 * CLUSTER_BYTES), 40);
   header.writeBigUInt64BE(BigInt(REFCOUNT_TABLE * CLUSTER_BYTES), 48);
-  header.writeUInt32BE(1, 56); // clusters of the refcount table
+  header.writeUInt32BE(1, 56); // refcount table size in clusters
   header.writeUInt32BE(REFCOUNT_ORDER, 96);
   header.writeUInt32BE(HEADER_BYTES, 100);
   if (disk.backingFile !== undefined) writeBackingFile(header, disk.backingFile);
@@ -116,14 +124,14 @@ function writeBackingFile(header: Buffer, path: string): void {
   header.writeUInt32BE(BACKING_FORMAT_EXTENSION, HEADER_BYTES);
   header.writeUInt32BE(BACKING_FORMAT.length, HEADER_BYTES + 4);
   header.write(BACKING_FORMAT, HEADER_BYTES + EXTENSION_HEAD_BYTES, 'latin1');
-  // The format name takes 8 bytes. An empty extension ends the list.
+  // The format name is padded to 8 bytes, and an empty extension terminates the extension list.
   const pathOffset = HEADER_BYTES + 3 * EXTENSION_HEAD_BYTES;
   header.writeBigUInt64BE(BigInt(pathOffset), 8);
   header.writeUInt32BE(backingFile.length, 16);
   backingFile.copy(header, pathOffset);
 }
 
-/** Writes entry `index` of the table at cluster `table`: it names `cluster`. `flags` are the highest 32 bits. */
+/** Points entry `index` of the table at cluster `table` to `cluster`. `flags` applies to the entry's upper 32 bits. */
 function writeEntry(view: DataView, table: number, index: number, cluster: number, flags: number): void {
   const at = table * CLUSTER_BYTES + index * ENTRY_BYTES;
   const offset = cluster * CLUSTER_BYTES;

@@ -2,38 +2,43 @@ import { CLUSTER_BYTES, ENTRY_BYTES, READS_AS_ZEROS, readEntry, unsupported } fr
 import { checkDiskSize, checkQemuOpens, parseHeader } from './header.ts';
 import type { Header } from './header.ts';
 
-/** A qcow2 file that can be read at any place. */
+/** Random read access to a qcow2 file. */
 export interface Qcow2File {
   readonly fileBytes: number;
-  /** Resolves to exactly `length` bytes. Those after the end of the file are zeros. */
+  /** Resolves to exactly `length` bytes, padded with zeros beyond the end of the file. */
   read(offset: number, length: number): Promise<Uint8Array>;
 }
 
-/** Bytes of the disk that lie next to each other in the file. Both offsets are multiples of 64 KiB. */
+/** A range of the guest disk that is stored contiguously in the file. Both offsets are multiples of 64 KiB. */
 export interface GuestRun {
   readonly guestOffset: number;
   readonly fileOffset: number;
-  /** Ends with a cluster or with the disk. The file may end earlier, and the guest reads zeros from there on. */
+  /**
+   * The run ends at a cluster boundary or at the end of the disk. If the file ends earlier, the rest reads as zeros.
+   */
   readonly length: number;
 }
 
 export interface GuestRuns {
-  /** Size of the guest's disk. */
+  /** Virtual size of the guest disk. */
   readonly virtualBytes: number;
-  /** The runs of each L2 table, in the order of the disk. The guest reads zeros elsewhere. Can be read once. */
+  /**
+   * The runs of each L2 table, in guest order. Everything outside these runs reads as zeros. Can be iterated only once.
+   */
   readonly tables: AsyncIterable<readonly GuestRun[]>;
 }
 
-/** QEMU's own limit. */
+/** The largest cluster size that QEMU supports. */
 const MAX_CLUSTER_BYTES = 2 * 2 ** 20;
 
 /**
- * Finds the guest's data in a qcow2 file with uncompressed clusters of 64 KiB to 2 MiB. Reads only the header and the
- * tables, which may lie anywhere. If it succeeds, `qemu-img convert -O raw` succeeds too, and writes the same disk.
+ * Maps the guest data of a qcow2 file that has uncompressed clusters of 64 KiB to 2 MiB. Reads only the header and the
+ * tables, which can be anywhere in the file. If this function succeeds, `qemu-img convert -O raw` also succeeds and
+ * produces the same disk.
  *
- * The file may be hostile. Each of its clusters can have one use only, so the work is proportional to the size of the
- * file. It takes one byte of memory for each cluster of the file, besides the L1 table and one L2 table.
- * @throws Qcow2Error QCOW2_UNSUPPORTED, also while `tables` is read; the errors of `file.read`
+ * The file may be malicious. Each cluster is allowed to be referenced only once, which keeps the work proportional to
+ * the file size. Memory use is one byte per cluster of the file, plus the L1 table and one L2 table.
+ * @throws Qcow2Error QCOW2_UNSUPPORTED, including while iterating over `tables`; errors from `file.read`
  */
 export async function readGuestRuns(file: Qcow2File): Promise<GuestRuns> {
   const view = dataViewOf(await file.read(0, CLUSTER_BYTES));
@@ -67,7 +72,7 @@ async function* readTables(file: Qcow2File, header: Header): AsyncGenerator<read
   }
 }
 
-/** `start` is the place on the disk that the first entry of the L2 table describes. */
+/** Converts an L2 table to runs. `start` is the guest offset that the table's first entry maps. */
 function runsOf(table: DataView, start: number, header: Header, use: (offset: number) => void): readonly GuestRun[] {
   const { clusterBytes, virtualBytes, version } = header;
   const zeroFlag = version === 3 ? READS_AS_ZEROS : 0;
@@ -77,7 +82,7 @@ function runsOf(table: DataView, start: number, header: Header, use: (offset: nu
     const value = readEntry(table, entry);
     const fileOffset = value - (value & zeroFlag);
     if (fileOffset === 0) continue;
-    use(fileOffset); // QEMU also checks the place of a cluster that reads as zeros
+    use(fileOffset); // QEMU validates the offset even for a zero cluster
     if (value & zeroFlag) continue;
     const guestOffset = start + entry * clusterBytes;
     const length = Math.min(clusterBytes, virtualBytes - guestOffset);

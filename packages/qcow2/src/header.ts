@@ -1,16 +1,16 @@
-/** Reads the header of a qcow2 file, which may be hostile. All functions throw Qcow2Error QCOW2_UNSUPPORTED. */
+/** Parses the header of a qcow2 file, which may be malicious. All functions here throw Qcow2Error QCOW2_UNSUPPORTED. */
 import { ENTRY_BYTES, MAGIC, unsupported } from './format.ts';
 
 export interface Header {
   readonly version: number;
   readonly clusterBytes: number;
-  /** Size of the guest's disk. */
+  /** Virtual size of the guest disk. */
   readonly virtualBytes: number;
   readonly l1Offset: number;
   readonly l1Entries: number;
 }
 
-/** The places of the fields. Version 2 ends before `incompatibleFeatures`. */
+/** Byte offsets of the header fields. A version 2 header ends before `incompatibleFeatures`. */
 const AT = {
   version: 4,
   backingFile: 8,
@@ -32,7 +32,10 @@ const AT = {
 
 const SECTOR_BYTES = 512;
 
-/** Incompatible features that do not change where data is: lazy refcounts, and the kind of compression. */
+/**
+ * Incompatible feature bits that do not affect where data is stored: the dirty bit (lazy refcounts) and the compression
+ * type.
+ */
 const HARMLESS_FEATURES = 0b1001;
 const FEATURES: readonly (readonly [bit: number, name: string])[] = [
   [0b10, 'it is marked as corrupt'],
@@ -40,7 +43,7 @@ const FEATURES: readonly (readonly [bit: number, name: string])[] = [
   [0b10000, 'it has subclusters'],
 ];
 
-/** Accepts files that have all their data in themselves, without encryption. */
+/** Accepts only self-contained, unencrypted images. */
 export function parseHeader(view: DataView): Header {
   const version = view.getUint32(AT.version);
   if (view.getUint32(0) !== MAGIC) throw unsupported('it is not a qcow2 image');
@@ -65,25 +68,26 @@ export function checkDiskSize({ virtualBytes, clusterBytes, l1Entries }: Header)
   if (l1Entries * entriesPerTable * clusterBytes < virtualBytes) throw unsupported('its L1 table is too short');
 }
 
-/** QEMU's own limits. */
+/** Limits that QEMU enforces. */
 const MAX_L1_BYTES = 32 * 2 ** 20;
 const MAX_REFCOUNT_TABLE_BYTES = 8 * 2 ** 20;
 const MAX_REFCOUNT_ORDER = 6;
 
 const VERSION_2_BYTES = 72;
-/** Sizes of the header of version 3, without and with the type of compression. */
+/** Sizes of the version 3 header without and with the compression type field. */
 const SHORT_HEADER_BYTES = 104;
 const LONG_HEADER_BYTES = 112;
 const COMPRESSION_FEATURE = 0b1000n;
 const ZLIB = 0;
 const ZSTD = 1;
-/** An extension begins with its type and its length, and is padded to a multiple of this size. */
+/** A header extension starts with its type and length, and is padded to a multiple of this size. */
 const EXTENSION_HEAD_BYTES = 8;
 const FEATURE_NAMES = 0x6803f857;
 
 /**
- * Accepts only headers that QEMU certainly opens. It also checks fields that do not say where the data is, and a file
- * that QEMU refuses has no disk. `view` has at least the first 64 KiB of the first cluster.
+ * Accepts only headers that QEMU is certain to open. This includes checking fields that do not affect where data is
+ * stored, because an image that QEMU rejects has no valid disk contents. `view` must cover at least the first 64 KiB of
+ * the first cluster.
  */
 export function checkQemuOpens(view: DataView, header: Header, fileBytes: number): void {
   const { clusterBytes } = header;

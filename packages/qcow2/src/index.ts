@@ -1,8 +1,4 @@
-/**
- * qcow2: `readGuestRuns` finds the guest's data from the tables of an uncompressed image, and `openClusters` reads
- * single clusters of a compressed one. `encodeDisk` makes a disk that holds only the clusters that differ from its
- * backing file.
- */
+/** Reads qcow2 images and writes qcow2 overlay disks. See ../README.md. */
 export { encodeDisk } from './encode-disk.ts';
 export type { EncodedDisk, OverlayDisk } from './encode-disk.ts';
 export { CLUSTER_BYTES, Qcow2Error } from './format.ts';

@@ -4,21 +4,24 @@ import { CLUSTER_BYTES, ENTRIES_PER_TABLE, ENTRY_BYTES, readEntry, unsupported }
 import type { Qcow2File } from './guest-runs.ts';
 import { parseHeader } from './header.ts';
 
-/** Resolves to the cluster at this multiple of 64 KiB on the guest's disk. One call at a time. */
+/** Reads the cluster at a guest offset, which must be a multiple of 64 KiB. Must not be called concurrently. */
 export type ReadCluster = (guestOffset: number) => Promise<Uint8Array>;
 
-/** The L2 entry of a compressed cluster of 64 KiB: a flag, the number of further sectors, and the place in the file. */
+/**
+ * The L2 entry of a compressed 64 KiB cluster consists of this flag, the number of additional sectors, and the file
+ * offset.
+ */
 const IS_COMPRESSED = 1n << 62n;
 const PLACE_BITS = 54;
 const SECTOR_COUNT_BITS = 8;
 const SECTOR_BYTES = 512;
-/** The data of the next clusters usually follows. */
+/** Reading ahead pays off because consecutive clusters are usually stored next to each other. */
 const READ_AHEAD_BYTES = 2 ** 19;
 
 /**
- * Reads clusters that have data, also those that zlib has compressed. Each call does a bounded amount of work. But the
- * tables are not checked, so the caller must compare the result with a digest.
- * @throws Qcow2Error QCOW2_UNSUPPORTED; the errors of `file.read`. The result also throws those of zlib.
+ * Returns a function that reads allocated clusters, including zlib-compressed ones. Each call does a bounded amount of
+ * work, but the tables are not validated, so the caller must verify the result against a digest.
+ * @throws Qcow2Error QCOW2_UNSUPPORTED; errors from `file.read`. The returned function also throws zlib errors.
  */
 export async function openClusters(file: Qcow2File): Promise<ReadCluster> {
   const readView = async (offset: number, length: number): Promise<DataView> => {

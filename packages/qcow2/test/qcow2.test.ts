@@ -1,4 +1,4 @@
-// Holds everything against qemu's own tools.
+// These tests validate the package against QEMU's own tools.
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -19,7 +19,7 @@ function clustersOf(file: Buffer, clusters: readonly number[]): Buffer {
   return Buffer.concat(padded);
 }
 
-/** `clusters` has for each guest cluster the cluster of the file with its data, or 0. */
+/** `clusters` maps each guest cluster to the file cluster that stores its data, or to 0 if it has none. */
 async function mapOf(file: Buffer): Promise<{ readonly virtualBytes: number; readonly clusters: Uint32Array }> {
   const read = async (offset: number, length: number) =>
     Buffer.concat([file.subarray(offset, offset + length)], length);

@@ -1,12 +1,12 @@
 import type { Clock } from './clock.ts';
 
-/** Offset of the first byte in its memory. */
+/** The offset at which a block's data starts within its underlying buffer. */
 export const BLOCK_OFFSET_BYTES = 64;
 
 /**
- * Allocates memory for file content. The content is arbitrary. `malloc` returns large blocks 16 bytes after the start
- * of a page. Zen 3 processors need several times as long to copy a page to such an address (`rep movsb`, glibc bug
- * 30994). Therefore the first byte has a larger offset.
+ * Allocates uninitialized memory for file data. `malloc` returns large blocks 16 bytes past a page boundary, and Zen 3
+ * CPUs take several times longer to copy a page to such an address (`rep movsb`, glibc bug 30994), so the data starts
+ * at a larger offset.
  */
 export function allocateBlock(bytes: number): Uint8Array<ArrayBuffer> {
   const { buffer } = Buffer.allocUnsafeSlow(BLOCK_OFFSET_BYTES + bytes);
@@ -14,31 +14,34 @@ export function allocateBlock(bytes: number): Uint8Array<ArrayBuffer> {
 }
 
 /**
- * Reuses buffers of one size. New buffers are expensive: the kernel clears their pages, and they cause garbage
- * collections (0.5 s of 2 s when 1 GiB is read in buffers of 1 MiB).
- * Laws: a buffer belongs to its taker until `give`, which accepts any view of it, once. `give` ignores other buffers.
+ * Reuses fixed-size buffers. Allocating new ones is expensive, because the kernel zeroes their pages and they trigger
+ * garbage collections (0.5 s out of 2 s when reading 1 GiB in 1 MiB buffers).
+ *
+ * Contract: the caller of `take` owns the buffer until it calls `give`, which accepts any view of the buffer, once.
+ * `give` ignores all other buffers.
  */
 export interface BufferPool {
   readonly bufferBytes: number;
-  /** The content is arbitrary. */
+  /** Returns a buffer with arbitrary contents. */
   take(): Uint8Array;
   give(buffer: Uint8Array): void;
 }
 
 /**
- * Free memory for several pools. Each operation opens its own pool, because another operation may still read a buffer
- * that this one gives back.
+ * A free list shared by several pools. Each operation opens its own pool, so that it cannot release a buffer that
+ * another operation is still reading.
  */
 export interface BufferAllocator {
   openPool(): BufferPool;
 }
 
-/** Memory that is unused for 10 to 20 s is freed. */
+/** Buffers that stay unused for 10 to 20 s are freed. */
 const IDLE_MS = 10_000;
 
 /**
- * Without a clock, the allocator keeps all free buffers. With `isShared` other threads can see the memory. V8 does not
- * count shared memory and therefore does not collect it in time, so a process should have only one shared allocator.
+ * Without a clock, the allocator never frees idle buffers. With `isShared`, the memory is visible to other threads. V8
+ * does not account for shared memory and so collects it too late, which is why a process should have only one shared
+ * allocator.
  */
 export function createBufferAllocator(options: {
   readonly bufferBytes: number;
@@ -48,7 +51,7 @@ export function createBufferAllocator(options: {
   const { bufferBytes, isShared = false, clock } = options;
   const Memory = isShared ? SharedArrayBuffer : ArrayBuffer;
   const free: ArrayBufferLike[] = [];
-  /** Number of buffers that were not needed since the last check. */
+  /** Number of buffers that have stayed unused since the last check. */
   let spare = 0;
   let isLooking = false;
   const lookLater = (): void => {

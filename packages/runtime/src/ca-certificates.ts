@@ -1,6 +1,6 @@
 /**
- * The certificate authorities that vouch for Glance, Keystone and Nova. Nova reads them for each connection, so an
- * operator can replace an authority without a restart. Quarry must do the same, and Node.js reads them only once.
+ * The CA certificates used to verify Glance, Keystone and Nova. Nova rereads them for each connection, so operators can
+ * replace a CA without a restart. Quarry must behave the same way, but Node.js loads them only once.
  */
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,29 +8,29 @@ import process from 'node:process';
 import type { SecureContext } from 'node:tls';
 
 export interface CaCertificates {
-  /** A file or directory with authorities (PEM). Empty or undefined: those that this host trusts. */
+  /** A file or directory of PEM CA certificates. If empty or undefined, the host's trust store is used. */
   readonly caFile?: string | undefined;
-  /** Whether the authorities of this host count beside those of `caFile`. */
+  /** Whether to trust the host's CAs in addition to those in `caFile`. */
   readonly includesHost?: boolean;
 }
 
-/** Where Debian, Red Hat, SUSE and Alpine keep the authorities of a host. */
+/** Locations of the system CA bundle on Debian, Red Hat, SUSE and Alpine. */
 const HOST_BUNDLES = [
   '/etc/ssl/certs/ca-certificates.crt',
   '/etc/pki/tls/certs/ca-bundle.crt',
   '/etc/ssl/ca-bundle.pem',
   '/etc/ssl/cert.pem',
 ];
-/** In a directory, OpenSSL trusts only the names that `openssl rehash` makes. */
+/** In a CA directory, OpenSSL trusts only the file names that `openssl rehash` creates. */
 const HASHED_NAME = /^[0-9a-f]{8}[.]\d+$/;
 
-/** Parsing the authorities of a host takes 0.1 s, so a context is kept until one of its files changes. */
+/** Parsing the host's CA bundle takes 0.1 s, so each context is cached until one of its files changes. */
 const contexts = new Map<string, { readonly stamp: string; readonly context: SecureContext }>();
 
 /**
- * Returns the context for one new TLS connection, with the authorities as they are now. While `caFile` is missing or
- * empty, for example while an operator replaces it, the last ones stay in use.
- * @throws as `readCaCertificates`, if this process has never read `caFile`
+ * Returns the TLS context for a new connection, with the current CA certificates. If `caFile` is missing or empty, for
+ * example while an operator replaces it, the previous certificates remain in use.
+ * @throws the errors of `readCaCertificates`, if this process has never read `caFile` successfully
  */
 export function secureContextOf({ caFile = '', includesHost = false }: CaCertificates): SecureContext {
   const key = JSON.stringify([caFile, includesHost]);
@@ -40,7 +40,7 @@ export function secureContextOf({ caFile = '', includesHost = false }: CaCertifi
     const hostFiles = hasHost ? findHostFiles() : [];
     const stamp = [...hostFiles, ...(caFile === '' ? [] : filesOf(caFile))].map(stampOf).join();
     if (known?.stamp === stamp) return known.context;
-    const tls = process.getBuiltinModule('node:tls'); // an import would load the module in all processes
+    const tls = process.getBuiltinModule('node:tls'); // a static import would load it in every process
     const ofHost = hasHost ? [...tls.getCACertificates('default'), textOf(hostFiles)] : [];
     const context = tls.createSecureContext({ ca: caFile === '' ? ofHost : [...ofHost, readCaCertificates(caFile)] });
     contexts.set(key, { stamp, context });
@@ -52,8 +52,8 @@ export function secureContextOf({ caFile = '', includesHost = false }: CaCertifi
 }
 
 /**
- * Reads certificate authorities (PEM) from a file or a directory, as OpenStack's clients do.
- * @throws the errors of the system; Error if there are none, because Node would then trust its own authorities
+ * Reads PEM CA certificates from a file or directory, as OpenStack clients do.
+ * @throws system errors, or Error if there are no certificates, because Node.js would then trust its built-in CAs
  */
 export function readCaCertificates(path: string): string {
   const text = textOf(filesOf(path));
@@ -61,7 +61,7 @@ export function readCaCertificates(path: string): string {
   return text;
 }
 
-/** The variables are those of OpenSSL, so the result is what `curl` trusts. */
+/** Honors OpenSSL's environment variables, so that Quarry trusts the same CAs as `curl`. */
 function findHostFiles(): string[] {
   const { SSL_CERT_FILE: file, SSL_CERT_DIR: directories = '' } = process.env;
   const paths = [file ?? HOST_BUNDLES.find(existsSync) ?? '', ...directories.split(':')];

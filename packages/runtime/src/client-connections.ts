@@ -6,41 +6,42 @@ import { openFileLimit } from './files.ts';
 import { createConnectionQueue } from './connection-queue.ts';
 
 /**
- * The connections of HTTP servers that strangers can reach. A limited number is served, and the others wait for their
- * turn. While some wait, connections that have had their time are closed. So a flood delays a client, but cannot take
- * its place before it has shown its token, and clients without a valid token never displace one that has one.
+ * Admission control for HTTP servers that unauthenticated clients can reach. A limited number of connections is served,
+ * and the rest are queued. While any are queued, connections that exceed their time limit are closed. A flood can
+ * therefore delay a client, but cannot evict it before it has presented its token, and clients without a valid token
+ * never displace an authenticated client.
  */
 export interface ClientConnections {
-  /** Call this before the server listens. It may use TLS. */
+  /** Puts a server under admission control. Call this before it starts listening. TLS servers are supported. */
   guard(server: Server): void;
-  /** Calls `begin` when all earlier requests of the connection are answered. */
+  /** Queues a request, and calls `begin` once all earlier requests on its connection have been responded to. */
   answer(response: ServerResponse, begin: () => void, token?: string): void;
-  /** The token of this request is valid. Call this before the headers of the answer are written. */
+  /** Marks this request's token as valid. Call this before writing the response headers. */
   accept(response: ServerResponse, caller: string): void;
-  /** Closes all connections, also those that wait. */
+  /** Closes all connections, including queued ones. */
   close(): void;
 }
 
 interface ConnectionLimits {
-  /** Maximum number of connections that are served. Sixteen times as many may wait. */
+  /** Maximum number of connections served concurrently. Sixteen times as many can be queued. */
   readonly maxConnections: number;
-  /** Fraction of the process's file descriptors that clients may use up. It can lower both numbers. */
+  /** Fraction of the process's file descriptors that clients can use. This can lower the served and queued limits. */
   readonly fileShare: number;
-  /** Milliseconds that a client has for its request while others wait. */
+  /** Time in milliseconds that a client has to send its request while other connections are queued. */
   readonly requestMs: number;
-  /** This many accepted requests run to their end, however few file descriptors there are. */
+  /** This many authenticated requests are always allowed to finish, even if file descriptors are scarce. */
   readonly keptRequests?: number;
-  /** Called at most once a minute while connections wait. */
+  /** Called at most once a minute while connections are queued. */
   readonly onCrowded?: (waiting: number) => void;
 }
 
-/** Maximum number of requests that a client may send on one connection before it has read the first answer. */
+/** Maximum number of pipelined requests per connection. */
 const MAX_PIPELINED = 16;
-/** Milliseconds that the check of a token may take while others wait. */
+/** Time limit for validating a token while other connections are queued. */
 const CHECK_MS = 5000;
-/** The speed of an accepted request is not evaluated before it is this many milliseconds old. */
+/** An authenticated request's throughput is not evaluated until the request is this old. */
 const MEASURE_MS = 1000;
-/** Maximum number of requests whose check runs with the same token. Nova opens up to 64 connections. */
+/** Maximum number of concurrent validations of the same token. Nova opens up to 64 connections. */
 const MAX_CHECKS_PER_TOKEN = 64;
 const SWEEP_MS = 50;
 const REPORT_MS = 60_000;
@@ -49,21 +50,21 @@ interface Request {
   readonly response: ServerResponse;
   readonly begin: () => void;
   readonly token: string | undefined;
-  /** Whether the client wants to use the connection again. */
+  /** Whether the client requested keep-alive. */
   readonly isKept: boolean;
-  /** Aborts when the request is accepted or has ended. */
+  /** Aborted once the request is authenticated or has finished. */
   readonly checked: AbortController;
 }
 
 interface Connection {
   readonly socket: Socket;
-  /** The request that is being answered, then those that wait for it. */
+  /** The request in progress, followed by the pipelined requests behind it. */
   readonly requests: Request[];
-  /** Undefined until a token was accepted. */
+  /** Undefined until a token has been accepted on this connection. */
   caller?: string;
   /**
-   * When the connection got its place, or its request began or was accepted. Infinity while the request waits for its
-   * turn, and -Infinity while it waits behind too many with the same token.
+   * When the connection was admitted, or when its request started or was authenticated. Infinity while the request
+   * waits to start, and -Infinity while it is queued behind too many requests with the same token.
    */
   sinceMs: number;
   bytesBefore: number;
@@ -73,7 +74,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
   const files = (openFileLimit() ?? Infinity) * limits.fileShare;
   const places = Math.min(limits.maxConnections, Math.ceil(files / 4)); // a request may open another connection
   const waiting = createConnectionQueue<(socket: Socket) => void>(Math.min(16 * limits.maxConnections, files / 2));
-  /** By name, because Node has no public link from a TLS socket to its TCP socket. */
+  /** Keyed by addresses and ports, because Node.js has no public API to get from a TLS socket to its TCP socket. */
   const served = new Map<string, Connection>();
   let reportedAtMs = -Infinity;
   let cancelSweep: (() => void) | undefined;
@@ -84,11 +85,11 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
       if (!socket || !serve) return;
       const name = nameOf(socket);
       if (socket.destroyed || socket.remotePort === undefined) {
-        socket.destroy(); // the client has reset it
+        socket.destroy(); // reset by the client
         continue;
       }
       const connection: Connection = { socket, requests: [], sinceMs: clock.now(), bytesBefore: 0 };
-      served.get(name)?.socket.destroy(); // the client has reset it, and uses its port again
+      served.get(name)?.socket.destroy(); // the client reset it and reused the port
       served.set(name, connection);
       socket.once('close', () => {
         for (const { checked } of connection.requests) checked.abort(null);
@@ -117,10 +118,10 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
         for (const listener of listeners) listener.call(server, socket);
         socket.resume();
       };
-      // Node's own listener would read at once. A socket that is not read costs almost no memory.
+      // Replace Node's listener, which would start reading immediately. An unread socket uses almost no memory.
       Object.assign(server, { pauseOnConnect: true }).removeAllListeners('connection');
       server.on('connection', (socket) => {
-        socket.on('error', () => {}); // a client may leave while it waits
+        socket.on('error', () => {}); // a queued client may disconnect
         waiting.add(socket, serve);
         admit();
       });
@@ -153,9 +154,9 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
 }
 
 /**
- * Returns a function that begins the next request of a connection. Node accepts one connection in each turn of the
- * event loop. If strangers could fill a turn with their requests, new connections would stay in the kernel's queue. So
- * only one request of a stranger begins in each turn.
+ * Returns a function that starts a connection's next request. Node.js accepts one connection per event loop iteration,
+ * so if unauthenticated clients could fill an iteration with requests, new connections would be stuck in the kernel's
+ * backlog. Only one unauthenticated request therefore starts per iteration.
  */
 function createBeginner(clock: Clock, isCrowded: () => boolean): (connection: Connection) => void {
   const turns = createSemaphore(1);
@@ -171,7 +172,7 @@ function createBeginner(clock: Clock, isCrowded: () => boolean): (connection: Co
     const takeTurn = async (): Promise<void> => {
       if (socket.destroyed) return;
       connection.sinceMs = clock.now();
-      // The client leaves its place after this answer, unless its token is accepted.
+      // Free the slot after this response, unless the client's token is accepted.
       if (isCrowded()) next.response.shouldKeepAlive = false;
       next.begin();
       await new Promise(setImmediate);
@@ -182,13 +183,14 @@ function createBeginner(clock: Clock, isCrowded: () => boolean): (connection: Co
       await untilAborted(next.checked.signal);
     };
     connection.sinceMs = -Infinity;
-    perToken(next.token ?? next, check, next.checked).catch(() => {}); // the connection has closed
+    perToken(next.token ?? next, check, next.checked).catch(() => {}); // the connection closed
   };
 }
 
 /**
- * Returns the connections that may be closed, the least useful first. Accepted ones are among them only as far as they
- * have more than half of all places: first those of a caller with very many, then the slowest.
+ * Returns the connections that can be closed, least useful first. Authenticated connections are included only to the
+ * extent that they occupy more than half of the slots: first those of callers with very many connections, then the
+ * slowest.
  */
 function findOverdue(all: readonly Connection[], nowMs: number, limits: ConnectionLimits): readonly Connection[] {
   const { requestMs, keptRequests = 0 } = limits;
@@ -210,7 +212,7 @@ function findOverdue(all: readonly Connection[], nowMs: number, limits: Connecti
   return [...late.sort((a, b) => Number(isRequesting(a)) - Number(isRequesting(b))), ...slow.map(({ one }) => one)];
 }
 
-/** Whether a request waits for the check of its token. The data of an upload is not read before that. */
+/** Returns whether the request is waiting for token validation. An upload's body is not read until then. */
 function isRequesting({ requests: [current] }: Connection): boolean {
   const request = current?.response.req;
   return request !== undefined && !current?.response.headersSent && (request.complete || request.method === 'PUT');

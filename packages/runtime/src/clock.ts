@@ -1,27 +1,29 @@
 import { abortable } from './concurrency.ts';
 import type { AbortOptions } from './concurrency.ts';
 
-/** The time is an argument, so that tests can use a virtual clock. */
+/** A source of time and timers. It is injected so that tests can substitute a virtual clock. */
 export interface Clock {
-  /** Monotonic milliseconds with fractions. The start value is arbitrary. */
+  /** Monotonic time in fractional milliseconds, from an arbitrary origin. */
   now(): number;
-  /** Unix milliseconds, for records that other machines read. May jump. */
+  /** Unix time in milliseconds, for timestamps that other machines read. Can jump. */
   wallMs(): number;
-  /** CPU time of this thread, in milliseconds. A virtual clock returns 0, so the speed of the machine has no effect. */
+  /** This thread's CPU time in milliseconds. A virtual clock returns 0, so that machine speed does not affect tests. */
   cpuMs(): number;
-  /** Resolves after `ms`: immediately for 0 or less, never for Infinity. Rejects with the signal's reason. */
+  /**
+   * Resolves after `ms`: immediately for 0 or less, and never for Infinity. Rejects with the signal's reason on abort.
+   */
   sleep(ms: number, options?: AbortOptions): Promise<void>;
   /**
-   * Calls `callback` once after `ms`. The returned function cancels it. Unlike `sleep`, this timer keeps the process
-   * alive only with `keepsAlive`.
+   * Calls `callback` once after `ms`, and returns a function that cancels the timer. Unlike `sleep`, the timer keeps
+   * the process alive only if `keepsAlive` is set.
    */
   after(ms: number, callback: () => void, options?: { readonly keepsAlive: boolean }): () => void;
 }
 
-/** Maximum delay of `setTimeout`. Longer ones would end immediately. */
+/** The maximum delay that `setTimeout` supports. Longer timers would fire immediately. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
-/** A timer without a maximum. It is never early. */
+/** Starts a timer that supports any delay and does not fire early. */
 function startTimer(ms: number, keepsAlive: boolean, callback: () => void): () => void {
   const endMs = performance.now() + ms;
   let timer: NodeJS.Timeout;
@@ -45,13 +47,13 @@ export const systemClock: Clock = {
   after: (ms, callback, options) => startTimer(ms, options?.keepsAlive ?? false, callback),
 };
 
-/** A timer for a state machine that returns the time of its next decision. */
+/** A reschedulable timer, for state machines that report when they next need to run. */
 export interface Alarm {
-  /** Replaces the time of the next call, in milliseconds of `Clock.now`. Undefined cancels it. */
+  /** Reschedules the alarm for a `Clock.now` time, or cancels it if `atMs` is undefined. */
   set(atMs: number | undefined): void;
 }
 
-/** `ring` receives the number of milliseconds by which it is late. */
+/** `ring` receives how many milliseconds late the alarm fired. */
 export function createAlarm(clock: Clock, ring: (lateMs: number) => void): Alarm {
   let dueMs: number | undefined;
   let cancel = (): void => {};
@@ -61,7 +63,7 @@ export function createAlarm(clock: Clock, ring: (lateMs: number) => void): Alarm
       cancel();
       dueMs = atMs;
       if (atMs === undefined) return;
-      // At least 1 ms: a timer may fire slightly early, and would be set again forever.
+      // Wait at least 1 ms. Otherwise, a timer that fires slightly early could be rescheduled in an endless loop.
       cancel = clock.after(Math.max(1, atMs - clock.now()), () => {
         dueMs = undefined;
         ring(clock.now() - atMs);

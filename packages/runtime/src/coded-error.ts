@@ -1,13 +1,15 @@
 export interface CodedErrorOptions {
-  /** Ids, offsets, expected and actual values. Never a secret. */
+  /** Context such as IDs, offsets, and expected and actual values. Must never contain secrets. */
   readonly details?: Readonly<Record<string, unknown>>;
-  /** The original error. */
+  /** The underlying error. */
   readonly cause?: unknown;
-  /** Whether the same call can succeed later. */
+  /** Whether retrying the same call later can succeed. */
   readonly canRetry?: boolean;
 }
 
-/** Base class of all errors of Quarry. Callers check the code, which does not change. People read the message. */
+/**
+ * Base class for all Quarry errors. Callers should check the stable `code`, because the message is meant for people.
+ */
 export class CodedError<Code extends string = string> extends Error {
   readonly code: Code;
   readonly details: Readonly<Record<string, unknown>>;
@@ -21,7 +23,7 @@ export class CodedError<Code extends string = string> extends Error {
     this.canRetry = options.canRetry ?? false;
   }
 
-  /** For logs and `--json`. Contains the messages of up to three causes. */
+  /** Serializes the error for logs and `--json` output, including the messages of up to three causes. */
   toJSON(): Record<string, unknown> {
     return {
       code: this.code,
@@ -37,14 +39,14 @@ export function isCodedError(error: unknown): error is CodedError {
   return error instanceof CodedError;
 }
 
-/** Returns the code of an error of Quarry or of the system (`ENOSPC`). */
+/** Returns the code of a Quarry error or of a system error such as `ENOSPC`. */
 export function errorCode(error: unknown): string | undefined {
   if (typeof error !== 'object' || error === null || !('code' in error)) return undefined;
   if (typeof error.code !== 'string') return undefined;
   return ('errno' in error && UNNAMED.get(error.errno)) || error.code;
 }
 
-/** Errors of Linux file systems that Node.js reports as unknown. */
+/** Linux file system errors that Node.js reports as unknown. */
 const UNNAMED = new Map<unknown, string>([
   [-74, 'EBADMSG'],
   [-116, 'ESTALE'],
@@ -52,10 +54,10 @@ const UNNAMED = new Map<unknown, string>([
   [-122, 'EDQUOT'],
 ]);
 
-/** The message of an error, or the text of another value that was thrown. */
+/** Returns an error's message, or the string form of any other thrown value. */
 export function messageOf(error: unknown): string {
-  const message = String(error instanceof Error ? error.message : error).trimEnd(); // OpenSSL ends with a line break
-  // Node.js advises an option of its own for an unknown authority. That cannot help an operator of Quarry.
+  const message = String(error instanceof Error ? error.message : error).trimEnd(); // OpenSSL appends a newline
+  // For an unknown CA, Node.js suggests one of its own command-line options, which does not help Quarry operators.
   return message.replace(/; if the root CA is installed locally[^)]*--use-system-ca/, '');
 }
 
@@ -64,7 +66,7 @@ function causesOf(error: Error, depth: number): string[] {
   return [error.cause.message, ...causesOf(error.cause, depth - 1)];
 }
 
-/** The codes of an error and of its causes, outermost first; across the control socket too. */
+/** Returns the codes of an error and its causes, outermost first, including codes received over the control socket. */
 export function codesOf(error: unknown): string[] {
   const codes: string[] = [];
   for (let cause = error, depth = 0; cause !== undefined && depth < 5; depth += 1) {

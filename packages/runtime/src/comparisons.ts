@@ -1,40 +1,44 @@
 /**
- * A file that was compared with its digests need not be read again while the kernel shows that it has not changed. No
- * program can set a ctime: see inode(7). This misses damage below the file system, so the trust ends after seven days,
- * after an I/O error, and with the process.
+ * Remembers that a file was verified against its digests, so that it need not be reread while the kernel reports it as
+ * unchanged. This relies on the ctime, which programs cannot set: see inode(7). Corruption below the file system goes
+ * undetected, so a verification expires after seven days, after an I/O error, or when the process exits.
  */
 import type { BigIntStats } from 'node:fs';
 import { statfs, type FileHandle } from 'node:fs/promises';
 import type { Clock } from './clock.ts';
 import { codesOf } from './coded-error.ts';
 
-/** The moment at which the bytes of a file were known. */
+/** Records the point in time at which a file's contents were known to be correct. */
 export interface Comparison {
-  /** See `stampOf`. */
+  /** The file's change stamp at that time. See `stampOf`. */
   readonly stamp: string;
   readonly beganMs: number;
   readonly beganWallMs: number;
-  /** Number of I/O errors before it. */
+  /** Number of I/O errors seen before the verification. */
   readonly errorCount: number;
 }
 
 export interface Comparisons {
-  /** Call it before the file is read. Undefined: the result must not be remembered. Never rejects. */
+  /** Call this before reading the file. Resolves to undefined if the result must not be cached. Never rejects. */
   beforePass(file: FileHandle): Promise<Comparison | undefined>;
-  /** For a file that only this process writes. The caller has checked `hasReliableCtime`. */
+  /**
+   * Records a verification for a file that only this process writes. The caller must check `hasReliableCtime` first.
+   */
   ofOwnFile(stats: BigIntStats): Comparison;
-  /** The part of its seven days that has passed. 1 or more: the comparison has ended. */
+  /** Returns the elapsed fraction of the seven-day validity period. At 1 or more, the verification has expired. */
   usedPart(comparison: Comparison): number;
-  /** Whether the comparison is valid for the file with these stats. */
+  /** Returns whether the verification is still valid for a file with these stats. */
   holds(comparison: Comparison | undefined, stats: BigIntStats): boolean;
-  /** Ends all comparisons if the error, or one of its causes, shows a failing disk. */
+  /** Invalidates all verifications if the error or one of its causes indicates a failing disk. */
   noteError(error: unknown): void;
 }
 
 const VALID_MS = 7 * 24 * 3_600_000;
-/** A write within the same tick of the file system's clock would keep the ctime. Some tick only every two seconds. */
+/**
+ * A write within the same timestamp tick would not change the ctime, and some file systems tick only every two seconds.
+ */
 const MIN_AGE_MS = 2000;
-/** The types of ext4, XFS and btrfs in statfs(2). On tmpfs, a write through a mapping can keep the ctime. */
+/** The statfs(2) types of ext4, XFS and btrfs. On tmpfs, a write through mmap may not update the ctime. */
 const RELIABLE_TYPES = new Set([0xef53, 0x58465342, 0x9123683e]);
 const IO_ERRORS = new Set(['EIO', 'EBADMSG', 'EUCLEAN']);
 
@@ -44,7 +48,7 @@ export function createComparisons(clock: Pick<Clock, 'now' | 'wallMs'>): Compari
   const noteError: Comparisons['noteError'] = (error) => {
     if (codesOf(error).some((code) => IO_ERRORS.has(code))) errorCount += 1;
   };
-  // The monotonic clock stops while a machine sleeps, and the wall clock can be set back.
+  // Use both clocks, because the monotonic clock stops during suspend and the wall clock can be set back.
   const usedPart: Comparisons['usedPart'] = (comparison) =>
     comparison.errorCount < errorCount
       ? Infinity
@@ -56,7 +60,7 @@ export function createComparisons(clock: Pick<Clock, 'now' | 'wallMs'>): Compari
         const stats = await file.stat({ bigint: true });
         if (began.beganWallMs - Number(stats.ctimeMs) <= MIN_AGE_MS) return undefined;
         if (!(await hasReliableCtime(`/proc/self/fd/${file.fd}`))) return undefined;
-        await file.datasync(); // a write through a mapping sets the ctime only if its page is clean
+        await file.datasync(); // an mmap write updates the ctime only if its page is clean
         return { ...began, stamp: stampOf(stats) };
       } catch (error) {
         noteError(error);
@@ -70,12 +74,12 @@ export function createComparisons(clock: Pick<Clock, 'now' | 'wallMs'>): Compari
   };
 }
 
-/** Differs after each change of a file, and also after a `touch` or a `chown`. */
+/** Returns a stamp that changes whenever the file is modified, including by `touch` or `chown`. */
 export function stampOf({ dev, ino, size, ctimeNs }: BigIntStats): string {
   return `${dev} ${ino} ${size} ${ctimeNs}`;
 }
 
-/** Whether the file system of a path is known to set the ctime for each change. */
+/** Returns whether the path's file system is known to update the ctime on every change. */
 export async function hasReliableCtime(path: string): Promise<boolean> {
   return RELIABLE_TYPES.has((await statfs(path)).type);
 }

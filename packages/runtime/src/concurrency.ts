@@ -8,8 +8,8 @@ export interface Abortable {
 }
 
 /**
- * Waits for a callback, or rejects with the signal's reason. `start` registers `resolve`, and returns a function that
- * is called if the signal aborts first. `start` is not called if the signal has aborted already.
+ * Waits for a callback, or rejects with the signal's reason. `start` registers `resolve` and returns a cleanup
+ * function, which is called if the signal is aborted first. `start` is not called if the signal is already aborted.
  */
 export function abortable<T = void>(
   signal: AbortSignal | undefined,
@@ -33,7 +33,7 @@ export function abortable<T = void>(
   });
 }
 
-/** Stops waiting when the signal aborts, and rejects with its reason. The work itself goes on. */
+/** Waits for `work`, but rejects with the signal's reason on abort. The work itself is not canceled. */
 export function unlessAborted<T>(work: Promise<T>, { signal }: AbortOptions): Promise<T> {
   return new Promise((resolve, reject) => {
     const onAbort = (): void => reject(signal?.reason);
@@ -43,7 +43,7 @@ export function unlessAborted<T>(work: Promise<T>, { signal }: AbortOptions): Pr
   });
 }
 
-/** Resolves when the signal aborts. */
+/** Resolves when the signal is aborted. */
 export function untilAborted(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal.aborted) resolve();
@@ -51,10 +51,10 @@ export function untilAborted(signal: AbortSignal): Promise<void> {
   });
 }
 
-/** Runs at most `limit` functions at the same time. The others wait in the order of their calls. */
+/** Runs at most `limit` functions concurrently, and queues the rest in FIFO order. */
 export interface Semaphore {
   run<T>(work: () => Promise<T>, options?: AbortOptions): Promise<T>;
-  /** Like `run`, for work that lasts until the result is disposed. A second disposal has no effect. */
+  /** Like `run`, but holds the slot until the result is disposed. Disposing it again has no effect. */
   acquire(options?: AbortOptions): Promise<Disposable>;
   readonly active: number;
   readonly waiting: number;
@@ -80,7 +80,7 @@ export function createSemaphore(limit: number): Semaphore {
     const [next] = queue;
     if (next) {
       queue.delete(next);
-      next(); // `active` stays the same
+      next(); // the slot is handed over, so `active` is unchanged
     } else active -= 1;
   };
   return {
@@ -108,9 +108,8 @@ export function createSemaphore(limit: number): Semaphore {
 }
 
 /**
- * Calls with the same key at the same time share one piece of work (like groupcache's singleflight). The work is
- * cancelled when all callers have cancelled. After its end the signal does not abort any more, because the result may
- * still use it.
+ * Deduplicates concurrent calls with the same key, like groupcache's singleflight. The shared work is canceled once all
+ * callers have canceled. Its signal is never aborted after the work finishes, because the result may still use it.
  */
 export interface SingleFlight<T> {
   run(key: string, work: (signal: AbortSignal) => Promise<T>, options?: AbortOptions): Promise<T>;
@@ -132,7 +131,7 @@ export function createSingleFlight<T>(): SingleFlight<T> {
       flight.hasEnded = true;
       if (flights.get(key)?.controller === controller) flights.delete(key);
     });
-    result.catch(() => {}); // all callers may have cancelled before
+    result.catch(() => {}); // all callers may already have canceled
     const flight: Flight<T> = { result, controller, callers: 0, hasEnded: false };
     flights.set(key, flight);
     return flight;
@@ -163,7 +162,7 @@ export function createSingleFlight<T>(): SingleFlight<T> {
   };
 }
 
-/** Returns a function that runs at most `limit` functions with the same key at the same time. */
+/** Returns a function that runs at most `limit` functions concurrently per key. */
 export function createKeyedSemaphore(
   limit: number,
 ): <T>(key: unknown, work: () => Promise<T>, options?: AbortOptions) => Promise<T> {

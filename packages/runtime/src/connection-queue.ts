@@ -1,9 +1,12 @@
 import type { Socket } from 'node:net';
 
-/** Connections that are not read yet. Addresses take turns, so a host with many connections only delays itself. */
+/**
+ * A queue of accepted connections that are not being read yet. Source addresses are served round-robin, so a host with
+ * many connections only delays itself.
+ */
 export interface ConnectionQueue<T> {
   readonly size: number;
-  /** If the queue is full, the address with the most connections loses its newest one. */
+  /** If the queue is full, drops the newest connection of the address that has the most. */
   add(socket: Socket, value: T): void;
   take(): readonly [Socket, T] | undefined;
 }
@@ -16,7 +19,7 @@ export function createConnectionQueue<T>(maxWaiting: number): ConnectionQueue<T>
       return size;
     },
     add(socket, value) {
-      // A local process can choose among millions of loopback addresses, so they count as one.
+      // Treat all loopback addresses as one, because a local process can choose from millions of them.
       const address = (socket.remoteAddress ?? '').replace(/^(::ffff:)?127\..*/, '::1');
       let longest = queues.get(address) ?? [];
       queues.set(address, longest);

@@ -1,11 +1,11 @@
 import type { Clock } from './clock.ts';
 
-/** A map that forgets an entry some time after it was set, and forgets the oldest entries when it is full. */
+/** A map whose entries expire a fixed time after they are set. When it is full, the oldest entries are evicted. */
 export interface ExpiringMap<K, V> {
   readonly get: (key: K) => V | undefined;
-  /** Returns the value. The default weight is 1. */
+  /** Stores and returns `value`. `weight` defaults to 1. */
   set(key: K, value: V, weight?: number): V;
-  /** Oldest first. */
+  /** Returns the values, oldest first. */
   values(): V[];
   readonly clear: () => void;
 }
@@ -35,7 +35,7 @@ export function createExpiringMap<K, V>(
   };
 }
 
-/** Sets an entry of a map that is ordered by last use. Removes the oldest entry if there are more than `maxSize`. */
+/** Sets an entry in a map used as an LRU cache, and evicts the oldest entry if the map exceeds `maxSize`. */
 export function setRecent<K, V>(map: Map<K, V>, key: K, value: V, maxSize: number): void {
   map.delete(key);
   map.set(key, value);

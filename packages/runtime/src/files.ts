@@ -9,7 +9,7 @@ export interface FileHole {
   readonly length: number;
 }
 
-/** Bytes of an open file. All threads of a process can use the descriptor. */
+/** A byte range in an open file. The descriptor is valid in every thread of the process. */
 export interface FileRange {
   readonly fd: number;
   readonly position: number;
@@ -17,18 +17,19 @@ export interface FileRange {
 }
 
 /**
- * Prints start and end of each data run of file descriptor 3. Node.js cannot call lseek(2) with SEEK_DATA, but perl
- * can, and Debian always has it. lseek fails with ENXIO (6) after the last data.
+ * A Perl script that prints the start and end of each data region in file descriptor 3. Node.js cannot call lseek(2)
+ * with SEEK_DATA, but Perl can and is always installed on Debian. lseek fails with ENXIO (6) after the last data
+ * region.
  */
 const FIND_DATA =
   'open(F,"<&=3") or exit 1; my($at,$data)=(0); while(defined($data=sysseek(F,$at,3))){$at=sysseek(F,$data,4); print $data+0," ",$at+0,"\\n"} exit($!+0!=6)';
 
-/** Reading 64 MiB of zeros takes as long as starting a program. */
+/** Reading 64 MiB of zeros takes as long as spawning a process, so smaller holes are not worth detecting. */
 const MIN_HOLE_BYTES = 64 * 2 ** 20;
 
 /**
- * Holes of a sparse file that have at least `minBytes`, in order. Returns none if all holes together are smaller than
- * 64 MiB, or if they cannot be found.
+ * Returns the holes of at least `minBytes` in a sparse file, in order. Returns an empty list if the holes total less
+ * than 64 MiB or cannot be detected.
  */
 export async function findHoles(
   file: FileHandle,
@@ -49,7 +50,7 @@ export async function findHoles(
 }
 
 async function listDataRuns(fd: number, signal: AbortSignal): Promise<string | undefined> {
-  const { spawn } = await import('node:child_process'); // most processes start no other
+  const { spawn } = await import('node:child_process'); // most processes never spawn a child
   return await new Promise((resolve) => {
     const perl = spawn('perl', ['-e', FIND_DATA], { stdio: ['ignore', 'pipe', 'ignore', fd], signal });
     let text = '';
@@ -60,16 +61,17 @@ async function listDataRuns(fd: number, signal: AbortSignal): Promise<string | u
 }
 
 /**
- * Identifies the content of a file by inode, size and time of the last write. Takes the result of `stat` with `bigint:
- * true`.
+ * Returns a version key for a file's contents, based on its inode, size and mtime. Expects the result of `stat` with
+ * the `bigint` option.
  */
 export function fileState({ ino, size, mtimeNs }: Pick<BigIntStats, 'ino' | 'size' | 'mtimeNs'>): string {
   return `file:${ino}-${size}-${mtimeNs}`;
 }
 
 /**
- * Creates a directory and its parents, if they do not exist. Node's recursive `mkdir` reports ENOENT for a read-only
- * file system. This function rejects with the error of the first directory that cannot be created, here EROFS.
+ * Creates a directory and any missing parents. Node's recursive `mkdir` reports ENOENT on a read-only file system,
+ * whereas this function rejects with the actual error (EROFS in that case) for the first directory that cannot be
+ * created.
  */
 export async function makeDirectory(path: string, options: { readonly mode?: number } = {}): Promise<void> {
   try {
@@ -82,10 +84,12 @@ export async function makeDirectory(path: string, options: { readonly mode?: num
   }
 }
 
-/** Errors of file systems that cannot sync a directory, such as CIFS and some of FUSE. */
+/** Errors from file systems that cannot sync a directory, such as CIFS and some FUSE file systems. */
 const NO_DIRECTORY_SYNC = new Set<string | undefined>(['EINVAL', 'ENOTSUP', 'ENOSYS']);
 
-/** Makes new names in a directory durable. Resolves to false if the file system cannot do that. */
+/**
+ * Syncs a directory so that its new entries are durable. Resolves to false if the file system does not support this.
+ */
 export async function syncDirectory(path: string): Promise<boolean> {
   await using handle = await open(path, 'r');
   try {
@@ -102,18 +106,19 @@ const DISK_FAULTS = new Set<string | undefined>([
   ...'EBADMSG EUCLEAN LEVEL_IO_ERROR CACHE_IO CACHE_DISK_FULL'.split(' '),
 ]);
 
-/** Whether an error or one of its causes comes from a disk that is full or fails, and not from a wrong setting. */
+/** Returns whether an error or one of its causes indicates a full or failing disk, as opposed to a misconfiguration. */
 export function isDiskFault(error: unknown): boolean {
   return error instanceof Error && (DISK_FAULTS.has(errorCode(error)) || isDiskFault(error.cause));
 }
 
-/** Lets the disk write a file while more data arrives, so that the last sync is short. */
+/** Flushes a file in the background while it is being written, so that the final sync is fast. */
 export interface WriteBehind {
-  /** Counts written bytes, and starts a sync in the background after every 16 MiB, unless one is running. */
+  /** Counts written bytes, and starts a background sync every 16 MiB unless one is already running. */
   wrote(bytes: number): void;
   /**
-   * Call this before the last sync. Rejects if a sync in the background failed: Linux reports lost data only once for
-   * each open file, so the last sync would succeed (Documentation/filesystems/vfs.rst, "errors during writeback").
+   * Call this before the final sync. Rejects if a background sync failed. Linux reports a writeback error only once per
+   * open file, so the final sync would otherwise hide the data loss (Documentation/filesystems/vfs.rst, "errors during
+   * writeback").
    */
   settle(): Promise<void>;
 }
@@ -122,7 +127,7 @@ const WRITE_BEHIND_BYTES = 16 * 2 ** 20;
 
 export function createWriteBehind(file: Pick<FileHandle, 'datasync'>): WriteBehind {
   let unsyncedBytes = 0;
-  /** The sync that is running, or that has failed. */
+  /** The sync that is in progress or has failed. */
   let syncing: Promise<void> | undefined;
   return {
     wrote(bytes) {
@@ -132,19 +137,19 @@ export function createWriteBehind(file: Pick<FileHandle, 'datasync'>): WriteBehi
       syncing = file.datasync();
       syncing.then(
         () => (syncing = undefined),
-        () => {}, // `settle` reports it
+        () => {}, // reported by `settle`
       );
     },
     settle: async () => await syncing,
   };
 }
 
-/** The number of files that this process may open. Undefined if the system does not report it. */
+/** Returns this process's soft limit on open files, or undefined if the system does not report it. */
 export function openFileLimit(root = '/'): number | undefined {
   try {
     const [, soft] = /^Max open files\s+(\w+)/m.exec(readFileSync(join(root, 'proc/self/limits'), 'utf8')) ?? [];
     return soft === undefined ? undefined : Number(soft) || Infinity;
   } catch {
-    return undefined; // there is no /proc
+    return undefined; // /proc is not available
   }
 }

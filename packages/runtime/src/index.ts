@@ -1,7 +1,4 @@
-/**
- * Basic tools for all packages: time, random numbers, errors, lifecycles, rates and units. Nothing here knows
- * images or peers.
- */
+/** Domain-independent utilities for time, randomness, errors, concurrency and I/O. See ../README.md. */
 export { allocateBlock, BLOCK_OFFSET_BYTES, createBufferAllocator } from './buffer-pool.ts';
 export { copyBytes } from './copy-bytes.ts';
 export type { BufferPool, BufferAllocator } from './buffer-pool.ts';

@@ -1,9 +1,9 @@
 import { codesOf } from './coded-error.ts';
 
-/** The codes of OpenSSL and Node.js for a certificate that is not trusted. */
+/** Matches the OpenSSL and Node.js error codes for an untrusted certificate. */
 const CERTIFICATE_ERROR = /CERT|UNABLE_TO_VERIFY|INVALID_CA/;
 
-/** Whether a connection has failed because this host does not trust the certificate of the server. */
+/** Returns whether a connection failed because this host does not trust the server's certificate. */
 export function isCertificateError(error: unknown): boolean {
   return codesOf(error).some((code) => CERTIFICATE_ERROR.test(code));
 }

@@ -1,11 +1,12 @@
-/** Closes resources in reverse order. All closers run, even if one fails. */
+/** Closes resources in reverse order of registration. Every close callback runs, even if another one fails. */
 export interface Lifecycle {
-  /** Aborts when closing begins. */
+  /** Aborted when closing starts. */
   readonly signal: AbortSignal;
-  /** Adds a closer. It runs immediately if closing has begun. */
+  /** Registers a close callback. It runs immediately if closing has already started. */
   onClose(name: string, close: () => void | Promise<void>): void;
   /**
-   * Runs all closers once. Rejects with an AggregateError that names those that failed. A closer must not wait for it.
+   * Runs each close callback once, and rejects with an AggregateError that lists the failures. A close callback must
+   * not await this promise.
    */
   close(reason?: Error): Promise<void>;
 }
@@ -34,11 +35,11 @@ export function createLifecycle(): Lifecycle {
       closers.push({ name, close });
       if (!closing || isRunning) return;
       closing = runAll();
-      closing.catch(() => {}); // the next call of `close` returns it
+      closing.catch(() => {}); // reported by the next call to `close`
     },
     close(reason = new Error('closing')) {
       if (!closing) {
-        // These lines come before `abort`, because its listeners may add closers or call `close`.
+        // Set the state before aborting, because abort listeners may register callbacks or call `close`.
         isRunning = true;
         closing = Promise.resolve().then(runAll);
         controller.abort(reason);

@@ -1,7 +1,7 @@
 /** A listening socket that systemd passed to this process. */
 export interface InheritedSocket {
   readonly fd: number;
-  /** `FileDescriptorName=` of its unit; `unknown` where none was given. */
+  /** The socket unit's `FileDescriptorName=`, or `unknown` if no name was passed. */
   readonly name: string;
 }
 
@@ -9,8 +9,9 @@ const FIRST_FD = 3;
 const MAX_SOCKETS = 64;
 
 /**
- * The sockets that systemd passes, sd_listen_fds(3): `LISTEN_FDS` of them from descriptor 3 on, if `LISTEN_PID` is this
- * process. Otherwise the variables were meant for another process, and the descriptors may be anything.
+ * Returns the sockets passed by systemd, as in sd_listen_fds(3): `LISTEN_FDS` descriptors starting at 3, provided that
+ * `LISTEN_PID` matches this process. Otherwise, the variables were meant for another process and the descriptors could
+ * refer to anything.
  */
 export function parseListenFds(
   environment: Readonly<Record<string, string | undefined>>,
@@ -23,7 +24,7 @@ export function parseListenFds(
   return Array.from({ length: count }, (_, i) => ({ fd: FIRST_FD + i, name: names[i] || 'unknown' }));
 }
 
-/** Finds a socket by its name. A single socket without a name matches every name. */
+/** Finds a socket by name. If there is only one socket and it is unnamed, it matches any name. */
 export function findInheritedSocket(sockets: readonly InheritedSocket[], name: string): InheritedSocket | undefined {
   const named = sockets.find((socket) => socket.name === name);
   if (named) return named;

@@ -1,6 +1,6 @@
 export type LogFields = Readonly<Record<string, unknown>>;
 
-/** Messages are constant; values belong into the fields. Never log a token or a key. */
+/** Use constant messages, and put variable values in the fields. Never log a token or a key. */
 export interface Logger {
   debug(message: string, fields?: LogFields): void;
   info(message: string, fields?: LogFields): void;

@@ -4,11 +4,11 @@ import { Duplex } from 'node:stream';
 import type { Readable } from 'node:stream';
 
 /**
- * Parses the answer to a GET request that was sent already. `wire` has all bytes of the connection, and is destroyed
- * with the answer. Rejects with the error of `wire` or of Node's parser.
+ * Parses the response to a GET request that has already been sent. `wire` supplies the connection's raw bytes, and is
+ * destroyed along with the response. Rejects with the error from `wire` or from Node's HTTP parser.
  */
 export function parseAnswer(wire: Readable, maxHeadBytes: number): Promise<NodeHttp.IncomingMessage> {
-  // An import would load the module in all processes.
+  // A static import would load the module in every process.
   const http: typeof NodeHttp = process.getBuiltinModule('node:http');
   const connection = new Duplex({
     read: () => void wire.resume(),
@@ -26,7 +26,7 @@ export function parseAnswer(wire: Readable, maxHeadBytes: number): Promise<NodeH
     request.on('error', reject).end();
     request.on('response', (answer) => {
       request.on('error', (error) => answer.destroy(error));
-      answer.on('error', () => {}); // the reader gets it too
+      answer.on('error', () => {}); // the consumer also receives the error
       answer.on('close', () => connection.destroy());
       resolve(answer);
     });

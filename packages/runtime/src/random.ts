@@ -1,16 +1,16 @@
 import { randomBytes } from 'node:crypto';
 
-/** Random numbers are an argument, like the time. */
+/** A source of randomness. Like the clock, it is injected so that tests can be deterministic. */
 export interface Random {
-  /** Uniform in [0, 1). Not for secrets. */
+  /** Returns a uniformly distributed number in [0, 1). Not cryptographically secure. */
   next(): number;
-  /** Returns `count` bytes. Only those of `systemRandom` are good enough for secrets. */
+  /** Returns `count` random bytes. Only `systemRandom` is cryptographically secure. */
   bytes(count: number): Uint8Array;
 }
 
 export const systemRandom: Random = { next: () => Math.random(), bytes: (count) => randomBytes(count) };
 
-/** xoshiro128** (Blackman and Vigna, 2018), seeded with splitmix32. Returns the same numbers on every machine. */
+/** xoshiro128** (Blackman and Vigna, 2018), seeded with splitmix32. Produces the same sequence on every machine. */
 export function createSeededRandom(seed: number): Random {
   let mix = seed >>> 0;
   const splitmix = (): number => {

@@ -5,35 +5,40 @@ import { TurnQueue } from './turn-queue.ts';
 import type { TurnOptions } from './turn-queue.ts';
 
 /**
- * Limits the sum of several flows to a rate. Callers are served in order, one slice after the other, and so share the
- * rate. Unlike a token bucket it does not save unused capacity during a pause, but it compensates for late timers. Both
- * errors are smaller than one slice.
+ * Limits the combined throughput of several flows. Callers are served in order, one slice at a time, so they share the
+ * rate. Unlike a token bucket, it does not accumulate credit while idle, but it does compensate for late timers. The
+ * error in either direction is less than one slice.
  */
 export interface RateLimit {
   /**
-   * Returns how much of `bytes` to take at once. Small slices are smooth, large ones need less CPU time. Without a
-   * limit: all.
+   * Returns how many of `bytes` to request in one `take`, or all of them if there is no limit. Small slices give a
+   * smoother rate, while large ones use less CPU time.
    */
   slice(bytes: number): number;
   /**
-   * Resolves when `bytes` may pass. Returns undefined if they may pass now. Rejects with the signal's reason, and takes
-   * nothing then. `TurnQueue` orders the callers that wait.
+   * Resolves when `bytes` can be transferred, or returns undefined if they can be transferred immediately. On abort,
+   * rejects with the signal's reason and consumes no budget. Waiting callers are ordered by `TurnQueue`.
    */
   take(bytes: number, options?: AbortOptions & TurnOptions): Promise<void> | undefined;
-  /** Takes `bytes` only if they may pass now, and no caller waits. Returns whether it did. */
+  /**
+   * Consumes `bytes` only if they can be transferred immediately and no caller is waiting. Returns whether it
+   * succeeded.
+   */
   tryTake(bytes: number): boolean;
-  /** Also changes the rate for waiting callers. `Infinity` removes the limit. */
+  /** Changes the rate, including for callers that are already waiting. `Infinity` removes the limit. */
   setRate(bytesPerSecond: number): void;
   readonly bytesPerSecond: number;
 }
 
-/** Duration of a slice. */
+/** One slice holds this many milliseconds of data at the current rate. */
 const SLICE_MS = 10;
-/** Smaller slices cost more than their data. */
+/** Below this size, the per-slice overhead costs more than transferring the data. */
 const MIN_SLICE_BYTES = 4 * 1024;
-/** A caller that returns within this time was only late because of timers or a busy host, so the time counts for it. */
+/**
+ * A gap shorter than this is attributed to timers or a busy host, so the caller keeps the budget that accrued in it.
+ */
 const CATCH_UP_MS = 100;
-/** Maximum delay that is compensated at once. */
+/** The longest delay that can be made up in one burst. */
 const MAX_SURPLUS_MS = 250;
 
 interface Taker extends TurnOptions {
@@ -43,7 +48,7 @@ interface Taker extends TurnOptions {
 
 export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit {
   let rate = checked(bytesPerSecond);
-  /** Bytes that may pass at `atMs`. */
+  /** The available budget in bytes, as of `atMs`. */
   let allowed = 0;
   let atMs = clock.now();
   let usedAtMs = -Infinity;
@@ -67,7 +72,8 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
     cancelTimer();
     for (const taker of queue) {
       if (rate !== Infinity && allowed < taker.bytes) {
-        // At least 0.01 ms, because rounding errors could make the timer end when a fraction of a byte is missing.
+        // Wait at least 0.01 ms, because rounding errors can make the timer fire when the budget is a fraction of a
+        // byte short.
         cancelTimer = clock.after(Math.max(0.01, ((taker.bytes - allowed) * 1000) / rate), admitWaiting);
         return;
       }
@@ -124,17 +130,19 @@ function checked(bytesPerSecond: number): number {
   return bytesPerSecond;
 }
 
-/** A rate limit as a calculation. `take` may go below zero, and then returns how long the caller must wait. */
+/**
+ * A token bucket that uses no timers. `take` can overdraw the bucket, and then returns how long the caller must wait.
+ */
 export interface TokenBucket {
-  /** Takes `tokens` at `nowMs`. Returns the milliseconds to wait; 0: none. Later callers wait longer. */
+  /** Takes `tokens` at `nowMs`, and returns the milliseconds to wait, or 0. An overdraft also delays later callers. */
   take(nowMs: number, tokens: number): number;
-  /** Takes `tokens` only if they are available at `nowMs`. Returns whether it did. */
+  /** Takes `tokens` only if they are available at `nowMs`. Returns whether it succeeded. */
   tryTake(nowMs: number, tokens: number): boolean;
-  /** Returns tokens that were taken. */
+  /** Puts back tokens that were taken. */
   refund(tokens: number): void;
 }
 
-/** `burst`: maximum number of unused tokens. The bucket starts full. */
+/** `burst` is the bucket's capacity. The bucket starts full. */
 export function createTokenBucket(options: {
   readonly tokensPerSecond: number;
   readonly burst: number;
@@ -163,6 +171,6 @@ export function createTokenBucket(options: {
 }
 
 function checkAmount(name: string, amount: number): number {
-  if (!(amount >= 0)) throw new TypeError(`${name} must be 0 or more, not ${amount}`); // NaN would remain in the level
+  if (!(amount >= 0)) throw new TypeError(`${name} must be 0 or more, not ${amount}`); // NaN would stick in `level`
   return amount;
 }

@@ -10,50 +10,52 @@ export interface DataRequest {
   readonly host: string;
   readonly port: number;
   readonly lookup?: LookupFunction | undefined;
-  /** Undefined: without encryption. */
+  /** TLS options, or undefined for plain HTTP. */
   readonly tls?: NodeTls.ConnectionOptions | undefined;
-  /** Path and query. */
+  /** The path, including the query string. */
   readonly path: string;
-  /** Name, value, name, value, … Each character is one byte (latin1). Must contain `Host`. */
+  /** Alternating header names and values, encoded as latin1. Must include `Host`. */
   readonly headers: readonly string[];
-  /** Ends the request, also in the middle of the body. */
+  /** Aborts the request, even while the body is being read. */
   readonly signal: AbortSignal;
   readonly onConnect?: (() => void) | undefined;
 }
 
-/** A request to a unix socket. */
+/** A request to a Unix domain socket. */
 type LocalRequest = Pick<DataRequest, 'path' | 'headers' | 'signal' | 'onConnect'> & { readonly socketPath: string };
 
 export interface DataAnswer {
   readonly status: number;
   readonly statusMessage: string;
-  /** Name, value, name, value, …, in the order and the case in which they were sent. */
+  /** Alternating header names and values, in the order and case in which they were sent. */
   readonly rawHeaders: readonly string[];
-  /** All bytes that the length or the chunks announce, or an error. Each buffer has memory of its own. */
+  /**
+   * Yields the complete body as framed by `Content-Length` or chunked encoding, or fails. Buffers do not share memory.
+   */
   readonly body: Readable;
-  /** Reuses a buffer of the body for later data. If this returns true, the buffer is empty and must not be read. */
+  /** Hands a body buffer back for reuse. If this returns true, the buffer has been detached and must not be read. */
   readonly recycle: (bytes: Uint8Array) => boolean;
 }
 
-/** Maximum number of recycled blocks that wait for data. The kernel would have to map and clear each new block. */
+/** Maximum number of recycled blocks to retain. Recycling avoids having the kernel map and zero each new block. */
 const MAX_FREE_BLOCKS = 64;
 const MAX_HEAD_BYTES = 64 * 1024;
-/** Memory of one read. */
+/** The buffer size for one socket read. */
 const BLOCK_BYTES = 128 * 1024;
-/** Maximum number of received bytes that wait for the reader. Above it, the socket is paused. */
+/** The socket is paused when more than this many received bytes are waiting to be consumed. */
 const MAX_WAITING_BYTES = 1024 * 1024;
 
-/** Accepts only final answers with a body, so no 1xx, 204 or 304. */
+/** Matches only final responses that have a body, which excludes 1xx, 204 and 304. */
 const STATUS_LINE = /^HTTP\/1\.[01] (200|206|[45]\d\d)(?: (.*))?$/;
 const HEADER_LINE = /^([\w!#$%&'*+.^`|~-]+):[ \t]*(.*?)[ \t]*$/;
 
 /**
- * Sends a GET request for a large body over a new connection. It needs a third of the CPU time of `node:http` (1.1
- * instead of 3.2 seconds per GB), because Node writes the data into buffers of ours and no parser looks at it.
+ * Sends a GET request for a large body over a new connection. This uses a third of the CPU time of `node:http` (1.1
+ * instead of 3.2 seconds per GB), because Node.js reads directly into our buffers and the body bypasses the parser.
  *
- * Node's parser reads data without a `Content-Length`, because a second request would make the server send it again.
- * Resolves to undefined if anything else is unusual. Send the request with an HTTP client then. Rejects with the error
- * of the socket, or with the reason of the signal.
+ * A successful response without a `Content-Length` is handed to Node's parser, because repeating the request would make
+ * the server send the data again. For any other unusual response, resolves to undefined, and the caller should retry
+ * with a regular HTTP client. Rejects with the socket's error or the signal's reason.
  */
 export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataAnswer | undefined> {
   const { path, headers, signal, onConnect } = request;
@@ -61,9 +63,12 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
     if (signal.aborted) return reject(signal.reason);
     let head: Buffer | undefined = Buffer.alloc(0);
     let block = allocateBlock(BLOCK_BYTES);
-    /** Bytes in `block` that the reader does not have yet. */
+    /** Number of bytes in `block` that have not been delivered to the consumer yet. */
     let filled = 0;
-    /** Infinity: the length is unknown, and `body` has the bytes of the connection, for Node's parser. */
+    /**
+     * Body bytes still expected. Infinity if the length is unknown, in which case `body` carries the raw connection
+     * bytes for Node's parser.
+     */
     let missingBytes = 0;
     const free: Uint8Array<ArrayBuffer>[] = [];
     const passedOn = new WeakSet<ArrayBufferLike>();
@@ -74,7 +79,7 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
     };
 
     const body = new Readable({
-      objectMode: true, // otherwise Node copies all waiting blocks into a new buffer for each read
+      objectMode: true, // otherwise Node.js concatenates all buffered blocks on each read
       highWaterMark: MAX_WAITING_BYTES / BLOCK_BYTES,
       read: () => void socket.resume(),
       destroy(error, done) {
@@ -85,12 +90,12 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
     });
     const onAbort = (): void => fail(signal.reason);
     const fail = (reason: unknown): void => {
-      reject(reason); // has no effect after the head
+      reject(reason); // no effect once the headers have arrived
       body.destroy(reason instanceof Error ? reason : new Error(String(reason)));
     };
-    body.on('error', () => {}); // the reader gets it too
+    body.on('error', () => {}); // the consumer also receives the error
 
-    /** Passes on what was received. Returns false if the reader has enough. */
+    /** Delivers the received bytes. Returns false if the consumer's buffer is full. */
     const flush = (): boolean => {
       if (filled === 0) return true;
       const isFull = filled === block.length;
@@ -110,8 +115,9 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
         body.push(null);
         return false;
       }
-      if (missingBytes === Infinity) return flush(); // these bytes may be the last ones
-      // On a slow link the reader waits for each part. On a fast one it gets whole blocks.
+      if (missingBytes === Infinity) return flush(); // these may be the last bytes
+      // On a slow link the consumer is already waiting, so deliver each read immediately. On a fast link, deliver full
+      // blocks.
       return filled < block.length && body.readableLength > 0 ? true : flush();
     };
     const onHead = (bytes: Uint8Array): boolean => {
@@ -136,14 +142,14 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
       const { bodyBytes, ...displayed } = answer;
       missingBytes = bodyBytes;
       resolve({ ...displayed, body, recycle });
-      block.set(rest); // it came in one read, which is not larger than a block
+      block.set(rest); // fits, because one read is never larger than a block
       return onData(rest.length);
     };
 
     const isOver = (): boolean => !head && missingBytes === 0;
     const onread: OnReadOpts = {
-      // TLS delivers the data that it has received, whatever the callback returns, and would loop forever on an empty
-      // buffer. So data after the end is read and dropped.
+      // A TLS socket delivers all data it has received regardless of the callback's result, and would loop forever on
+      // an empty buffer. Data after the end of the body is therefore read and discarded.
       buffer: () => (head || isOver() ? block : block.subarray(filled, filled + missingBytes)),
       callback(byteLength, bytes) {
         if (isOver()) return false;
@@ -167,14 +173,17 @@ function connect(request: DataRequest | LocalRequest, onread: OnReadOpts, onConn
   if ('socketPath' in request) return connectPlain({ path: request.socketPath, onread }, onConnect);
   const { host, port, tls, lookup } = request;
   if (!tls) return connectPlain({ host, port, lookup, onread, noDelay: true }, onConnect);
-  // An import would load the module in all processes.
+  // A static import would load the module in every process.
   const { connect: connectTls }: typeof NodeTls = process.getBuiltinModule('node:tls');
-  // Node hands `onread` on to the socket beneath; its types leave that out.
+  // Node.js forwards `onread` to the underlying socket, although its type definitions omit the option.
   const options: NodeTls.ConnectionOptions & { readonly onread: OnReadOpts } = { ...tls, host, port, lookup, onread };
   return connectTls(options, onConnect).setNoDelay(true);
 }
 
-/** Whether data may follow whose length this head does not tell. An interim answer, such as 103, precedes any data. */
+/**
+ * Returns whether these headers may be followed by data of unknown length. That includes interim responses such as 103,
+ * which can precede any data.
+ */
 function isDataWithoutLength(head: string): boolean {
   if (/^HTTP\/1\.[01] 1(?!01)\d\d\b/.test(head)) return true;
   return (
@@ -188,7 +197,7 @@ async function answerOf(wire: Readable): Promise<DataAnswer> {
   return { status, statusMessage, rawHeaders, body, recycle: () => false };
 }
 
-/** Undefined unless the body has exactly one `Content-Length` and no transfer encoding. */
+/** Returns undefined unless the response has exactly one `Content-Length` and no `Transfer-Encoding`. */
 function parseHead(text: string): (Omit<DataAnswer, 'body' | 'recycle'> & { readonly bodyBytes: number }) | undefined {
   const [first = '', ...lines] = text.split('\r\n');
   const [, status, statusMessage = ''] = STATUS_LINE.exec(first) ?? [];

@@ -1,12 +1,12 @@
-/** Small files that survive a crash. */
+/** Crash-safe storage for small files. */
 import { access, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { errorCode } from './coded-error.ts';
 import { syncDirectory } from './files.ts';
 
 /**
- * Replaces a file. After a crash it has the old content or the new one. Resolves when the new one is on the disk.
- * `owner`: the user and group of the new file, if they are not those of this process.
+ * Atomically replaces a file, so that a crash leaves either the old or the new content. Resolves once the new content
+ * is durable. `owner` sets the file's user and group, if they should differ from this process's.
  */
 export async function replaceFile(
   path: string,
@@ -19,7 +19,7 @@ export async function replaceFile(
   const beside = `${path}.new`;
   await rm(beside, { force: true });
   await using file = await open(beside, 'wx', mode);
-  if (mode !== 0o600) await file.chmod(mode); // whatever the umask is
+  if (mode !== 0o600) await file.chmod(mode); // override the umask
   if (owner) await file.chown(owner.uid, owner.gid);
   await writeFile(file, content);
   await file.sync();
@@ -28,8 +28,8 @@ export async function replaceFile(
 }
 
 /**
- * Reads a file that Quarry can do without. Resolves to undefined if there is none. A damaged one is renamed first, and
- * `onDamaged` is called.
+ * Reads a nonessential state file. Resolves to undefined if it is missing or corrupt. A corrupt file is moved aside and
+ * reported to `onDamaged`.
  */
 export async function readSaved<T>(
   path: string,
@@ -50,6 +50,6 @@ export async function readSaved<T>(
 export function exists(path: string): Promise<boolean> {
   return access(path).then(
     () => true,
-    () => false, // a path that cannot be reached counts as missing
+    () => false, // treat an inaccessible path as missing
   );
 }

@@ -8,13 +8,13 @@ import { secureContextOf } from './ca-certificates.ts';
 export interface HttpRequestOptions {
   /** Default: GET. */
   readonly method?: 'GET' | 'OPTIONS';
-  /** By name, or as name, value, name, value, … */
+  /** An object keyed by header name, or an array of alternating names and values. */
   readonly headers?: Record<string, string> | string[];
-  /** Without `secureContext`, the authorities of the host are trusted. */
+  /** Without `secureContext`, the host's CA certificates are trusted. */
   readonly tls?: Pick<ConnectionOptions, 'secureContext' | 'servername' | 'rejectUnauthorized'> | undefined;
   readonly lookup?: LookupFunction | undefined;
   readonly maxHeaderBytes?: number;
-  /** Ends the request, also in the middle of the body. There is no other time limit. */
+  /** Aborts the request, even while the body is being read. There is no other timeout. */
   readonly signal?: AbortSignal | undefined;
   readonly onConnect?: (() => void) | undefined;
 }
@@ -22,9 +22,9 @@ export interface HttpRequestOptions {
 export interface HttpAnswer {
   readonly status: number;
   readonly statusMessage: string;
-  /** By lower-case name. Repeated headers have several values. */
+  /** Keyed by lowercase name. Repeated headers have an array of values. */
   readonly headers: Readonly<Record<string, string | string[] | undefined>>;
-  /** Must be read or destroyed. That closes the connection. */
+  /** Must be consumed or destroyed, which closes the connection. */
   readonly body: Readable;
 }
 
@@ -33,17 +33,18 @@ let loading: Promise<typeof Undici> | undefined;
 /** Loads undici on demand, because most commands do not need it. */
 export function loadUndici(): Promise<typeof Undici> {
   if (loading) return loading;
-  // V8 would optimize undici's WebAssembly parser after a few answers, which takes 0.15 s and 15 MB. With this budget
-  // it does so only in a process that parses much more.
+  // By default, V8 optimizes undici's WebAssembly parser after a few responses, which costs 0.15 s and 15 MB. With this
+  // budget, it only does so in a process that parses far more.
   process.getBuiltinModule('node:v8').setFlagsFromString('--wasm-tiering-budget=2000000000');
   loading = import('undici').then((module) => module.default);
   return loading;
 }
 
 /**
- * Sends a request that carries no image, on a connection of its own. Resolves after the headers, with any status. Uses
- * no proxy and follows no redirect, so a token goes only to the server of `url`.
- * @throws the errors of undici and of the socket; the signal's reason
+ * Sends a request that does not transfer image data, on a dedicated connection. Resolves once the headers arrive,
+ * regardless of the status. Does not use a proxy or follow redirects, so a token is only ever sent to the server in
+ * `url`.
+ * @throws undici and socket errors, or the signal's reason
  */
 export async function requestOverHttp(url: URL | string, options: HttpRequestOptions): Promise<HttpAnswer> {
   const { method = 'GET', headers = {}, tls, lookup, maxHeaderBytes, signal, onConnect } = options;
@@ -56,14 +57,14 @@ export async function requestOverHttp(url: URL | string, options: HttpRequestOpt
     bodyTimeout: 0,
     allowH2: false,
     ...(maxHeaderBytes !== undefined && { maxHeaderSize: maxHeaderBytes }),
-    // undici itself would notice the signal only after it has connected.
+    // Pass the signal to the socket too, because undici only checks it after connecting.
     connect: { ...secure, timeout: 0, ...(lookup && { lookup }), ...(signal && { signal }) },
   });
   if (onConnect) client.once('connect', onConnect);
-  const close = (): void => void client.destroy().catch(() => {}); // the request has ended
+  const close = (): void => void client.destroy().catch(() => {}); // the request is already finished
   try {
     const answer = await client.request({ method, path: pathname + search, headers, signal: signal ?? null });
-    answer.body.on('error', () => {}).once('close', close); // the reader of the body gets the error too
+    answer.body.on('error', () => {}).once('close', close); // the body's consumer also receives the error
     return { status: answer.statusCode, statusMessage: answer.statusText, headers: answer.headers, body: answer.body };
   } catch (error) {
     close();

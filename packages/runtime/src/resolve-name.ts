@@ -1,6 +1,6 @@
 /**
- * Guards against name lookups that hang. A lookup cannot be cancelled, and occupies one of the few threads that also
- * read and write files. So lookups that hang would stop the disk, and a disk that hangs delays all lookups.
+ * Protects against DNS lookups that hang. A lookup cannot be canceled, and occupies one of the few threads that also
+ * perform file I/O. Hung lookups would therefore block disk access, and a hung disk delays all lookups.
  */
 import type { LookupAddress } from 'node:dns';
 import dns from 'node:dns/promises';
@@ -9,15 +9,21 @@ import { callbackify } from 'node:util';
 import type { Clock } from './clock.ts';
 import { createSemaphore, unlessAborted, type AbortOptions } from './concurrency.ts';
 
-/** Time for which a connection waits for a new answer if there is an earlier one. */
+/** How long a connection waits for a fresh lookup before falling back to the previous result. */
 const REFRESH_TIMEOUT_MS = 500;
 
-/** All callers share the running lookup of a name. */
+/** Lookups in progress, shared by all callers that resolve the same name. */
 const lookups = new Map<string, Promise<LookupAddress[]>>();
-/** A hostile host can list any number of names whose lookups hang. Those of Glance would wait behind all of them. */
+/**
+ * Serializes lookups of names supplied by peers. A malicious host could list any number of names whose lookups hang,
+ * and lookups for Glance would queue behind them.
+ */
 const foreign = createSemaphore(1);
 
-/** The IP addresses that a name has now. Names that are not from the operator are resolved one at a time. */
+/**
+ * Resolves a hostname to its current IP addresses. Names that the operator did not configure are resolved one at a
+ * time.
+ */
 export function resolveName(
   name: string,
   { isConfigured = false, signal }: AbortOptions & { readonly isConfigured?: boolean },
@@ -30,7 +36,9 @@ export function resolveName(
   return unlessAborted(isConfigured || lookups.has(name) ? resolve() : foreign.run(resolve, { signal }), { signal });
 }
 
-/** The option `lookup` for connections to one configured host. It uses the last answer if a new one is late. */
+/**
+ * Creates the `lookup` option for connections to one configured host. If a lookup is slow, the previous result is used.
+ */
 export function createLookup(clock: Clock, host: string): LookupFunction {
   let last: LookupAddress[] | undefined;
   let runningSinceMs: number | undefined;
@@ -51,7 +59,7 @@ export function createLookup(clock: Clock, host: string): LookupFunction {
       void answer.then(resolve, reject).finally(cancel);
     });
   });
-  refresh().catch(() => {}); // the first connection asks again, and reports the error
+  refresh().catch(() => {}); // the first connection retries and reports the error
   return (_, { all }, done) =>
     find((error, found) => (error || all ? done(error, found) : done(null, found[0]?.address ?? '', found[0]?.family)));
 }

@@ -1,15 +1,15 @@
 /**
- * Shared parts for schemas of `valibot`, which check what Quarry reads from files and from other hosts.
+ * Shared building blocks for the `valibot` schemas that validate data from files and from other hosts.
  *
- * State files use `v.looseObject`: it keeps the fields that a newer version wrote. Files that people write use
- * `strictTable`. The message of a schema completes the sentence "must be …".
+ * State files use `v.looseObject`, which preserves fields written by a newer version. Hand-written files use
+ * `strictTable`. A schema's message must complete the sentence "must be …".
  */
 import * as v from 'valibot';
 
-/** A schema whose output the compiler compares with `T`. */
+/** A schema whose output type the compiler checks against `T`. */
 export type Schema<T> = v.GenericSchema<unknown, T>;
 
-/** Any object with named fields. The object schemas of `valibot` also accept lists and dates. */
+/** Accepts any plain object. The `valibot` object schemas would also accept arrays and dates. */
 export const anyTable: v.GenericSchema<Record<string, unknown>> = v.custom(
   (value) => Object.prototype.toString.call(value) === '[object Object]',
   'a table',
@@ -18,17 +18,17 @@ export const anyTable: v.GenericSchema<Record<string, unknown>> = v.custom(
 export const finite: v.GenericSchema<number> = v.pipe(v.number(), v.finite('a finite number'));
 export const amount: v.GenericSchema<number> = v.pipe(finite, v.minValue(0));
 
-/** A string that has a type of its own, such as an id. Its form is not checked. */
+/** A branded string type, such as an ID. Its format is not validated. */
 export const textAs = <T extends string>(): Schema<T> => v.string() as Schema<string> as Schema<T>;
 
-/** The first thing that is wrong with a value. */
+/** The first validation failure found in a value. */
 export interface Problem {
   readonly kind: 'unknown' | 'missing' | 'bad';
-  /** Such as `images[1].size`. Empty for the whole value. */
+  /** The path to the key, such as `images[1].size`. Empty for the root value. */
   readonly key: string;
-  /** Completes "must be …". For an unknown key: the known keys. */
+  /** Completes the sentence "must be …". For an unknown key, it lists the known keys instead. */
   readonly description: string;
-  /** May be a secret. */
+  /** The offending value, which may contain a secret. */
   readonly value: unknown;
 }
 
@@ -40,10 +40,10 @@ const WORDS: Readonly<Record<string, string>> = {
   Array: 'a list',
 };
 
-/** Replaces the messages of `valibot`, which quote the value. */
+/** Replaces the default `valibot` messages, which would quote the value. */
 const message = ({ expected }: v.BaseIssue<unknown>): string => WORDS[expected ?? ''] ?? expected ?? 'valid';
 
-/** Returns the output of the schema, or throws the error that `fail` makes. */
+/** Returns the schema's output, or throws the error that `fail` creates. */
 export function parseWith<T>(schema: Schema<T>, value: unknown, fail: (problem: Problem) => Error): T {
   const { issues, output } = v.safeParse(schema, value, { message, abortEarly: true });
   if (!issues) return output;
@@ -54,18 +54,18 @@ export function parseWith<T>(schema: Schema<T>, value: unknown, fail: (problem: 
   throw fail({ kind, key: key.replace(/^\./, ''), description, value: path.length > 0 ? path.at(-1)?.value : value });
 }
 
-/** Undefined if the value does not match the schema. */
+/** Returns undefined if the value does not match the schema. */
 export function tryParse<T>(schema: Schema<T>, value: unknown): T | undefined {
   const { success, output } = v.safeParse(schema, value, { abortEarly: true });
   return success ? output : undefined;
 }
 
-/** Undefined if the text is not JSON, or does not match the schema. */
+/** Returns undefined if the text is not valid JSON or does not match the schema. */
 export function tryJson<T>(schema: Schema<T>, text: string): T | undefined {
   return tryParse(v.pipe(v.string(), v.parseJson(), schema), text);
 }
 
-/** Makes a parser for a JSON file. Its TypeError names the key, but quotes no content, which may be a secret. */
+/** Creates a parser for a JSON file. Its TypeError identifies the key but never quotes content, which may be secret. */
 export function fromJson<T>(schema: Schema<T>, file?: string): (text: string) => T {
   const fail = (why: string): Error => new TypeError(file === undefined ? why : `${file} is damaged: ${why}`);
   return (text) => {
@@ -82,8 +82,8 @@ export function fromJson<T>(schema: Schema<T>, file?: string): (text: string) =>
 }
 
 /**
- * A value that people write. Whatever is wrong with it, the message is `description`, such as `a size such as 64MiB`.
- * The value is also refused if `schema` turns it into undefined.
+ * A schema for a hand-written value. Every failure uses `description` as its message, such as `a size such as 64MiB`.
+ * The value is also rejected if `schema` transforms it to undefined.
  */
 export function described<T>(description: string, schema: Schema<T | undefined>): Schema<T> {
   return v.pipe(
@@ -98,7 +98,10 @@ export function choice<const T extends string>(...words: readonly T[]): Schema<T
   return described(`one of ${words.map((word) => JSON.stringify(word)).join(', ')}`, v.picklist(words));
 }
 
-/** A table that people write. An unknown key is reported first, because a misspelt key also causes a missing one. */
+/**
+ * A schema for a hand-written table. Unknown keys are reported first, because a misspelled key also shows up as a
+ * missing one.
+ */
 export function strictTable<Entries extends Readonly<Record<string, Schema<unknown>>>>(
   entries: Entries,
   description = 'a table',

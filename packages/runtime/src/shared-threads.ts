@@ -3,24 +3,24 @@ import { errorCode, messageOf } from './coded-error.ts';
 import { createThreadPool, type ThreadPool } from './thread-pool.ts';
 
 /**
- * A few threads for any number of long jobs that have a state, such as the hash of an image. A thread takes 10 to 15
- * MB, so jobs share them. A job occupies its thread only while one of its tasks runs, so a job that waits for data
- * delays no other. A thread ends with its last job.
+ * Runs any number of long, stateful jobs, such as hashing an image, on a few worker threads. Jobs share threads because
+ * each thread uses 10 to 15 MB. A job occupies its thread only while one of its tasks is running, so a job that is
+ * waiting for data does not delay others. A thread exits when its last job is closed.
  */
 export interface SharedThreads<Setup, Task, Reply> {
-  /** `bytes` is the size of the job. Infinity if it is unknown. */
+  /** Starts a job. `bytes` is the amount of data it will process, or Infinity if unknown. */
   open(setup: Setup, bytes: number): ThreadJob<Task, Reply>;
 }
 
 export interface ThreadJob<Task, Reply> {
-  /** Tasks run in the order of the calls. After a failure, all later tasks reject with the same error. */
+  /** Tasks run in call order. After one fails, all later tasks reject with the same error. */
   run(task: Task, transfer?: readonly Transferable[]): Promise<Reply>;
-  /** Resolves when no task of this job runs or will run, so that its files can be closed. Never rejects. */
+  /** Resolves once no more tasks of this job can run, so that its files can be closed safely. Never rejects. */
   close(): Promise<void>;
 }
 
 export interface SharedThreadsOptions {
-  /** Starts a script that calls `serveJobs`. */
+  /** Starts a worker whose script calls `serveJobs`. */
   readonly start: () => Worker;
   readonly maxThreads: number;
   readonly diedError: (cause: unknown) => Error;
@@ -30,11 +30,11 @@ type JobMessage<Setup, Task> = { readonly job: number } & ({ setup: Setup } | { 
 
 interface Thread {
   readonly pool: ThreadPool;
-  /** The size of each job, the oldest first. */
+  /** The size in bytes of each job, oldest first. */
   readonly jobs: Map<number, number>;
 }
 
-/** A thread with less work is done before another one would pay for its start. */
+/** A thread with less work than this finishes before starting another thread would pay off. */
 const BUSY_BYTES = 256 * 2 ** 20;
 
 export function createSharedThreads<Setup, Task, Reply>(
@@ -60,10 +60,10 @@ export function createSharedThreads<Setup, Task, Reply>(
       jobs.set(job, bytes);
       const send = (message: JobMessage<Setup, Task>, transfer: readonly Transferable[] = []): Promise<unknown> =>
         pool.run(message, { transfer });
-      send({ job, setup }).catch(() => {}); // the tasks report it
+      send({ job, setup }).catch(() => {}); // reported by the job's tasks
       let closed: Promise<void> | undefined;
       const close = async (): Promise<void> => {
-        await send({ job, isClosed: true }).catch(() => {}); // a thread that has died runs no task either
+        await send({ job, isClosed: true }).catch(() => {}); // a dead thread runs no more tasks either
         jobs.delete(job);
         if (jobs.size === 0 && threads.delete(thread)) await pool.close();
       };
@@ -75,14 +75,14 @@ export function createSharedThreads<Setup, Task, Reply>(
   };
 }
 
-/** A message loses the code of an Error, so the thread sends its fields. */
+/** Rebuilds an Error from its fields. The thread sends a plain object, because postMessage drops an Error's `code`. */
 function throwError(reason: unknown): never {
   throw reason instanceof Error ? reason : Object.assign(new Error(), reason);
 }
 
 /**
- * The side of the thread. `begin` returns the function that performs the tasks of a job. `run` of the job rejects with
- * the message and the code of an error. A reply that is an ArrayBuffer is moved, not copied.
+ * The worker side of `SharedThreads`. `begin` returns the function that runs a job's tasks. If that throws, the job's
+ * `run` rejects with the error's message and code. An ArrayBuffer reply is transferred rather than copied.
  */
 export function serveJobs<Setup, Task>(
   port: MessagePort | null,

@@ -1,17 +1,17 @@
-/** Maximum size of a string in `withShortStrings`. A name in Glance has at most 255 characters of 6 bytes. */
+/** Maximum string size in `withShortStrings`. A Glance image name has at most 255 characters of up to 6 bytes each. */
 const MAX_STRING_BYTES = 2048;
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const LETTER_U = 0x75;
 
 /**
- * Passes on JSON, but truncates each string after 2 KiB. Users can write texts of any length into the record of
- * an image, and Quarry needs none of the long ones. Valid JSON stays valid, and JSON that breaks off stays invalid.
+ * Streams JSON, truncating each string after 2 KiB. Users can put arbitrarily long strings in an image's metadata, and
+ * Quarry needs none of the long ones. Valid JSON stays valid, and truncated JSON stays invalid.
  */
 export async function* withShortStrings(json: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
-  /** Bytes of the current string so far, or -1 outside of strings. */
+  /** Bytes seen in the current string, or -1 outside a string. */
   let stringBytes = -1;
-  /** Remaining bytes of an escape sequence, or -1 directly after its backslash. */
+  /** Bytes remaining in the current escape sequence, or -1 immediately after its backslash. */
   let escapeBytes = 0;
   let isTruncated = false;
   const isKept = (byte: number): boolean => {

@@ -1,21 +1,21 @@
 import type { Clock } from './clock.ts';
 
 /**
- * Detects that a source sends nothing for too long. Cheap enough for every block: an event only reads the clock, and a
- * timer is set at most once per `limitMs`.
+ * An inactivity timeout that detects when a source sends nothing for too long. It is cheap enough to reset for every
+ * block: a reset only reads the clock, and a timer is set at most once per `limitMs`.
  */
 export interface StallWatch {
   /** Starts the timeout, unless it is already running. */
   expect(): void;
-  /** Restarts the timeout, because data has moved. Can be passed on as a callback. */
+  /** Restarts the timeout after progress. Can be passed directly as a callback. */
   readonly touch: () => void;
-  /** Stops the timeout while the caller does not wait for the source. */
+  /** Suspends the timeout while the caller is not waiting for the source. */
   pause(): void;
-  /** Ends the watch. */
+  /** Stops the watch permanently. */
   stop(): void;
 }
 
-/** `onStall` runs once, when no data has moved for `limitMs`. The watch is paused until `expect` or `touch`. */
+/** Calls `onStall` once if there is no progress for `limitMs`. The watch starts paused, until `expect` or `touch`. */
 export function createStallWatch(clock: Clock, limitMs: number, onStall: () => void): StallWatch {
   let sinceMs: number | undefined;
   let cancel: (() => void) | undefined;

@@ -2,44 +2,47 @@ import type { Transferable, Worker } from 'node:worker_threads';
 import type { Clock } from './clock.ts';
 
 /**
- * Worker threads for short tasks. The pool starts a thread when the others are busy, and ends idle ones. Idle threads
- * do not keep the process alive.
- * Messages to a thread are `{ id, task }`. A thread sends `'ready'` once, then `{ id, reply }` or `{ id, error }` for
- * each task.
+ * A pool of worker threads for short tasks. The pool starts a thread when the existing ones are busy, and terminates
+ * idle ones. Idle threads do not keep the process alive.
+ *
+ * The pool sends `{ id, task }` to a thread. The thread sends `'ready'` once, then `{ id, reply }` or `{ id, error }`
+ * for each task.
  */
 export interface ThreadPool {
-  /** Returns the reply of the thread. Rejects with the error of the task, or with `diedError` if the thread dies. */
+  /** Resolves to the thread's reply. Rejects with the task's error, or with `diedError` if the thread dies. */
   run(task: object, options?: RunOptions): Promise<unknown>;
   /**
-   * Starts the first thread. Resolves when it is ready, or has failed. Until then the caller can do the work itself.
+   * Starts the first thread, and resolves once it is ready or has failed. Meanwhile, the caller can do the work itself.
    */
   warmUp(): Promise<void>;
-  /** Whether a thread is ready. */
+  /** Whether at least one thread is ready. */
   readonly isReady: boolean;
-  /** Ends all threads. Open tasks reject. */
+  /** Terminates all threads and rejects pending tasks. */
   close(): Promise<void>;
 }
 
 export interface RunOptions {
   readonly transfer?: readonly Transferable[];
-  /** Whether the task starts before all waiting ones. Default: false. */
+  /** Whether the task takes priority over ordinary queued tasks. Default: false. */
   readonly goesFirst?: boolean;
   /**
-   * Tasks with the same `lock` run one after the other, on the same thread. This is for writes to one file: Linux runs
-   * only one of them at a time, and the others would use CPU time while they wait.
+   * Tasks with the same `lock` run sequentially on the same thread. Use this for writes to one file: Linux serializes
+   * them anyway, and the waiting threads would waste CPU time.
    */
   readonly lock?: unknown;
 }
 
 export interface ThreadPoolOptions {
   readonly start: () => Worker;
-  /** At least 1. */
+  /** Must be at least 1. */
   readonly maxThreads: number;
-  /** Maximum number of tasks that a thread has at once. Default: 2. */
+  /** Maximum number of tasks assigned to a thread at a time. Default: 2. */
   readonly tasksPerThread?: number;
-  /** Creates the error of all tasks of a dead thread. `cause` is undefined if the thread ended without an error. */
+  /**
+   * Creates the error for the tasks of a thread that died. `cause` is undefined if the thread exited without an error.
+   */
   readonly diedError: (cause: unknown) => Error;
-  /** Ends a thread after this idle time, to free its memory. Default: never. */
+  /** Terminates a thread after it has been idle this long, to free its memory. Default: never. */
   readonly idle?: { readonly clock: Clock; readonly timeoutMs: number } | undefined;
 }
 
@@ -56,7 +59,7 @@ interface Thread {
   readonly worker: Worker;
   readonly running: Map<number, Task>;
   isReady: boolean;
-  /** Resolves when the thread is ready, or has died. */
+  /** Resolves when the thread is ready or has died. */
   readonly started: Promise<void>;
   failure: unknown;
   cancelEnd: () => void;
@@ -67,7 +70,7 @@ type Message =
   | { readonly id: number; readonly reply: unknown }
   | { readonly id: number; readonly error: unknown };
 
-/** The second task waits in the thread, so that it can start without a message from the pool. */
+/** A second task is queued inside the thread, so that it can start without a round trip to the pool. */
 const TASKS_PER_THREAD = 2;
 
 export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
@@ -81,12 +84,12 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
   let cannotStart = false;
 
   const release = (thread: Thread): void => {
-    if (isClosed) return; // `close` waits for its end, which may be all that keeps the process alive
+    if (isClosed) return; // stay referenced, or the process could exit while `close` waits
     thread.worker.unref();
     thread.cancelEnd();
     if (!idle) return;
     thread.cancelEnd = idle.clock.after(idle.timeoutMs, () => {
-      if (!threads.delete(thread)) return; // so it gets no more tasks
+      if (!threads.delete(thread)) return; // removed first, so it gets no more tasks
       const end = thread.worker.terminate();
       ending.add(end);
       void end.finally(() => ending.delete(end));
@@ -106,7 +109,7 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
     cannotStart ||= !thread.isReady;
     const error = diedError(thread.failure);
     for (const task of thread.running.values()) task.reject(error);
-    // Waiting tasks go to another thread. If there is none, this script may never start.
+    // Leave queued tasks for another thread. If none is left, reject them, because the script may be unable to start.
     if (isClosed || threads.size === 0)
       for (const task of [...first.splice(0), ...waiting.splice(0)]) task.reject(error);
   };
@@ -115,7 +118,7 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
     threads.add(thread);
     return thread;
   };
-  /** The thread that runs tasks with this `lock`. */
+  /** Returns the thread that is running tasks with this `lock`. */
   const threadOfLock = (lock: unknown): Thread | undefined => {
     for (const thread of threads) {
       for (const task of thread.running.values()) if (task.lock === lock) return thread;
@@ -133,7 +136,7 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
     if (thread && thread.running.size < tasksPerThread) return thread;
     return bound || threads.size >= maxThreads ? undefined : begin();
   };
-  /** Returns the first task that can start now. Skips tasks whose `lock` is busy. */
+  /** Dequeues the first task that can start now, skipping tasks whose `lock` is busy. */
   const takeNext = (): { readonly task: Task; readonly thread: Thread } | undefined => {
     for (const lane of [first, waiting]) {
       for (const [i, task] of lane.entries()) {

@@ -1,51 +1,58 @@
 import { setRecent } from './expiring-map.ts';
 
-/** Urgent callers get this many turns in a row while others wait. So they get three quarters, and starve no caller. */
+/**
+ * Maximum consecutive urgent turns while others wait. Urgent callers get three quarters of the turns, and nobody
+ * starves.
+ */
 const URGENT_TURNS = 3;
-/** Each owner has a token bucket, and pays one token to go before other owners. Turns in which it earns a token. */
+/**
+ * Each owner has a token bucket, and spends one token to overtake other owners. It earns a token every this many turns.
+ */
 const TURNS_PER_TOKEN = 8;
-/** Capacity of an owner's token bucket. */
+/** Capacity of each owner's token bucket. */
 const MAX_TOKENS = 64;
-/** The heaviest owner gets this part of the bytes while others wait. */
+/** The fraction of bytes that the owner with the highest usage gets while others are waiting. */
 const HEAVIEST_SHARE = 0.25;
-/** An owner that has had more than that part waits at most this many further turns for it. */
+/** An owner that has exceeded `HEAVIEST_SHARE` waits at most this many additional turns to make up for it. */
 const MAX_OWED_TURNS = 8;
-/** The mean size of a turn covers about this many turns. */
+/** The approximate window, in turns, of the moving average of bytes per turn. */
 const MEAN_TURNS = 64;
-/** In the usage of an owner, a turn counts half after this many further turns. */
+/** The half-life of an owner's recorded usage, in turns. */
 const HALF_LIFE_TURNS = 1024;
 const MAX_OWNERS = 8192;
 
 export interface TurnOptions {
   readonly isUrgent?: boolean | undefined;
-  /** Callers with the same owner share its turns. By default, a caller is its own owner. */
+  /** Callers with the same owner share that owner's turns. By default, each caller is its own owner. */
   readonly owner?: string | undefined;
 }
 
 interface History {
   readonly lastTurn: number;
-  /** The bytes that the owner has had up to `lastTurn`. Older ones count less. */
+  /** Bytes granted to the owner up to `lastTurn`, with exponential decay. */
   readonly usage: number;
-  /** Until all callers have had this many bytes, the owner has had more than `HEAVIEST_SHARE`. */
+  /** The owner is above `HEAVIEST_SHARE` until the total bytes granted to all callers reach this value. */
   readonly dueAtBytes: number;
-  /** The turn at which the owner's token bucket is full again. */
+  /** The turn at which the owner's token bucket will be full again. */
   readonly fullAtTurn: number;
 }
 
 const NO_HISTORY: History = { lastTurn: -Infinity, usage: 0, dueAtBytes: 0, fullAtTurn: 0 };
 
 /**
- * Callers that wait for a turn, in two lines: urgent ones before the others. Only the oldest urgent and the oldest
- * ordinary caller of an owner have a place in a line. An owner without tokens waits in the second line. So it gains
- * little with more callers, or if it marks them all as urgent.
+ * A fair scheduler for waiting callers, with a priority queue for urgent callers and a normal queue for the rest. A
+ * turn is one grant to one caller. Only each owner's oldest urgent and oldest normal caller are eligible, and an owner
+ * that runs out of tokens is demoted to the normal queue. An owner therefore gains little by adding callers or marking
+ * them all urgent.
  *
- * Equal turns would give an owner that always waits half of them, if the others come one after the other. So the waiting
- * owner with the highest recent usage yields to the others in the second line. That makes the shares equal over time.
+ * With plain round-robin, an owner that is always waiting would get half of the turns if the other owners arrive one at
+ * a time. To prevent this, the waiting owner with the highest recent usage yields to the others in the normal queue,
+ * which equalizes the shares over time.
  */
 export class TurnQueue<Caller extends TurnOptions> {
   readonly #first = new Set<Caller>();
   readonly #others = new Set<Caller>();
-  /** All callers, also those without a place, in the order of arrival. */
+  /** All callers by owner, in order of arrival, including those that are not eligible yet. */
   readonly #callersOf = new Map<string | Caller, Set<Caller>>();
   readonly #histories = new Map<string, History>();
   #size = 0;
@@ -65,7 +72,7 @@ export class TurnQueue<Caller extends TurnOptions> {
     this.#fillPlaceOf(caller);
   }
 
-  /** Returns whether the caller was waiting. */
+  /** Removes a caller, and returns whether it was waiting. */
   delete(caller: Caller): boolean {
     const owner = caller.owner ?? caller;
     const callers = this.#callersOf.get(owner);
@@ -78,7 +85,7 @@ export class TurnQueue<Caller extends TurnOptions> {
     return true;
   }
 
-  /** Counts a turn of a waiting caller. It also changes the order of a running iteration. */
+  /** Records that a waiting caller was granted `bytes`. This also affects the order of an iteration in progress. */
   noteTurn(caller: Caller, bytes: number): void {
     const { owner } = caller;
     const wentFirst = this.#first.has(caller);
@@ -88,7 +95,7 @@ export class TurnQueue<Caller extends TurnOptions> {
     if (owner !== undefined) this.#charge(owner, bytes, wentFirst && this.#callersOf.size > 1);
     this.#bytes += bytes;
     if (wentFirst) return;
-    // An owner with two places in the second line still gets one turn in a round.
+    // An owner with two callers in the normal queue still gets only one turn per round.
     for (const other of this.#callersOf.get(owner ?? caller) ?? [])
       if (other !== caller && this.#others.delete(other)) this.#others.add(other);
   }
@@ -109,10 +116,10 @@ export class TurnQueue<Caller extends TurnOptions> {
     setRecent(this.#histories, owner, history, MAX_OWNERS);
   }
 
-  /** Yields each caller with a place once, in the order of their turns. Callers may be deleted meanwhile. */
+  /** Yields each eligible caller once, in scheduling order. Callers can be deleted during iteration. */
   *[Symbol.iterator](): Generator<Caller> {
     const yielded = new Set<Caller>();
-    // A deletion can give a place to another caller, in a line that the pass has left already.
+    // Repeat after deletions, which can make a caller eligible in a queue that the scan has already finished.
     for (let sizeBefore = Infinity; this.#size < sizeBefore; ) {
       sizeBefore = this.#size;
       for (const caller of this.#pass()) {
@@ -165,7 +172,7 @@ export class TurnQueue<Caller extends TurnOptions> {
     return this.#histories.get(owner) ?? NO_HISTORY;
   }
 
-  /** Gives the place of this caller's owner and kind to the oldest such caller. */
+  /** Makes the oldest caller with the same owner and urgency as `caller` eligible. */
   #fillPlaceOf(caller: Caller): void {
     const callers = this.#callersOf.get(caller.owner ?? caller) ?? [];
     const next = [...callers].find(({ isUrgent }) => Boolean(isUrgent) === Boolean(caller.isUrgent));

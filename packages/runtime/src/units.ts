@@ -1,4 +1,4 @@
-// Sizes and rates as text. KiB and MiB are powers of 1024, kB and MB powers of 1000. Rates in bits are decimal.
+// Parses and formats sizes, rates and durations. KiB and MiB are powers of 1024, and kB, MB and bit rates are decimal.
 const BYTE_UNITS: Readonly<Record<string, number>> = {
   b: 1,
   kb: 1e3,
@@ -13,7 +13,7 @@ const BYTE_UNITS: Readonly<Record<string, number>> = {
 const BIT_UNITS: Readonly<Record<string, number>> = { bit: 1, kbit: 1e3, mbit: 1e6, gbit: 1e9 };
 const MS_UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1e3, m: 60e3, min: 60e3, h: 3600e3, d: 86400e3 };
 
-/** Parses `"64MiB"`, `"1.5 GB"` or `4096` as bytes. Returns undefined if it is no size. */
+/** Parses a size such as `"64MiB"`, `"1.5 GB"` or `4096` into bytes. Returns undefined if the input is invalid. */
 export function parseBytes(text: string | number): number | undefined {
   if (typeof text === 'number') return Number.isSafeInteger(text) && text >= 0 ? text : undefined;
   const amount = parseAmount(text, BYTE_UNITS, 'b');
@@ -21,8 +21,9 @@ export function parseBytes(text: string | number): number | undefined {
 }
 
 /**
- * Parses `"100Mbit/s"`, `"12 MB/s"` or `"unlimited"` as bytes per second. Returns undefined if it is no rate. `"100
- * Mb/s"` and `"100Mbps"` are errors, because some people mean bits and others mean bytes.
+ * Parses a rate such as `"100Mbit/s"`, `"12 MB/s"` or `"unlimited"` into bytes per second. Returns undefined if the
+ * input is invalid. `"100 Mb/s"` and `"100Mbps"` are rejected as ambiguous, because people use them for both bits and
+ * bytes.
  */
 export function parseRate(text: string | number): number | undefined {
   if (typeof text === 'number') return text > 0 ? text : undefined;
@@ -35,8 +36,8 @@ export function parseRate(text: string | number): number | undefined {
 }
 
 /**
- * Parses `"200ms"`, `"5s"`, `"1.5 h"` or `"2 min 30 s"` as milliseconds, and everything that `formatDuration` returns.
- * Returns undefined if it is no duration.
+ * Parses a duration such as `"200ms"`, `"5s"`, `"1.5 h"` or `"2 min 30 s"` into milliseconds. Accepts any output of
+ * `formatDuration`. Returns undefined if the input is invalid.
  */
 export function parseDuration(text: string | number): number | undefined {
   if (typeof text === 'number') return text >= 0 ? text : undefined;
@@ -65,7 +66,7 @@ export function formatDuration(ms: number): string {
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;
 }
 
-/** `1 host`, `2 hosts`. */
+/** Formats a count with a singular or plural noun: `1 host`, `2 hosts`. */
 export function counted(count: number, one: string): string {
   return `${count} ${one}${count === 1 ? '' : 's'}`;
 }

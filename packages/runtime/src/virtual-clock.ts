@@ -3,11 +3,11 @@ import { abortable } from './concurrency.ts';
 
 export interface VirtualClock extends Clock {
   /**
-   * Advances the time by `ms` and runs all timers in order. Promises that are ready settle before, between and after
-   * them.
+   * Advances the clock by `ms`, and runs the timers that fall due in order. Pending promise callbacks run before,
+   * between and after the timers.
    */
   advance(ms: number): Promise<void>;
-  /** Number of waiting timers. */
+  /** Number of pending timers. */
   readonly pending: number;
 }
 
@@ -18,14 +18,15 @@ interface Timer {
 }
 
 /**
- * A clock for tests, which moves only with `advance`. `startWallMs` is constant, so that recorded traces do not change.
+ * Creates a test clock that only moves on `advance`. `startWallMs` defaults to a constant, so recorded traces are
+ * stable.
  */
 export function createVirtualClock(startWallMs: number = 1_750_000_000_000): VirtualClock {
   let nowMs = 0;
   let order = 0;
-  /** The next timer is the last one. */
+  /** Sorted in descending order, so the next timer to fire is last. */
   const timers: Timer[] = [];
-  /** Index of the timer, or the index at which to insert it. */
+  /** Returns the timer's index, or the index at which to insert it. */
   const placeOf = (timer: Timer): number => {
     let low = 0;
     let high = timers.length;
@@ -60,7 +61,7 @@ export function createVirtualClock(startWallMs: number = 1_750_000_000_000): Vir
         due.run();
         await settle();
       }
-      nowMs = Math.max(nowMs, limit); // two calls may run at the same time
+      nowMs = Math.max(nowMs, limit); // another call may have advanced further
     },
     get pending() {
       return timers.length;
@@ -68,7 +69,7 @@ export function createVirtualClock(startWallMs: number = 1_750_000_000_000): Vir
   };
 }
 
-/** Waits for one turn of the event loop, in which all ready promises settle. */
+/** Waits for one event loop iteration, so that all pending promise callbacks run. */
 function settle(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }

@@ -3,14 +3,14 @@ import { CodedError, codesOf } from './coded-error.ts';
 import type { Abortable } from './concurrency.ts';
 
 type RuntimeErrorCode =
-  /** Another host or a program did not answer in time. */
+  /** Another host or program did not respond in time. */
   'RUNTIME_STALLED';
 
 class RuntimeError extends CodedError<RuntimeErrorCode> {}
 
 /**
- * Aborts the work after `ms`, with RUNTIME_STALLED. Rejects like the work does. A function returns a timeout that may
- * grow while the work runs.
+ * Runs `work` with a signal that is aborted with RUNTIME_STALLED after `ms`, and propagates its result or error. If
+ * `ms` is a function, the timeout can grow while the work is running.
  */
 export async function within<T>(
   clock: Clock,
@@ -38,7 +38,7 @@ export async function within<T>(
   }
 }
 
-/** Whether `within` aborted the work. */
+/** Returns whether the error was caused by a `within` timeout. */
 export function isTimeout(error: unknown): boolean {
   return codesOf(error).includes('RUNTIME_STALLED');
 }

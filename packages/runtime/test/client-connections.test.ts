@@ -7,7 +7,7 @@ import { createClientConnections, createVirtualClock, openFileLimit } from '../s
 
 test('with few file descriptors, further downloads of Nova wait and do not displace its running ones', async () => {
   const clock = createVirtualClock();
-  const fileShare = 16 / (openFileLimit() ?? Infinity); // four places
+  const fileShare = 16 / (openFileLimit() ?? Infinity); // four connection slots
   const clients = createClientConnections(clock, { maxConnections: 1024, fileShare, requestMs: 250, keptRequests: 64 });
   const running: ServerResponse[] = [];
   let [connections, isEnding] = [0, false];

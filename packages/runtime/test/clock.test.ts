@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { createAlarm, systemClock } from '../src/clock.ts';
 import { createVirtualClock } from '../src/virtual-clock.ts';
 
-// The test replaces the timers of the platform, so that weeks take no time.
+// Fake timers let these tests simulate weeks instantly.
 const DAY_MS = 86_400_000;
 
 describe('the system clock', () => {

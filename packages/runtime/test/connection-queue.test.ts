@@ -1,4 +1,4 @@
-// The promise: a host with many connections delays only itself.
+// Invariant: a host with many connections delays only itself.
 import type { Socket } from 'node:net';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';

@@ -99,7 +99,7 @@ describe('a lifecycle', () => {
     const lifecycle = createLifecycle();
     await lifecycle.close();
     lifecycle.onClose('late', () => Promise.reject(new Error('stuck')));
-    await new Promise((resolve) => setImmediate(resolve)); // vitest fails the run if the rejection was not handled
+    await new Promise((resolve) => setImmediate(resolve)); // vitest fails the run on an unhandled rejection
     await expect(lifecycle.close()).rejects.toThrow('could not close late');
   });
 });

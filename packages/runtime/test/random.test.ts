@@ -12,7 +12,7 @@ describe('the seeded random', () => {
     expect(new Set([...draw(1), ...draw(2), ...draw(3)]).size).toBe(60);
   });
 
-  // Computed with another implementation of xoshiro128** and splitmix32.
+  // The expected values come from an independent implementation of xoshiro128** and splitmix32.
   test('is the same for ever: recorded traces depend on it', () => {
     const random = createSeededRandom(42);
     expect([random.next(), random.next(), random.next()].map((x) => Math.floor(x * 2 ** 32))).toEqual([
@@ -28,9 +28,9 @@ describe('the seeded random', () => {
       const x = random.next();
       buckets[Math.floor(x * 16)] = (buckets[Math.floor(x * 16)] ?? 0) + 1;
     }
-    // A number outside of [0, 1) has no bucket.
+    // A number outside [0, 1) would not be counted in any bucket.
     expect(buckets.reduce((sum, count) => sum + count)).toBe(64_000);
-    // 4,000 each, give or take 5 standard deviations.
+    // Expect 4,000 per bucket, within 5 standard deviations.
     for (const count of buckets) expect(Math.abs(count - 4000)).toBeLessThan(310);
   });
 

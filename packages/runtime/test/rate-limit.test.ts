@@ -10,7 +10,7 @@ interface Flow {
   passedBytes: number;
 }
 
-/** Takes slices until it is stopped. Each one costs `costMs` of CPU time. */
+/** Starts a flow that takes slices until it is stopped. Processing each slice takes `costMs`. */
 function run(
   limit: RateLimit,
   clock: VirtualClock,
@@ -52,7 +52,7 @@ describe.for([1e6, 10e6, 100e6])('a limit of %d bytes a second', (rate) => {
     const clock = createVirtualClock();
     const random = createSeededRandom(1);
     const limit = createRateLimit(clock, rate);
-    const one = run(limit, clock, () => random.next() * 2); // at most 2 ms of each 2.6 to 10
+    const one = run(limit, clock, () => random.next() * 2); // at most 2 ms per slice of 2.6 to 10 ms
     await clock.advance(3000);
     one.stop();
     expect(one.passedBytes / (3 * rate)).toBeGreaterThan(0.97);

@@ -15,7 +15,7 @@ afterEach(() => {
 
 type Answer = (socket: Socket, request: string) => unknown;
 
-/** Sends a GET request to a server that answers with `answer`. */
+/** Sends a GET request to a test server that responds using the given callback. */
 async function query(
   answer: Answer,
   { signal = new AbortController().signal, tls }: { signal?: AbortSignal; tls?: ConnectionOptions } = {},
@@ -41,7 +41,7 @@ async function query(
   });
 }
 
-/** TLS with a shared key, so that the tests need no certificate. */
+/** TLS with a pre-shared key, so that the tests need no certificate. */
 const key = randomBytes(32);
 const withKey = { ciphers: 'PSK-AES128-GCM-SHA256', maxVersion: 'TLSv1.2' } as const;
 const tls: ConnectionOptions = {

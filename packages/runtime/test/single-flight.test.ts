@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { createSingleFlight } from '../src/concurrency.ts';
 
-/** Work that the test completes. */
+/** Creates a work function that the test resolves or rejects manually. */
 function createWork(): {
   readonly run: (signal: AbortSignal) => Promise<string>;
   readonly started: AbortSignal[];

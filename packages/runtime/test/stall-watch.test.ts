@@ -17,7 +17,7 @@ describe('a stall watch', () => {
     const { clock, watch, stalls } = watched();
     watch.expect();
     await clock.advance(600);
-    watch.expect(); // it was awaited already
+    watch.expect(); // does not restart the timeout
     await clock.advance(5_000);
     expect(stalls).toEqual([1_000]);
   });

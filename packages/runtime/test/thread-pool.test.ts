@@ -48,7 +48,7 @@ describe('a thread pool', () => {
     const pool = anyPool(1);
     const done: unknown[] = [];
     const run = (say: string, goesFirst = false) => pool.run({ say }, { goesFirst }).then((reply) => done.push(reply));
-    // two are with the thread already
+    // The first two tasks are sent to the thread immediately.
     await Promise.all([run('a'), run('b'), run('c'), run('d'), run('e', true), run('f', true)]);
     expect(done).toEqual(['a', 'b', 'e', 'f', 'c', 'd']);
   });

@@ -36,7 +36,7 @@ describe('a token bucket', () => {
           nowMs += pauseMs;
           taken += tokens;
           const actsAtMs = nowMs + bucket.take(nowMs, tokens);
-          expect(actsAtMs).toBeGreaterThanOrEqual(lastMs - 1e-6); // later takers queue behind the debt
+          expect(actsAtMs).toBeGreaterThanOrEqual(lastMs - 1e-6); // later callers queue behind the overdraft
           expect(taken).toBeLessThanOrEqual(burst + (rate * actsAtMs) / 1000 + 1e-6);
           lastMs = actsAtMs;
         }

@@ -1,4 +1,7 @@
-/** What `npm run simulate` and `npm run storm` have in common: arguments, progress, exit codes and Ctrl-C. */
+/**
+ * Command-line helpers shared by `npm run simulate` and `npm run storm`: option parsing, progress output, exit codes
+ * and Ctrl-C handling.
+ */
 import { isCodedError, parseRate } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { parseScale } from './expand/expand-scenario.ts';
@@ -16,7 +19,7 @@ export const exitCodes = {
   interrupted: { code: 130, doc: 'stopped by Ctrl-C or SIGTERM; everything is removed' },
 } as const;
 
-/** Results go to `out`, everything else to `err`. */
+/** Results are written to `out`, and all other output to `err`. */
 export interface CommandContext {
   readonly out: { write(text: string): unknown };
   readonly err: { write(text: string): unknown; readonly isTTY?: boolean; readonly columns?: number };
@@ -24,7 +27,10 @@ export interface CommandContext {
   readonly signal: AbortSignal;
 }
 
-/** Sets the exit code of this process. Ctrl-C or SIGTERM begins a clean stop; a second one ends the process at once. */
+/**
+ * Runs the program and sets the process exit code. The first Ctrl-C or SIGTERM starts a graceful shutdown, and a second
+ * one exits immediately.
+ */
 export async function runProgram(program: (signal: AbortSignal) => Promise<number>): Promise<void> {
   const stop = new AbortController();
   for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
@@ -33,7 +39,7 @@ export async function runProgram(program: (signal: AbortSignal) => Promise<numbe
       stop.abort(new Error(`stopped by ${name}`));
     });
   }
-  // A reader that closes the pipe (`… | head`) is no error.
+  // EPIPE is not an error: it only means that the reader closed the pipe, as in `... | head`.
   process.stdout.on('error', (error: NodeJS.ErrnoException) =>
     process.exit(error.code === 'EPIPE' ? exitCodes.ok.code : exitCodes.broken.code),
   );
@@ -41,8 +47,8 @@ export async function runProgram(program: (signal: AbortSignal) => Promise<numbe
 }
 
 /**
- * Prints an error in one line, and returns the exit code. Does not print errors of Commander, which prints them itself.
- * `failures`: codes of errors that are not the user's fault.
+ * Prints an error and returns the matching exit code. Commander errors are not printed, because Commander has already
+ * printed them. `failures` lists the error codes that indicate a failed run rather than a usage error.
  */
 export function reportError(
   name: string,
@@ -64,7 +70,10 @@ export function reportError(
   return exitCodes.broken.code;
 }
 
-/** A line on a terminal that changes. Notes appear above it. If standard error is no terminal, there are only notes. */
+/**
+ * A progress line that is redrawn in place, with notes printed above it. If standard error is not a terminal, only the
+ * notes are printed.
+ */
 export interface ProgressLine {
   draw(text: string): void;
   note(text: string): void;
@@ -95,7 +104,7 @@ export function createProgressLine({ err, clock }: Pick<CommandContext, 'err' | 
   };
 }
 
-/** The output of `--list`. */
+/** Formats the built-in scenarios for `--list`. */
 export function scenarioList(isJson: boolean): string {
   const scenarios = scenarioNames();
   if (isJson) return `${JSON.stringify(scenarios)}\n`;
@@ -107,7 +116,7 @@ function bad(text: string, description: string): ScenarioError {
   return new ScenarioError('SCENARIO_BAD_VALUE', `${JSON.stringify(text)} must be ${description}`);
 }
 
-/** Parses the value of an option. */
+/** Returns a parser for an integer option in the given inclusive range. */
 export function wholeNumber(least: number, most: number): (text: string) => number {
   return (text) => {
     const value = /^\d+$/.test(text) ? Number(text) : Number.NaN;
@@ -119,7 +128,7 @@ export function wholeNumber(least: number, most: number): (text: string) => numb
 /** Parses `--seed`. */
 export const seedNumber: (text: string) => number = wholeNumber(0, 2 ** 32 - 1);
 
-/** Parses `--link`, in bytes per second. */
+/** Parses `--link` into bytes per second. */
 export function linkRate(text: string): number {
   const rate = parseRate(text);
   if (rate === undefined || rate === Infinity) throw bad(text, 'a rate such as 20Mbit/s');

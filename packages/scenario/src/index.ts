@@ -1,8 +1,4 @@
-/**
- * Storms as declarative files. `loadScenario` reads a file (format/). `expandScenario` creates a `Storm` for the
- * programs that run it (expand/). `boundOf` computes the minimum time. docs/load-harness.md describes
- * the files.
- */
+/** Scenario files for the simulator and the load test. See ../README.md. */
 export type * from './storm.ts';
 export { awaitedUnshelves, bindingPart, boundOf } from '@quarry/content/bound';
 export type { Bound, BoundParts } from '@quarry/content/bound';

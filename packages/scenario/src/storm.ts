@@ -1,14 +1,14 @@
 /**
- * A storm with all its details. Nothing is random any more, so the simulator and the storm program run exactly the same
- * one. Times are in milliseconds from the start, rates in bytes per second (Infinity: no limit). Hosts and zones are
- * indexes.
+ * A fully expanded scenario. All random choices have been made, so the simulator and the load test run exactly the same
+ * workload. Times are in milliseconds since the start, and rates are in bytes per second (Infinity means unlimited).
+ * Hosts and zones are referred to by index.
  */
 export interface Storm {
   readonly name: string;
-  /** A description in one sentence. */
+  /** A one-sentence description. */
   readonly about: string;
   readonly seed: number;
-  /** The data in the images, for programs that make real files. Default: random. */
+  /** The image contents, for tools that create real image files. Defaults to random data. */
   readonly content?: 'random' | 'ext4';
   readonly hosts: readonly StormHost[];
   readonly zones: readonly StormZone[];
@@ -18,10 +18,10 @@ export interface Storm {
   readonly images: readonly StormImage[];
   readonly unshelves: readonly StormUnshelve[];
   readonly shelves: readonly StormShelve[];
-  /** Data on the hosts before the start. */
+  /** The chunks that hosts have cached before the start. */
   readonly holdings: readonly StormHolding[];
   readonly faults: readonly StormFault[];
-  /** A storm that has not ended after this time counts as hung. */
+  /** A run that has not finished after this time is considered hung. */
   readonly limitMs: number;
 }
 
@@ -35,52 +35,56 @@ export interface StormHost {
 
 export interface StormZone {
   readonly name: string;
-  /** Traffic to and from other zones uses these links. */
+  /** Bandwidth for traffic to and from other zones. */
   readonly upBytesPerSecond: number;
   readonly downBytesPerSecond: number;
 }
 
-/** The link of the image store, for data from seeders and for reads from Glance. It is outside of all zones. */
+/** The Glance store, which is outside all zones. Its link carries both data from the seeders and reads from Glance. */
 export interface StormOrigin {
   readonly bytesPerSecond: number;
-  /** Number of seeders. Each has all images from the start, except the unread ones. */
+  /** Number of seeders. Each starts with all images cached, except those marked `isUnread`. */
   readonly seeders: number;
   /** Whether nodes can read images from Glance. */
   readonly isReadable: boolean;
-  /** Time until Glance sends the first byte of a read. */
+  /** Glance's time to first byte for each read. */
   readonly readDelayMs: number;
-  /** The origin budget of the cluster. */
+  /** The cluster-wide limits on throughput and concurrent reads from the Glance store. */
   readonly budgetBytesPerSecond: number;
   readonly budgetReads: number;
-  /** Number of requests that Glance serves at the same time. Default: no limit. */
+  /** Number of requests that Glance serves concurrently. Unlimited by default. */
   readonly workers?: number;
 }
 
 export interface StormControl {
-  /** Time of a message between two hosts, including its processing. */
+  /** Latency of a message between two hosts, including its processing time. */
   readonly hopMs: number;
   /** Time to verify 1 MiB. */
   readonly verifyMs: number;
-  /** Maximum random additional time of a message. Messages between two hosts keep their order. */
+  /** Maximum random delay added to a message. Messages between two hosts are still delivered in order. */
   readonly jitterMs: number;
 }
 
-/** All chunks have 64 KiB. Their number determines the segments. */
+/** A pack of 64 KiB chunks. The chunk count determines how the pack is divided into segments. */
 export interface StormPack {
   readonly chunks: number;
-  /** Part of its size that is left after compression. Only the bound uses it. Default: 1. */
+  /** Compressed size as a fraction of the uncompressed size. Used only to compute the lower bound. Defaults to 1. */
   readonly compressedShare?: number;
 }
 
 /**
- * Images that share data use the same chunks of the same packs. Zeros are omitted, because they are never transferred.
+ * An image as a list of chunk runs. Images that share data refer to the same chunks in the same packs. Zero blocks are
+ * omitted, because they are never transferred.
  */
 export interface StormImage {
   readonly name: string;
   readonly runs: readonly StormRun[];
-  /** No seeder has read the image, so it has no manifest at the start. */
+  /** True if no seeder has read the image yet, so it has no manifest at the start. */
   readonly isUnread?: boolean;
-  /** The host that shelved the image before the start. A seeder has signed it. `holdings` has its changed chunks. */
+  /**
+   * The host that shelved the image before the start. A seeder has already signed the image, and `holdings` includes
+   * its changed chunks.
+   */
   readonly shelvedOn?: number;
 }
 
@@ -96,7 +100,7 @@ export interface StormUnshelve {
   readonly atMs: number;
 }
 
-/** From this time on the host has the whole image. */
+/** A shelve, after which the host has the entire image cached. */
 export type StormShelve = StormUnshelve;
 
 export interface StormHolding {
@@ -104,14 +108,14 @@ export interface StormHolding {
   readonly run: StormRun;
 }
 
-/** `untilMs` may be Infinity. */
+/** An injected fault. `untilMs` is Infinity if the fault never ends. */
 export type StormFault =
   | { readonly kind: 'kill'; readonly host: number; readonly atMs: number }
-  /** Follows a kill. `tornChunks`: number of chunks that are lost, the last ones that were written. */
+  /** Restarts a killed host. `tornChunks` is the number of most recently written chunks that the host has lost. */
   | { readonly kind: 'restart'; readonly host: number; readonly atMs: number; readonly tornChunks: number }
-  /** The host does nothing, but its connections stay open. */
+  /** The host freezes, but its connections stay open. */
   | { readonly kind: 'stall'; readonly host: number; readonly atMs: number; readonly untilMs: number }
-  /** The links or the CPU of a host have this fraction of their speed. */
+  /** The host's links or CPU run at `factor` times their normal speed. */
   | {
       readonly kind: 'slowLink';
       readonly host: number;
@@ -127,8 +131,11 @@ export type StormFault =
       readonly factor: number;
     }
   /**
-   * `badChunks`: the host sends wrong data. `falseHaves`: it claims all chunks, and answers "absent". `silent`: it
-   * claims all chunks, and never answers. `slow`: it claims all chunks, and sends them very slowly.
+   * The host acts maliciously:
+   * - `badChunks`: it sends corrupt data.
+   * - `falseHaves`: it advertises all chunks, but responds "absent" to requests.
+   * - `silent`: it advertises all chunks, but never responds.
+   * - `slow`: it advertises all chunks, but sends them very slowly.
    */
   | {
       readonly kind: 'lie';
@@ -136,11 +143,12 @@ export type StormFault =
       readonly atMs: number;
       readonly lie: 'badChunks' | 'falseHaves' | 'silent' | 'slow';
     }
-  /** The listed hosts cannot reach the others, the seeders and the store. */
+  /** The listed hosts cannot reach the other hosts, the seeders or the Glance store. */
   | { readonly kind: 'partition'; readonly hosts: readonly number[]; readonly atMs: number; readonly untilMs: number }
   /**
-   * Seeders stop: the first `count` of them, or all. `isOrderly`: each one waits until its rule for leaving allows it.
-   * `isSilent`: their machines fail, so their connections are not reset. Only the simulator uses `count` and `isSilent`.
+   * Stops the first `count` seeders, or all of them. With `isOrderly`, each seeder shuts down gracefully, waiting until
+   * it is safe to leave. With `isSilent`, the machines themselves fail, so their connections are not reset. Only the
+   * simulator uses `count` and `isSilent`.
    */
   | {
       readonly kind: 'seedersLeave';
@@ -149,7 +157,7 @@ export type StormFault =
       readonly isSilent?: boolean;
       readonly count?: number;
     }
-  /** Reads from Glance are refused, never answered, or stop half-way. */
+  /** Glance rejects reads, never responds to them, or truncates them halfway. */
   | {
       readonly kind: 'originFails';
       readonly atMs: number;

@@ -1,7 +1,10 @@
 import { expect } from 'vitest';
 import type { Storm, StormRun } from '../src/index.ts';
 
-/** Whatever a storm names exists, lies where it can lie, and happens at a time that comes. */
+/**
+ * Asserts that all references in an expanded scenario resolve, all chunk runs are within their packs, and all times and
+ * rates are valid.
+ */
 export function expectSound(storm: Storm): void {
   const isHost = (host: number): boolean => Number.isInteger(host) && host >= 0 && host < storm.hosts.length;
   const isTime = (ms: number): boolean => Number.isFinite(ms) && ms >= 0;

@@ -1,6 +1,6 @@
 import type { Storm, StormHost } from '../src/index.ts';
 
-/** Chunks per second as a rate: a storm of such hosts is worked out in whole numbers. */
+/** Tests specify rates in chunks per second, so that the expected results are round numbers. */
 export const chunkBytes: number = 64 * 1024;
 
 export function host(up: number, down: number = up, zone = 0): StormHost {
@@ -13,7 +13,9 @@ export function host(up: number, down: number = up, zone = 0): StormHost {
   };
 }
 
-/** A storm of nothing, from a seeder that gives 10 chunks a second; hand in what it shall have. */
+/**
+ * Builds a `Storm` from the given fields. By default, it is empty and has one seeder that sends 10 chunks per second.
+ */
 export function stormOf(parts: Partial<Storm>): Storm {
   return {
     name: 'test',
@@ -41,7 +43,7 @@ export function stormOf(parts: Partial<Storm>): Storm {
   };
 }
 
-/** An image that consists of the given number of first chunks of each pack. */
+/** Builds an image from the first `chunks` chunks of each listed pack. */
 export function imageOf(...runs: readonly (readonly [pack: number, chunks: number])[]): Storm['images'][number] {
   return { name: 'image', runs: runs.map(([pack, chunkCount]) => ({ pack, firstChunk: 0, chunkCount })) };
 }

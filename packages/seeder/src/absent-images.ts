@@ -1,52 +1,55 @@
-/** Decides which images a whole list shows as deleted, and whether that list can be believed. */
+/** Determines which images a full listing shows as deleted, and whether that listing is trustworthy. */
 import type { ImageRef } from '@quarry/content';
 import type { ImageIndex } from './image-index.ts';
 import type { WatchedImage } from './watch-state.ts';
 
 export interface SuspendedDeletion {
   readonly images: number;
-  /** Number of images that the seeder knew before. */
+  /** Number of images that the seeder knew of before this listing. */
   readonly ofKnown: number;
-  /** As text for operators. */
+  /** Explanation shown to operators. */
   readonly reason: string;
 }
 
 /**
- * Part of the seeded images that may be missing at once. If there are more, all are kept: an account may have lost its
- * role.
+ * Largest fraction of the seeded images that can go missing from a single listing. Beyond that the seeder deletes none
+ * of them, because its Glance account may have lost its role.
  */
 const MAX_MISSING_PART = 0.2;
-/** This number of images may always be missing, because a percentage of a few images would be less than one. */
+/**
+ * Number of missing images that is always tolerated, because a percentage of a small catalog would be less than one
+ * image.
+ */
 const ALWAYS_MISSING = 10;
-/** If there are fewer images of projects, all of them may be missing. */
+/** Minimum number of non-public images whose simultaneous disappearance suggests that the account has lost its role. */
 const MIN_ROLE_LOSS = 4;
 
-/** Finds the images that a whole list lacks. Changes their entries in `images`. */
+/** Finds the known images that are missing from a full listing, and updates their entries in `images`. */
 export function findAbsent(
   images: ImageIndex,
   refs: ReadonlySet<ImageRef>,
   { wallMs, areDeletionsConfirmed }: { readonly wallMs: number; readonly areDeletionsConfirmed: boolean },
 ): { readonly absent: readonly WatchedImage[]; readonly suspended: SuspendedDeletion | undefined } {
   const all = [...images.all.values()];
-  // A host can name an image that is newer than the list.
+  // An image that a host requested after the listing started can be too new to appear in it.
   const missing = all.filter(
     ({ ref, queuedAtMs, isRequested }) => !refs.has(ref) && !(isRequested && queuedAtMs > wallMs),
   );
-  // Other nodes may have any image with a hash, even if this seeder never read it.
+  // Other nodes may have cached any image that has a hash, even if this seeder never read it.
   const isAround = ({ seeded, hash }: WatchedImage): boolean => seeded !== undefined || hash !== undefined;
   for (const image of missing) if (!isAround(image)) images.delete(image.ref);
   const absent = missing.filter(isAround);
   const suspended = areDeletionsConfirmed
     ? undefined
     : suspendDeletion(absent, all.filter(isAround), { listed: refs.size });
-  // Images that are not in the list cannot be read, even if they are not deleted.
+  // An unlisted image cannot be read even if it still exists, so remove it from the queue.
   for (const image of absent)
     if (image.stage === 'queued')
       images.put({ ...image, stage: 'skipped', notBeforeMs: 0, reason: 'it is missing in the list of images' });
   return { absent, suspended };
 }
 
-/** Decides whether missing images must not be deleted yet, because the list looks wrong. */
+/** Decides whether to suspend the deletion of missing images because the listing looks suspicious. */
 function suspendDeletion(
   absent: readonly WatchedImage[],
   known: readonly WatchedImage[],
@@ -54,8 +57,8 @@ function suspendDeletion(
 ): SuspendedDeletion | undefined {
   const because = (reason: string): SuspendedDeletion => ({ images: absent.length, ofKnown: known.length, reason });
   if (absent.length === 0) return undefined;
-  // An empty directory may be a file system that is not mounted. For Glance, each image is checked before it is
-  // deleted.
+  // An empty directory origin may just be an unmounted file system. Glance images, which have a hash, are checked
+  // individually before they are deleted.
   if (listed === 0 && (absent.length > ALWAYS_MISSING || absent.some(({ hash }) => hash === undefined)))
     return because('the list of images is empty');
   const isOthers = ({ visibility }: WatchedImage): boolean => visibility !== 'public' && visibility !== undefined;

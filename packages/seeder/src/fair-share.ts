@@ -1,15 +1,17 @@
-/** Decides how projects share the reads and the disk of a seeder, so that no user can take all of either. */
+/** Fair sharing of a seeder's read slots and cache space among projects, so that no tenant can monopolize either. */
 import { isPrivate, type WatchedImage } from './watch-state.ts';
 
-/** The project whose share an image uses. Undefined for public images, which only operators can create. */
+/**
+ * Returns the project that an image is accounted to, or undefined for public images, which only operators can create.
+ */
 export function shareOwnerOf({ visibility, owner }: Pick<WatchedImage, 'visibility' | 'owner'>): string | undefined {
   return visibility === 'public' ? undefined : owner;
 }
 
 /**
- * Whether work on an image may start beside the running ones. Images that no host has requested are read one at a time.
- * At most `maxAtOnce` requested images run together. An image does not count against a more urgent one, and the images
- * of projects never count against one of the operator.
+ * Whether the seeder can start on an image alongside those it is already reading. Images that no host has requested are
+ * read one at a time, and up to `maxAtOnce` requested images run concurrently. Less urgent images do not count toward
+ * the limit of a more urgent one, and tenant images never count toward the limit of an operator image.
  */
 export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxAtOnce: number): boolean {
   if (urgencyOf(image) === 0) return reading.every((other) => urgencyOf(other) > 0);
@@ -19,18 +21,30 @@ export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], 
   return rivals.length < maxAtOnce;
 }
 
-/** A waiting download comes first. Then come offers and adoptions, which must not wait for slow reads of the store. */
+/**
+ * Images that a download is waiting for rank highest, followed by offers and adoptions, which must not queue behind
+ * slow reads from the Glance store.
+ */
 export function urgencyOf(image: WatchedImage): number {
   if (image.isAwaited) return 2;
   return Number(image.isRequested === true && isPrivate(image));
 }
 
-/** A busy host cuts a snapshot only after its upload. A hostile host can claim that for ever. */
+/**
+ * Maximum wait for an announced offer. A busy host chunks a snapshot only after uploading it, but a malicious host
+ * could keep announcing an offer indefinitely.
+ */
 const OFFER_WAIT = { ms: 30 * 60_000, bytesPerSecond: 2 ** 20 };
-/** An instance can be unshelved before its host has made the offer. */
+/**
+ * The shorter limit that applies while a download is waiting: an instance can be unshelved before its former host has
+ * sent the offer.
+ */
 const AWAITED_OFFER_WAIT = { ms: 5000, bytesPerSecond: 16 * 2 ** 20 };
 
-/** Whether a queued image may wait for the offer that a host has promised. The operator's images wait for no host. */
+/**
+ * Whether a queued image can keep waiting for an offer that a host has announced. Operator images never wait for a
+ * host.
+ */
 export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
   const { ms, bytesPerSecond } = image.isAwaited ? AWAITED_OFFER_WAIT : OFFER_WAIT;
   const maxMs = ms + (1000 * image.imageBytes) / bytesPerSecond;
@@ -38,23 +52,27 @@ export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
 }
 
 /**
- * Whether an image waits for its queued base image. If it were cut first, the two would share no chunks. A user can name
- * any base image, so an image that others may wait for waits only for one of the operator that names none.
+ * Whether an image must wait for its queued base image. If it were chunked first, the two would share no chunks. Users
+ * can specify any base image, so an image in the public dedup scope, which others may be waiting for in turn, waits
+ * only for an operator image that has no base image of its own.
  */
 export function followsBase(image: WatchedImage, base: WatchedImage | undefined): base is WatchedImage {
   if (base?.stage !== 'queued' || isPrivate(base) || base.attempts > 1) return false;
   return isPrivate(image) || (shareOwnerOf(base) === undefined && base.baseImage === undefined);
 }
 
-/** The reads of each project so far. The operator's images are under `undefined`. */
+/** Read activity per project. Operator images use the key `undefined`. */
 export interface Shares {
   /** Number of running reads. */
   readonly running: ReadonlyMap<string | undefined, number>;
-  /** The number of the project's last read, counted over all projects. */
+  /** Sequence number of each project's most recent read, from a counter shared by all projects. */
   readonly lastTurn: ReadonlyMap<string | undefined, number>;
 }
 
-/** The order of the queue. Projects take turns, and within one list small images come before a large one. */
+/**
+ * Defines the queue order. Projects are served round-robin, and among images from the same listing, smaller ones come
+ * first.
+ */
 export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }: Shares): boolean {
   const ranksOf = (image: WatchedImage): readonly number[] => [
     Number(image.attempts > 1),
@@ -71,9 +89,10 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
 }
 
 /**
- * Selects community images that give up `missingBytes` of a full cache for `wanted`: the oldest ones of the project that
- * has the most. A project's images are evicted only for public images, and for projects that would still have less.
- * So two projects never evict each other in turn. Returns no image if that frees too little.
+ * Selects the community images to evict from a full cache to free `missingBytes` for `wanted`, starting with the oldest
+ * images of the project that uses the most space. A project's images are evicted only for public images, or for a
+ * project that would still use less space afterward, so two projects cannot keep evicting each other. Returns an empty
+ * list if that would not free enough.
  */
 export function evictedFor(
   wanted: Pick<WatchedImage, 'visibility' | 'owner' | 'imageBytes'>,

@@ -1,7 +1,10 @@
 import type { ImageRef } from '@quarry/content';
 import type { WatchedImage } from './watch-state.ts';
 
-/** The watched images by their ids. The queue has a map of its own, so that its work does not grow with the others. */
+/**
+ * The watched images, indexed by ID. Queued images have a separate map, so that the cost of queue operations does not
+ * grow with the total number of images.
+ */
 export interface ImageIndex {
   readonly all: ReadonlyMap<ImageRef, WatchedImage>;
   readonly queued: ReadonlyMap<ImageRef, WatchedImage>;

@@ -1,28 +1,37 @@
-/** Decides the stage of one image: after a list, and after a failed read. */
+/** Stage transitions of a watched image after a listing or a failed read. */
 import { shareOwnerOf } from './fair-share.ts';
 import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
 import { isPrivate, type ListedImage, type WatchedImage } from './watch-state.ts';
 
-/** An image is skipped after it has caused this many failed reads. */
+/** An image is skipped after this many failed reads that were caused by the image itself. */
 export const MAX_ATTEMPTS = 8;
-/** After this many failed reads of an awaited image, hosts wait only while it is being read. */
+/**
+ * After this many failed reads of an image that hosts are waiting for, they are told to keep waiting only while a read
+ * is in progress.
+ */
 export const AWAITED_ATTEMPTS = 3;
-/** The pause for each failure, while hosts still wait. */
+/** Linear backoff step per failure, used while hosts are still waiting for the image. */
 const AWAITED_BACK_OFF_MS = 3000;
-/** Doubles after each failure. */
+/** Initial backoff delay, which doubles after each failure. */
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
-/** Time for which lists do not queue a postponed private image again. A full seeder has thousands of them. */
+/**
+ * How long listings leave a postponed private image out of the queue. A seeder with a full cache has thousands of such
+ * images.
+ */
 const POSTPONED_MS = 600_000;
 
 export interface ReadFailure {
   readonly message: string;
-  /** Whether the image has caused the failure, and not the origin or this host. */
+  /** Whether the failure was caused by the image itself rather than by the origin or this host. */
   readonly isItsOwn: boolean;
-  /** Whether hosts wait, and the store has not sent a byte. They wait on, however often that happens. */
+  /**
+   * Whether hosts are waiting and the Glance store has not sent any data. Hosts keep waiting after any number of such
+   * failures.
+   */
   readonly awaitsStore?: boolean;
-  /** Whether Glance has refused the data to the account of this seeder. */
+  /** Whether Glance denied this seeder's account access to the image data. */
   readonly isForbidden?: boolean;
   readonly wallMs: number;
 }
@@ -32,7 +41,7 @@ export function afterFailure(image: WatchedImage, failure: ReadFailure): Watched
   const ownFailures = (image.attempts > 0 ? (image.ownFailures ?? 0) : 0) + Number(isItsOwn);
   if (ownFailures >= MAX_ATTEMPTS)
     return { ...image, attempts: MAX_ATTEMPTS, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
-  // The attempts in an outage of the store do not count against the reads after it.
+  // Attempts made during a store outage do not count against the reads that follow it.
   const earlier = image.awaitsStore && isItsOwn ? ownFailures - 1 : image.attempts;
   const attempts = Math.min(MAX_ATTEMPTS - 1, earlier + 1);
   const usualMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
@@ -49,7 +58,10 @@ export function afterFailure(image: WatchedImage, failure: ReadFailure): Watched
   };
 }
 
-/** A host may be restarting. With these tries and their pauses it has more than ten minutes for that. */
+/**
+ * Number of retries after an offer times out. With backoff, this gives a restarting host more than ten minutes to come
+ * back.
+ */
 export const MAX_LATE_OFFERS = 6;
 
 export function afterLateOffer(image: WatchedImage, wallMs: number): WatchedImage {
@@ -60,7 +72,7 @@ export function afterLateOffer(image: WatchedImage, wallMs: number): WatchedImag
 
 export interface Postponement {
   readonly reason: string;
-  /** The room that is missing. Undefined: the image is not needed now. */
+  /** Additional cache space that the image requires. Undefined if it was postponed because no host needs it now. */
   readonly missingBytes?: number | undefined;
   /** See `SignOptions`. */
   readonly minSpaceBytes?: number | undefined;
@@ -75,7 +87,10 @@ export function afterPostponement(image: WatchedImage, why: Postponement): Watch
   return { ...image, stage: 'skipped', reason, problem, minSpaceBytes, notBeforeMs, attempts: 0, isAwaited: false };
 }
 
-/** Whether a record is older than the data that the seeder has seen, because a replica of Glance's database lags. */
+/**
+ * Whether the listed metadata is older than what the seeder has already seen, which happens when a replica of Glance's
+ * database lags.
+ */
 export function isOutdated(listed: ListedImage, known: WatchedImage | undefined): boolean {
   if (known?.hash === undefined || known.createdAtMs !== listed.createdAtMs) return false;
   return listed.status === 'saving' || (listed.hash === undefined && ['queued', 'active'].includes(listed.status));
@@ -88,7 +103,7 @@ interface EvaluationFacts {
   readonly isRequested: boolean;
 }
 
-/** Decides the state of an image after a list. */
+/** Computes the new state of an image from its entry in a listing. */
 export function evaluated(
   listed: ListedImage,
   known: WatchedImage | undefined,
@@ -118,7 +133,8 @@ export function evaluated(
   };
   if (!isSelected) return base;
   if (listed.lacksHash) {
-    // Nova's snapshots of disks in Ceph have no hash, but no host downloads them.
+    // Nova's snapshots of Ceph-backed disks have no hash, but hosts never download them, so only operator images are
+    // flagged.
     const problem = shareOwnerOf(base) === undefined ? 'no-hash' : undefined;
     return { ...base, problem, reason: 'Glance has no hash of it that Quarry can check' };
   }
@@ -129,7 +145,7 @@ export function evaluated(
   if (reasonToWait !== undefined) return { ...base, reason: reasonToWait, attempts: 0 };
   if (isSame && (known.stage === 'queued' || (known.notBeforeMs > wallMs && !asked.isRequested)))
     return { ...known, ...facts, isRequested, isTaken };
-  // the same data would fail again
+  // Do not requeue unchanged data, because the read would fail again.
   if (isSame && known.attempts >= MAX_ATTEMPTS) return { ...base, reason: known.reason };
   return queuedWith(base, reason, wallMs);
 }

@@ -1,20 +1,23 @@
-/** Applies the rules of `fair-share.ts` to the queued images. */
+/** Selects the next queued image according to the rules in `fair-share.ts`. */
 import type { ImageRef } from '@quarry/content';
 import { followsBase, isBefore, mayStart, shareOwnerOf, urgencyOf, type Shares } from './fair-share.ts';
 import type { WatchedImage } from './watch-state.ts';
 
 export interface ReadSlots {
-  /** The images that are being read. */
+  /** The images currently being read. */
   readonly busy: ReadonlySet<ImageRef>;
   /** See `mayStart`. Default: no limit. */
   readonly maxAtOnce?: number;
-  /** Whether only images may start for which a download waits, or that need no read of the store. */
+  /**
+   * Whether to start only images that a download is waiting for, or that can be signed without reading the Glance
+   * store.
+   */
   readonly isOnlyUrgent?: boolean;
-  /** Whether an image must not start now, because its offer may come soon. */
+  /** Whether to hold back an image because a host is expected to offer it soon. */
   readonly expectsOffer?: (image: WatchedImage) => boolean;
 }
 
-/** The image to read next, if one may start now. `images` are the queued ones. */
+/** Returns the next image to read from the queued `images`, or undefined if none can start now. */
 export function firstOf(
   images: ReadonlyMap<ImageRef, WatchedImage>,
   slots: ReadSlots,
@@ -35,7 +38,7 @@ function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSl
   return [...busy].flatMap((ref) => images.get(ref) ?? []);
 }
 
-/** The queued images that may start now, apart from their own pauses. */
+/** Returns the queued images that are eligible to start now, ignoring their individual backoff delays. */
 export function startable(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
   const { busy, maxAtOnce = Infinity, isOnlyUrgent = false, expectsOffer } = slots;
   const reading = readingOf(images, slots);

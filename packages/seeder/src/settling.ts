@@ -2,41 +2,41 @@ import type { ImageRef } from '@quarry/content';
 import { formatDuration } from '@quarry/runtime';
 import type { ListedImage } from './watch-state.ts';
 
-/** Detects files that are still being copied, and disks of running machines, from the times at which they change. */
+/** Uses modification times to detect files that are still being copied or are the disks of running VMs. */
 export interface Settling {
   /**
-   * Returns why the file should not be read yet, or undefined if it seems complete. Called once for each file of each
-   * list.
+   * Returns why the file should not be read yet, or undefined if it appears to be complete. Called once per file in
+   * each listing.
    */
   reasonToWait(image: ListedImage, wallMs: number): string | undefined;
-  /** Unix time at which the first waiting file may be complete. */
+  /** The earliest Unix time at which one of the waiting files can be considered complete. */
   readonly dueAtMs: number | undefined;
   beginList(): void;
-  /** Called after a complete list. Forgets deleted files. */
+  /** Called after a full listing, to discard the state of deleted files. */
   endList(refs: ReadonlySet<ImageRef>): void;
 }
 
 interface Sighting {
   readonly content: string | undefined;
   readonly changedAtMs: number;
-  /** Start of the current writes. */
+  /** When the current series of writes started. */
   readonly beganAtMs: number;
 }
 
-/** A changed file must be unchanged for this time before it is read. */
+/** Minimum time that a modified file must remain unchanged before it is read. */
 const QUIET_MS = 5_000;
-/** Minimum age of a file, because a copy may pause shortly after its start. */
+/** Minimum age of a file before it is read, because a file copy can pause shortly after it starts. */
 const NEW_FILE_MS = 20_000;
-/** Maximum of the required time without changes. */
+/** Upper limit on the time that a file must remain unchanged. */
 const MAX_QUIET_MS = 3_600_000;
-/** After this time without changes, the next change starts a new copy. */
+/** A modification after this much idle time is treated as the start of a new file copy. */
 const END_OF_WRITES_MS = 6 * 3_600_000;
-/** A file that changes for a longer time is probably the disk of a running machine. */
+/** A file that keeps changing for longer than this is probably the disk of a running VM. */
 const LONG_COPY_MS = 3_600_000;
 
 /**
- * The state is only in memory. After a restart each file must be unchanged for a short time, because most files are
- * complete.
+ * The state is not persisted. After a restart, a file only has to remain unchanged briefly, because most files are
+ * already complete.
  */
 export function createSettling(): Settling {
   const sightings = new Map<ImageRef, Sighting>();
@@ -46,7 +46,7 @@ export function createSettling(): Settling {
   const see = ({ ref, content, writtenAtMs = 0 }: ListedImage, wallMs: number): Sighting => {
     const known = sightings.get(ref);
     if (known && known.content === content) return known;
-    // The clock of this host or of the file server may be ahead.
+    // The modification time can be in the future if the clocks of this host and the file server differ.
     const changedAtMs = Math.min(writtenAtMs, wallMs);
     const isNewSpell = !known || changedAtMs - known.changedAtMs > END_OF_WRITES_MS;
     const firstMs = isFirstList ? Math.min(changedAtMs, wallMs - NEW_FILE_MS) : changedAtMs;
@@ -60,7 +60,7 @@ export function createSettling(): Settling {
       if (image.writtenAtMs === undefined) return undefined;
       const { changedAtMs, beganAtMs } = see(image, wallMs);
       const writingMs = changedAtMs - beganAtMs;
-      // Slow copies may have longer pauses.
+      // A slow copy can pause for longer, so the required idle time grows with the time spent writing.
       const neededMs = Math.min(MAX_QUIET_MS, Math.max(QUIET_MS, writingMs / 4));
       const readyAtMs = Math.max(changedAtMs + neededMs, beganAtMs + NEW_FILE_MS);
       if (wallMs >= readyAtMs) return undefined;

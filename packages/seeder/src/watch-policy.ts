@@ -5,41 +5,41 @@ import * as v from 'valibot';
 import { SeederError } from './seeder-error.ts';
 import type { ListedImage } from './watch-state.ts';
 
-/** Conditions for an image. All of them must be true. An empty list is always true. */
+/** A rule matches an image if all of its conditions hold. An empty list matches any image. */
 export interface WatchRule {
   readonly name: string;
-  /** `on-request`: the image is read only when a host asks for it or offers it. */
+  /** With `on-request`, the image is read only when a host requests or offers it. */
   readonly action: 'take' | 'on-request' | 'skip';
   /** Images with a higher priority are read first. */
   readonly priority: number;
   readonly visibility: readonly string[];
-  /** Patterns for the whole name: `*` is any text, `?` any character. One of them must match. */
+  /** Glob patterns, one of which must match the entire name. `*` matches any text, and `?` any single character. */
   readonly names: readonly string[];
   /** The image must have one of these tags. */
   readonly tags: readonly string[];
-  /** Ids of projects. One of them must own the image. */
+  /** Project IDs. The image must belong to one of these projects. */
   readonly projects: readonly string[];
   /** The image must have all these properties. */
   readonly properties: Readonly<Record<string, string>>;
   readonly minBytes: number;
   readonly maxBytes: number;
-  /** Maximum age since creation. True if the store does not know the age. */
+  /** Maximum time since the image was created. Always matches if the origin does not report a creation time. */
   readonly maxAgeMs: number;
 }
 
-/** The first matching rule decides. Images without a matching rule are skipped. */
+/** The first matching rule applies. Images that match no rule are skipped. */
 export interface WatchPolicy {
   readonly rules: readonly WatchRule[];
 }
 
 export interface PolicyDecision {
   readonly isSelected: boolean;
-  /** Whether the rule selects it without a request. */
+  /** Whether the rule selects the image even if no host has requested it. */
   readonly isTaken: boolean;
   /** Name of the matching rule. */
   readonly rule: string | undefined;
   readonly priority: number;
-  /** As text for operators. */
+  /** Explanation shown to operators. */
   readonly reason: string;
 }
 
@@ -57,8 +57,8 @@ export const anyImage: Omit<WatchRule, 'name'> = Object.freeze({
 });
 
 /**
- * Default rules: public images, recent snapshots, and community images, which any user can create.
- * Other private images are read when a host needs them.
+ * The default rules select public images, recent snapshots, and community images, which any user can create. Other
+ * private images are read only when a host needs them.
  */
 export function defaultPolicy(recentMs: number): WatchPolicy {
   return {
@@ -72,12 +72,15 @@ export function defaultPolicy(recentMs: number): WatchPolicy {
   };
 }
 
-/** For stores that know only names. A file is in such a directory because it should be seeded. */
+/**
+ * The policy for origins that provide only file names, such as a directory. A file is placed there in order to be
+ * seeded.
+ */
 export const selectAll: WatchPolicy = Object.freeze({ rules: [{ ...anyImage, name: 'all' }] });
 
 const EFFECTS = { take: 'selects it', 'on-request': 'selects it when a host needs it', skip: 'skips it' } as const;
 
-/** `isRequested`: a host has asked for the image, or has offered it. */
+/** Applies the policy to an image. `isRequested` means that a host has requested or offered the image. */
 export function evaluateImage(
   { rules }: WatchPolicy,
   image: ListedImage,
@@ -141,7 +144,10 @@ function isAmong(value: string | undefined, wanted: readonly string[]): boolean 
   return wanted.length === 0 || (value !== undefined && wanted.some((one) => isSameName(one, value)));
 }
 
-/** Matches the whole text with upper and lower case, in any Unicode form: `*` is any text, `?` any character. */
+/**
+ * Creates a case-sensitive matcher for the entire text, regardless of its Unicode normalization form. `*` matches any
+ * text, and `?` any single character.
+ */
 export function globMatcher(pattern: string): (text: string) => boolean {
   const source = pattern.replace(/\*+|\?|[^*?]+/g, (part) => {
     if (part.startsWith('*')) return '.*';
@@ -153,12 +159,12 @@ export function globMatcher(pattern: string): (text: string) => boolean {
 
 const texts = v.optional(described('a list of strings', v.array(v.pipe(v.string(), v.nonEmpty()))), []);
 const size = described('a size such as "20GiB"', v.pipe(v.union([v.string(), v.number()]), v.transform(parseBytes)));
-/** A number needs a unit. */
+/** Accepts only strings, because a bare number would have no unit. */
 const age = described(
   'a duration such as "30d" or "12h"',
   v.pipe(v.string(), v.transform<string, number | undefined>(parseDuration)),
 );
-/** `v.record` would drop a property with the name `constructor`, and the rule would then match more images. */
+/** `v.record` would drop a property named `constructor`, which would make the rule match more images than intended. */
 const properties = described(
   'a table of strings: { image_type = "snapshot" }',
   v.custom<WatchRule['properties']>(
@@ -192,7 +198,8 @@ const NO_RULE = 'it has no [[rule]], so it would select no image';
 const policySchema = strictTable({ rule: v.pipe(v.array(v.unknown()), v.nonEmpty()) });
 
 /**
- * Parses rules: a list `rule` of tables (docs/reference/caches.md). `where` is the file for error messages.
+ * Parses a policy, whose `rule` key is an array of tables (see docs/reference/caches.md). `where` is the file name used
+ * in error messages.
  * @throws SeederError SEEDER_BAD_POLICY
  */
 export function parsePolicy(document: unknown, where: string): WatchPolicy {

@@ -6,64 +6,67 @@ import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { SeederError } from './seeder-error.ts';
 
-/** An image in the list of a store. */
+/** An entry in the origin's image list. */
 export interface ListedImage {
   readonly ref: ImageRef;
   readonly name: string;
-  /** Status in Glance. Only `active` images can be read. Stores without a status use `active`. */
+  /** The Glance status. Only `active` images can be read. Origins that have no status report `active`. */
   readonly status: string;
   /** Undefined if the image has no data yet. */
   readonly imageBytes: number | undefined;
-  /** Changes when the data may have changed. Undefined if there is no data. */
+  /** A version identifier that changes whenever the data may have changed. Undefined if the image has no data. */
   readonly content: string | undefined;
-  /** Hash of the data, if known. It identifies a deleted image for other nodes. */
+  /** Hash of the data, if known. Other nodes use it to identify the image when it is deleted. */
   readonly hash?: ImageHash | undefined;
-  /** Glance states no hash that Quarry can check, so no host would use a signature. */
+  /**
+   * Whether Glance reports no hash that Quarry can verify, in which case no host would use a signature for the image.
+   */
   readonly lacksHash?: boolean | undefined;
-  /** As in OriginImage. */
+  /** See `OriginImage`. */
   readonly baseImage?: ImageRef | undefined;
-  /** As in OriginImage. */
+  /** See `OriginImage`. */
   readonly format?: string | undefined;
-  /** Undefined if the store does not know the owner. */
+  /** Undefined if the origin does not know the owner. */
   readonly dedupScope: DedupScope | undefined;
-  /** `public`, `community`, `shared` or `private`. Undefined if the store does not know it. */
+  /** `public`, `community`, `shared` or `private`. Undefined if the origin does not report it. */
   readonly visibility: string | undefined;
-  /** Id of the project. */
+  /** ID of the project that owns the image. */
   readonly owner: string | undefined;
   readonly tags: readonly string[];
-  /** As in OriginImage. */
+  /** See `OriginImage`. */
   readonly isOfUser?: boolean | undefined;
   readonly properties: Readonly<Record<string, string>>;
-  /** Unix milliseconds of the store's clock. */
+  /** Unix time in milliseconds, according to the origin's clock. */
   readonly createdAtMs: number | undefined;
   readonly updatedAtMs: number | undefined;
-  /** Unix time of the last write, if only that shows whether a file is complete. */
+  /** Unix time of the last write. Set only if it is the sole indication of whether a file is complete. */
   readonly writtenAtMs?: number | undefined;
-  /** Why the image cannot be read now. It is still in the list, so that it does not count as deleted. */
+  /** Why the image cannot currently be read. Such an image is still listed, so that it is not treated as deleted. */
   readonly unreadable?: string | undefined;
 }
 
 /**
- * `queued`: must be signed. `seeded`: this seeder has signed the current version, and has all chunks unless the image is
- * private. `skipped`: not signed, at least for now.
+ * - `queued`: waiting to be signed.
+ * - `seeded`: this seeder has signed the current version and, unless the image is private, holds all of its chunks.
+ * - `skipped`: not signed, at least for now.
  */
 export type WatchStage = 'queued' | 'seeded' | 'skipped';
 
-/** Why an image is skipped although hosts need it. `quarry status` warns of these. */
+/** Why an image is skipped even though hosts need it. `quarry status` shows a warning for these. */
 export type WatchProblem = 'no-capacity' | 'no-hash';
 
-/** An image of the store as in the last list, and its state here. */
+/** An image as of the latest listing, together with its state on this seeder. */
 export interface WatchedImage {
   readonly ref: ImageRef;
   readonly name: string;
   readonly stage: WatchStage;
-  /** As text for operators. */
+  /** Explanation of the stage, shown to operators. */
   readonly reason: string;
   readonly problem?: WatchProblem | undefined;
   readonly rule: string | undefined;
   readonly priority: number;
   readonly imageBytes: number;
-  /** As in ListedImage, but empty if there is no data. */
+  /** Same as in `ListedImage`, but an empty string if the image has no data. */
   readonly content: string;
   readonly hash?: ImageHash | undefined;
   readonly dedupScope: DedupScope | undefined;
@@ -73,44 +76,56 @@ export interface WatchedImage {
   readonly format?: string | undefined;
   readonly createdAtMs?: number | undefined;
   readonly updatedAtMs: number | undefined;
-  /** The version that this host has, which may be older than that of the store. */
+  /** The version seeded on this host, which may be older than the origin's. */
   readonly seeded: SeededContent | undefined;
   readonly queuedAtMs: number;
   /**
-   * Whether a host has asked for this content or has offered it, or a seeder has signed it as a private image. A private
-   * image is then no longer read unasked.
+   * Whether a host has requested or offered this content, or a seeder has signed it as a private image. Once this is
+   * set, a private image is no longer read speculatively.
    */
   readonly isRequested?: boolean | undefined;
   /** See `PolicyDecision`. */
   readonly isTaken?: boolean | undefined;
-  /** Bytes of this content that seeders have read from the store while no download waited. Only for private images. */
+  /**
+   * Bytes of this content that seeders have read from the Glance store in the background, with no download waiting.
+   * Tracked only for private images.
+   */
   readonly backgroundBytes?: number | undefined;
-  /** Where the instance of this snapshot was shelved. It outlives the pins, so that a new copy stays in its group. */
+  /**
+   * Where this snapshot's instance was shelved. This outlives the pins, so that a new replica is placed in the same
+   * host group.
+   */
   readonly shelvedOn?: { readonly host: string; readonly group: string } | undefined;
-  /** Whether a download waits for the image. It ends when the image leaves the queue. */
+  /** Whether a download is waiting for the image. Cleared when the image leaves the queue. */
   readonly isAwaited?: boolean | undefined;
-  /** Failed reads since it was queued, or since a download began to wait for it. */
+  /** Number of failed reads since the image was queued, or since a download started waiting for it. */
   readonly attempts: number;
-  /** Number of those `attempts` whose failure the image has caused. */
+  /** How many of the failed `attempts` were caused by the image itself. */
   readonly ownFailures?: number | undefined;
-  /** Number of attempts in which hosts did not send what they had offered. */
+  /** Number of attempts that timed out because hosts did not send the data they had offered. */
   readonly lateOffers?: number | undefined;
   /** See `ReadFailure`. */
   readonly awaitsStore?: boolean | undefined;
   /** See `ReadFailure`. */
   readonly isForbidden?: boolean | undefined;
-  /** Unix time before which it is not read again. */
+  /** The earliest Unix time at which the image can be read again. */
   readonly notBeforeMs: number;
   /** See `SignOptions`. */
   readonly minSpaceBytes?: number | undefined;
 }
 
-/** A seeder keeps all chunks of other images. Those of a private image are an ordinary cache. */
+/**
+ * A seeder treats the chunks of private images as ordinary evictable cache content, but retains all chunks of other
+ * images.
+ */
 export function isPrivate({ dedupScope = publicScope }: { readonly dedupScope?: DedupScope | undefined }): boolean {
   return dedupScope !== publicScope;
 }
 
-/** A read that breaks off may be repeated, until the store has sent the size of the image. */
+/**
+ * Whether an image has used up its single background read. An interrupted read can be retried until the Glance store
+ * has sent a total of the image's size.
+ */
 export function wasReadInBackground({ backgroundBytes = 0, imageBytes }: WatchedImage): boolean {
   return backgroundBytes > 0 && backgroundBytes >= imageBytes;
 }
@@ -122,9 +137,9 @@ export interface SeededContent {
 }
 
 export interface WatchState {
-  /** Latest `updatedAtMs` in all lists. The next short list starts there. */
+  /** The latest `updatedAtMs` seen in any listing. The next incremental listing starts from here. */
   readonly markMs: number | undefined;
-  /** Unix time of the last complete list. */
+  /** Unix time of the last full listing. */
   readonly listedAtMs: number | undefined;
   readonly images: readonly WatchedImage[];
 }
@@ -137,7 +152,7 @@ export function encodeWatchState(state: WatchState): string {
   return `${JSON.stringify({ version: VERSION, ...state })}\n`;
 }
 
-/** @throws SeederError SEEDER_STATE_UNUSABLE if the state is invalid, or from a later version of Quarry */
+/** @throws SeederError SEEDER_STATE_UNUSABLE if the state is invalid or was written by a later version of Quarry */
 export function decodeWatchState(text: string): WatchState {
   try {
     const { markMs, listedAtMs, images } = fromJson(stateSchema)(text);
@@ -147,7 +162,7 @@ export function decodeWatchState(text: string): WatchState {
   }
 }
 
-/** JSON omits undefined fields. This puts them back. */
+/** Restores undefined fields, which JSON omits. */
 const orNone = <T>(schema: Schema<T>) => v.optional(schema, () => undefined);
 
 const imageSchema: Schema<WatchedImage> = v.looseObject({

@@ -1,7 +1,7 @@
 /**
- * State machine of a seeder that watches a store. Its input are lists of images. Its output are images to read and to
- * delete. The caller reports results, and saves the state after each of them. After a crash, the next list leads to the
- * same decisions.
+ * The state machine of a seeder that watches an origin. It takes image listings as input, and determines which images
+ * to read and which to delete. The caller reports each result and then saves the state. After a crash, the next listing
+ * leads to the same decisions.
  */
 import { publicScope } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
@@ -19,74 +19,88 @@ import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-
 
 const OF_OPERATOR = { visibility: 'public', owner: undefined, imageBytes: 0 } as const;
 
-/** Changes after a list. */
+/** The changes detected in a listing. */
 export interface ListOutcome {
   readonly listed: number;
   readonly added: number;
   readonly changed: number;
   /**
-   * Images that were deleted from the store, but are seeded here or may be on other nodes. The caller deletes them and
-   * calls `dropped` for each, unless `suspended` is set.
+   * Images that were deleted from the origin, but are seeded here or may be cached on other nodes. Unless `suspended`
+   * is set, the caller deletes them and calls `dropped` for each.
    */
   readonly absent: readonly WatchedImage[];
-  /** Private images that are seeded here, and deactivated now. The caller treats them like `absent` ones. */
+  /**
+   * Private images that are seeded here but have since been deactivated. The caller handles them like `absent` images.
+   */
   readonly deactivated: readonly WatchedImage[];
   /**
-   * Set if a suspicious number of images is missing: the seeder may have lost its permissions. The caller then
-   * deletes only images whose deletion the store remembers, until an operator confirms the others.
+   * Set if suspiciously many images are missing, which suggests that the seeder has lost its permissions. The caller
+   * then deletes only the images that the origin confirms as deleted, until an operator confirms the rest.
    */
   readonly suspended: SuspendedDeletion | undefined;
 }
 
 export interface WatchTable {
-  /** `isWhole`: the list is complete, so missing images are deleted. Otherwise it contains only changes. */
+  /**
+   * Processes a listing. With `isWhole` it is a full listing, so missing images count as deleted. Otherwise it is
+   * incremental and contains only changes.
+   */
   list(
     images: readonly ListedImage[],
     facts: { readonly isWhole: boolean; readonly wallMs: number; readonly areDeletionsConfirmed?: boolean },
   ): ListOutcome;
-  /** Takes the record of one image that a host has named. `isRequested`: see `evaluateImage`. */
+  /**
+   * Updates the table with the metadata of a single image that a host has mentioned. For `isRequested`, see
+   * `evaluateImage`.
+   */
   show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
   /**
-   * Reports that a host waits for a queued image, or has made a new offer for it. The image waits no longer for
-   * another seeder, or after a failure. Only the first wait counts, also for the base image. Returns whether the
-   * queue may have changed.
+   * Reports that a host is waiting for a queued image or has sent a new offer for it. This cancels any delay caused by
+   * deferring to another seeder or by a failure. Only the first wait has an effect, which also applies to the base
+   * image. Returns whether the queue may have changed.
    */
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
-  /** Queues a postponed image again, because a host has room for it. */
+  /** Requeues a postponed image because a host has capacity for a replica. */
   resume(ref: ImageRef, wallMs: number): void;
   /** Adds to `WatchedImage.backgroundBytes`. */
   readInBackground(ref: ImageRef, bytes: number): void;
   noteShelvedOn(ref: ImageRef, shelvedOn: WatchedImage['shelvedOn']): void;
   /** Reports that the last host has stopped waiting for the image. */
   left(ref: ImageRef): void;
-  /** Reports that hosts have not sent the offered image. It is tried again after a pause. */
+  /** Reports that hosts did not send an offered image in time. The image is retried after a delay. */
   late(ref: ImageRef, wallMs: number): void;
-  /** Takes the next image to read. See `fair-share.ts`. */
+  /** Returns the next image to read, and records the turn for its project. See `fair-share.ts`. */
   next(wallMs: number, slots: ReadSlots): WatchedImage | undefined;
-  /** Reports that another seeder is about to sign the image. It is tried again after a pause. */
+  /** Reports that another seeder is about to sign the image. The image is retried after a delay. */
   deferred(ref: ImageRef, wallMs: number): void;
-  /** Unix time at which a file that is still being written may be complete. The caller then lists the store again. */
+  /**
+   * Unix time at which a file that is still being written may be complete. The caller should list the origin again
+   * then.
+   */
   listAgainAtMs(): number | undefined;
-  /** Unix time at which the next waiting image can be read. */
+  /** Unix time at which the next queued image becomes eligible to be read. */
   dueAtMs(slots: ReadSlots): number | undefined;
-  /** Reports that an image was read. If it has changed meanwhile, it stays in the queue. */
+  /** Reports that an image was read. If it changed during the read, it stays in the queue. */
   seeded(read: WatchedImage, wallMs: number): void;
   /**
-   * Reports a failed read. After too many failures that are caused by the image itself, it is skipped until it changes
-   * or an operator retries.
+   * Reports a failed read. After too many failures caused by the image itself, the image is skipped until it changes or
+   * an operator retries it.
    */
   failed(read: WatchedImage, why: ReadFailure): void;
-  /** Reports that this host lost a seeded image. It is read again. */
+  /** Reports that this host lost a seeded image, which queues it to be read again. */
   lost(ref: ImageRef, wallMs: number): void;
   /**
-   * Reports that the image has no room now, or is not needed. A later list queues it again. If community images must
-   * give up their room for it, they are postponed instead, and returned.
+   * Reports that an image does not currently fit or is not needed. A later listing requeues it. If community images can
+   * be evicted to make space for it, those are postponed instead, and returned.
    */
   postponed(ref: ImageRef, why: Postponement): readonly ImageRef[];
-  /** Postpones the community images that give up `missingBytes` for data of the operator, and returns them. */
+  /**
+   * Selects community images to evict in order to free `missingBytes` for operator data, postpones them, and returns
+   * them.
+   */
   evict(missingBytes: number, reason: string): readonly ImageRef[];
   dropped(ref: ImageRef): void;
-  /** Queues failed and postponed images again, and returns their number. */
+  /** Requeues failed and postponed images, and returns how many there were. */
   retryFailed(wallMs: number): number;
   find(ref: ImageRef): WatchedImage | undefined;
   images(): readonly WatchedImage[];
@@ -96,7 +110,9 @@ export interface WatchTable {
   state(): WatchState;
 }
 
-/** Limits of the pause before another seeder is asked again. It grows with the time in the queue. */
+/**
+ * Bounds on the delay before checking with the other seeder again. The delay grows with the image's time in the queue.
+ */
 const MIN_DEFER_MS = 500;
 const MAX_DEFER_MS = 60_000;
 
@@ -226,7 +242,7 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   if (!known || (known.stage !== 'queued' && !(isWait && wasUnneeded))) return false;
   const base = known.baseImage && index.queued.get(known.baseImage);
   const isNewForBase = isWait && followsBase(known, base) && !base.isAwaited;
-  // The base image is not requested, because it may be the share of another seeder.
+  // Do not mark the base image as requested, because another seeder may be responsible for signing it.
   if (isNewForBase) index.put({ ...base, isAwaited: true, notBeforeMs: 0 });
   if (isWait && known.isAwaited && known.isRequested) return isNewForBase;
   const wait = isWait && { isAwaited: true, attempts: 0 };
@@ -247,7 +263,8 @@ function defer(index: ImageIndex, ref: ImageRef, wallMs: number): void {
 function postpone(index: ImageIndex, ref: ImageRef, why: Postponement): readonly ImageRef[] {
   const known = index.queued.get(ref);
   if (!known) return [];
-  // A private image needs its room for minutes. The evicted image would then be read again.
+  // A private image needs the space for only a few minutes, so evicting another image for it would just cause that
+  // image to be read again.
   const evicted = isPrivate(known) ? [] : evict(index, known, why.missingBytes ?? 0, why.reason);
   const postponed = afterPostponement(known, why);
   index.put(evicted.length === 0 ? postponed : { ...known, minSpaceBytes: postponed.minSpaceBytes });

@@ -24,12 +24,12 @@ test('an image without data is skipped, and community images come after those of
   expect(table.next(0, IDLE)?.name).toBe('linux');
 });
 
-/** Runs the queue of a table as a seeder does. */
+/** Simulates a seeder working through the table's queue. */
 function queueOf(table: WatchTable, maxAtOnce: number) {
   const reading: WatchedImage[] = [];
   return {
     reading,
-    /** Starts all reads that may start. */
+    /** Starts every read that is eligible to start. */
     fill: (): void => {
       const next = () => table.next(0, { busy: new Set(reading.map(({ ref }) => ref)), maxAtOnce });
       for (let image = next(); image; image = next()) reading.push(image);
@@ -65,7 +65,7 @@ test('one unrequested image is read at a time, and neither it nor an offer delay
           count((one) => one.isAwaited && one.owner === 'operator'),
         ])
           expect(read).toBeGreaterThanOrEqual(Math.min(maxAtOnce, queued));
-        // Offers, the downloads of projects, and those of the operator's images.
+        // Offers, tenant downloads and operator image downloads each have their own limit.
         expect(reading.length).toBeLessThanOrEqual(3 * maxAtOnce + 1);
       }
     }),
@@ -105,7 +105,7 @@ test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full cache is shared,
   const others = sized([...imagesOf('modest', 3), ...imagesOf('operator', 3, { visibility: 'public' })], 160);
   const tooLarge = listedImage('too-large', { imageBytes: 9000 });
   const table = createWatchTable(emptyState, selectAll);
-  /** Lists and reads with a cache of 5,000 bytes. Returns the number of reads. */
+  /** Simulates one poll and its reads with a 5,000-byte cache. Returns the number of reads. */
   const pass = (images: readonly ListedImage[]): number => {
     table.list(images, { isWhole: true, wallMs: 0 });
     let reads = 0;

@@ -6,9 +6,9 @@ const SECOND = 1000;
 const START = 1_800_000_000_000;
 
 /**
- * Lists a directory every two seconds, with one file that is written at these seconds.
- * Returns the time at which each version was read.
- * Before the first list there was nothing, unless the file is older.
+ * Simulates listing a directory every two seconds while a single file is written at the given times, in seconds.
+ * Returns the time at which each version was read. The directory starts out empty unless the file's first write
+ * precedes the first listing.
  */
 function readsOf(writtenAt: readonly number[], untilS: number): { readonly reads: number[]; readonly reason: string } {
   const table = createWatchTable(emptyState, selectAll);

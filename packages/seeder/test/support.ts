@@ -2,7 +2,7 @@ import { imageRef, publicScope } from '@quarry/content';
 import type { ListedImage } from '../src/index.ts';
 import type { ReadSlots } from '../src/next-image.ts';
 
-/** No image is being read. */
+/** Read slots with no read in progress. */
 export const IDLE: ReadSlots = { busy: new Set() };
 
 export function listedImage(name: string, facts: Partial<ListedImage> = {}): ListedImage {

@@ -17,9 +17,9 @@ import type { SigningDeps } from '../src/signing/signing-port.ts';
 /** A host that a seeder can reach. */
 export interface Host extends TestNode {
   readonly peer: PeerId;
-  /** From this part on, the host does not answer. */
+  /** The stage from which the host stops responding. */
   stallsAt?: 'manifest' | 'descriptor' | 'chunks';
-  /** Speed of its chunks on the seeder's clock. Default: they take no time. */
+  /** The host's transfer rate, measured on the seeder's clock. Default: transfers are instantaneous. */
   bytesPerSecond?: number;
 }
 
@@ -27,10 +27,13 @@ export type TestSeeder = ReturnType<typeof createTestSeeder>;
 type Settings = Partial<Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'rawImageMaker'>>;
 
 const SECOND_MS = 1000;
-/** A silent host answers after this time, so that a seeder without a limit fails a test instead of blocking it. */
+/** A stalled host responds after this long, so that a seeder without a timeout fails the test instead of hanging it. */
 const LONGEST_SILENCE_SECONDS = 600;
 
-/** A seeder in memory, with hosts instead of a network. Its virtual clock runs only while a host is late. */
+/**
+ * Creates an in-memory seeder that calls fake hosts instead of using a network. Its virtual clock advances only while
+ * it waits for a slow host.
+ */
 export function createTestSeeder(settings: Settings = {}) {
   const node = {
     ...createTestNode(),
@@ -49,7 +52,7 @@ export function createTestSeeder(settings: Settings = {}) {
   };
   const hostOf = (peer: PeerId): Host | undefined => hosts.find((host) => host.peer === peer);
 
-  // Like the real swarm, this one checks only ids, digests, and the domain of a manifest.
+  // Like the real swarm, this fake verifies only IDs, digests and a manifest's dedup scope.
   const swarm: SigningDeps['swarm'] = {
     ...createCacheBackedSwarm(cache, hosts),
     async requestManifest(peer, record, { signal }) {
@@ -82,7 +85,7 @@ export function createTestSeeder(settings: Settings = {}) {
         });
         for (const piece of pieces) {
           await receive(piece);
-          // The real swarm reuses the memory, too.
+          // Overwrite the buffer after use, because the real swarm reuses its memory too.
           const bytes = new Uint8Array(new SharedArrayBuffer(piece.bytes.length));
           bytes.set(piece.bytes);
           void Promise.resolve(onUncached({ ...piece, bytes })).then(() => bytes.fill(0xff));
@@ -122,7 +125,7 @@ export function createTestSeeder(settings: Settings = {}) {
     signing: createSigning(deps),
     traffic,
     hosts,
-    /** The fields of each line of the log with this message. */
+    /** Returns the fields of every log entry with this message. */
     logged: (message: string) => lines.filter((line) => line.message === message).map(({ fields }) => fields),
     addHost: (parts: Partial<Omit<Host, 'peer'>> = {}): Host => {
       const host = { ...createTestNode(), ...parts, peer: `host-${hosts.length}` as PeerId };
@@ -130,14 +133,14 @@ export function createTestSeeder(settings: Settings = {}) {
       return host;
     },
     manifestOf,
-    /** The bytes of the signed image, from the cache. */
+    /** Reads the content of a signed image from the cache. */
     read: async (ref: ImageRef): Promise<Buffer> => readImage(deps, await manifestOf(ref)),
   };
 }
 
 export type DiskSeeder = Awaited<ReturnType<typeof openDiskSeeder>>;
 
-/** A seeder with a cache on disk. Its origin has the files in `directory`. */
+/** Opens a seeder with an on-disk cache, whose origin serves the files in `directory`. */
 export async function openDiskSeeder(settings: Settings) {
   const root = await mkdtemp(join(tmpdir(), 'quarry-seeder-'));
   const directory = join(root, 'images');

@@ -14,7 +14,7 @@ import { IDLE, listedImage } from './support.ts';
 const tableOf = (state: WatchState = emptyState): WatchTable => createWatchTable(state, selectAll);
 const many = (count: number): ListedImage[] => Array.from({ length: count }, (_, i) => listedImage(`image-${i}`));
 
-/** Reads all that is to be read. Returns what that was. */
+/** Marks every eligible image as read, and returns their IDs in order. */
 function readAll(table: WatchTable, wallMs = 0): string[] {
   const read: string[] = [];
   for (let image = table.next(wallMs, IDLE); image; image = table.next(wallMs, IDLE)) {

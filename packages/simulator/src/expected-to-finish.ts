@@ -1,20 +1,21 @@
 import type { Storm, StormRun, StormUnshelve } from '@quarry/scenario';
 
 /**
- * Returns the numbers of the unshelves that must finish, whatever the order of events.
+ * Returns the indexes of the unshelves that must finish regardless of the order of events.
  *
- * The host must be honest and live from the arrival on (or have restarted before), and must not be cut off for long.
- * Each chunk that it does not have needs one reliable source:
- * - Glance, if nodes may read it, its failures and the host's connection to it recover soon, and the allowed reads are
- *   not lost with dead members.
- * - A seeder, if the seeders stay. If they leave in order, the unshelve must arrive before, and at most two hosts may
- *   be lost: dead from shortly before on, lying, or cut off. The rule for leaving guarantees three living holders.
- * - Another honest host that has the chunk from the start or shelves it in time, and that lives or returns soon with
- *   all its data.
+ * The unshelving host must not be malicious, must stay alive from the request onward (an earlier restart is fine), and
+ * must not be unreachable for long. Each chunk that the host is missing needs one reliable source:
+ * - Glance, if nodes are allowed to read from it, any outage of Glance or of the host's connection to it is short, and
+ *   dead members do not take all read slots with them.
+ * - A seeder, if the seeders stay up. If they shut down gracefully, the unshelve must arrive before that, and at most
+ *   two hosts may be lost (dead shortly before or after the shutdown, malicious, or partitioned), because a graceful
+ *   shutdown guarantees three live holders.
+ * - Another honest host that has the chunk cached from the start or shelves it in time, and that either stays up or
+ *   returns after a short outage with all its data.
  *
- * Chunks that other hosts fetch during the storm do not count. "Soon" is SOON_MS without interruption: a fetch without
- * progress fails after a minute, and sources that were set aside are tried again later. The limit of the storm must be
- * generous. It is not checked, but faults after it are ignored.
+ * Chunks that other hosts fetch during the run do not count. An outage is short if it lasts at most MAX_OUTAGE_MS
+ * without interruption: a fetch fails after a minute without progress, and suspended sources are retried later. The
+ * scenario's time limit must be generous. This is not checked, but faults after the limit are ignored.
  */
 export function expectedToFinish(storm: Storm): ReadonlySet<number> {
   const facts = readFaults(storm);
@@ -24,12 +25,12 @@ export function expectedToFinish(storm: Storm): ReadonlySet<number> {
   return expected;
 }
 
-/** A seeder that leaves in order waits until this many other hosts have each needed segment. */
+/** During a graceful shutdown, a seeder waits until this many other hosts have each segment that is still needed. */
 export const LEAVE_HOLDERS = 3;
-/** Maximum duration of an outage. Outages that follow each other within GAP_MS count as one. */
+/** The longest outage that an unshelve must survive. Outages at most GAP_MS apart count as one. */
 const SOON_MS = 20_000;
 const GAP_MS = 5_000;
-/** The seeders may not have noticed a death within this time before they leave. */
+/** If a host dies this shortly before the seeders shut down, they may not have detected its failure yet. */
 const OVERLOOKED_MS = 10_000;
 
 interface Interval {
@@ -38,9 +39,9 @@ interface Interval {
 }
 
 interface HostFacts {
-  /** Stalled, or dead until a restart. Infinity: for ever. */
+  /** Periods in which the host is stalled or dead. `untilMs` is Infinity if the host never recovers. */
   readonly outages: Interval[];
-  /** Times of all kills, in order. */
+  /** Times at which the host is killed, in ascending order. */
   readonly killsMs: number[];
   isTorn: boolean;
   isLiar: boolean;
@@ -94,7 +95,7 @@ function readFaults(storm: Storm): Facts {
         break;
       case 'slowLink':
       case 'slowCpu':
-        break; // A slow host is not dead.
+        break; // A slow host must still finish.
     }
   }
   return { hosts, partitions, originOutages, seedersLeave };
@@ -125,8 +126,9 @@ function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolea
 }
 
 /**
- * Whether the limit leaves a read for this host. A tracker grants the part of the limit that belongs to the members that
- * are connected to it, because the others may read too. Only a tracker with the majority rounds up.
+ * Whether the limit on concurrent Glance reads leaves a slot for this host. A tracker grants only the share of the
+ * limit that belongs to its connected members, because disconnected members may be reading too. Only a tracker with a
+ * majority of the members rounds its share up.
  */
 function hasReadLeft(storm: Storm, facts: Facts, host: number): boolean {
   const { budgetReads, seeders } = storm.origin;
@@ -137,7 +139,7 @@ function hasReadLeft(storm: Storm, facts: Facts, host: number): boolean {
   return share > 0.5 || budgetReads * share >= 1;
 }
 
-/** Whether the seeders stay long enough for an unshelve that arrives at `atMs`. */
+/** Whether the seeders stay up long enough to serve an unshelve that arrives at `atMs`. */
 function seedersStayFor(storm: Storm, facts: Facts, atMs: number): boolean {
   if (facts.seedersLeave === undefined) return true;
   if (!facts.seedersLeave.isOrderly || atMs >= facts.seedersLeave.atMs) return false;
@@ -151,12 +153,12 @@ function seedersStayFor(storm: Storm, facts: Facts, atMs: number): boolean {
   return lost.length < LEAVE_HOLDERS;
 }
 
-/** Times at which two hosts, or a host and the origin, cannot reach each other. */
+/** Returns the partitions that separate two hosts, or a host and the origin if `other` is undefined. */
 function cutsBetween(facts: Facts, one: number, other: number | undefined): readonly Interval[] {
   return facts.partitions.filter(({ hosts }) => hosts.has(one) !== (other !== undefined && hosts.has(other)));
 }
 
-/** Whether all outages that end after `sinceMs` are shorter than SOON_MS. */
+/** Whether every outage that ends after `sinceMs` lasts at most MAX_OUTAGE_MS, after merging adjacent outages. */
 function areShort(outages: readonly Interval[], sinceMs: number): boolean {
   let stretch: Interval | undefined;
   for (const { fromMs, untilMs } of outages.toSorted((a, b) => a.fromMs - b.fromMs)) {
@@ -171,7 +173,10 @@ function areShort(outages: readonly Interval[], sinceMs: number): boolean {
   return true;
 }
 
-/** The data that a host has without fetching it: from the start, or from a shelve while it lived. */
+/**
+ * Returns the chunks that a host has without fetching them: its initial cache, plus images that it shelves by `byMs`
+ * while it is up.
+ */
 function cachedRuns(storm: Storm, facts: Facts, host: number, byMs: number): StormRun[] {
   const cached = storm.holdings.filter((holding) => holding.host === host).map((holding) => holding.run);
   const outages = facts.hosts[host]?.outages ?? [];

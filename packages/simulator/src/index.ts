@@ -1,4 +1,4 @@
-// Runs the decisions of the tracker and of downloads in virtual time, with simulated links, disks and an origin.
+// Discrete-event simulator for Quarry's tracker and download logic. See ../README.md.
 export type * from './simulation.ts';
 export type { TraceFacts, TraceKind, TracePlaces, TraceSink } from './trace.ts';
 export { expectedToFinish } from './expected-to-finish.ts';

@@ -24,7 +24,7 @@ import { createTraceWriter, tracePlaces } from './trace.ts';
 import type { TraceWriter } from './trace.ts';
 import { simulate } from './world/simulate.ts';
 
-/** Tests replace `simulate`. */
+/** `simulate` is injected so that tests can replace it. */
 export interface SimulateContext extends CommandContext {
   readonly simulate: Simulate;
 }
@@ -160,7 +160,7 @@ async function runOne(storm: Storm, { json, trace: traceFile }: Flags, context: 
   }
 }
 
-/** Runs random seeds, and prints each failure with the command that repeats it. */
+/** Simulates a range of random scenarios, and prints each failure with the command that reproduces it. */
 async function searchForErrors(
   { from: fromSeed, runs, maxFailures, json }: Flags,
   context: SimulateContext,
@@ -193,14 +193,20 @@ function secondsSince(startedAtMs: number, { clock }: SimulateContext): number {
   return Math.round(clock.now() - startedAtMs) / 1000;
 }
 
-/** `json`: true: prints the object instead of the text. A file name: writes the object there. */
+/**
+ * Prints the text report, or the JSON report if `json` is true. If `json` is a file name, also writes the JSON report
+ * to that file.
+ */
 function print(report: object, text: string, { json }: Pick<Flags, 'json'>, { out }: SimulateContext): void {
   if (typeof json === 'string')
     writing('the report', json, () => writeFileSync(json, `${JSON.stringify(report, undefined, 2)}\n`));
   out.write(json === true ? `${JSON.stringify(report)}\n` : `${text}\n`);
 }
 
-/** Writes a trace to a file, and replaces an existing one. Throws SIMULATOR_FILE. */
+/**
+ * Opens a trace file for writing, overwriting any existing file.
+ * @throws SimulatorError SIMULATOR_FILE if the file cannot be written
+ */
 export function openTraceFile(path: string, places: readonly string[]): TraceWriter {
   const file = writing('the trace', path, () => openSync(path, 'w'));
   const writer = createTraceWriter(places, (text) => writing('the trace', path, () => writeFileSync(file, text)));

@@ -4,7 +4,7 @@ import type { Bound } from '@quarry/scenario';
 import type { ChaosOutcome, ChaosSummary } from './chaos/run-chaos.ts';
 import type { SimulationReport, SimulationResult } from './simulation.ts';
 
-/** The guaranteed fields, in the order in which they are printed. Others may follow. */
+/** The stable fields of the `--json` output, in the order in which they are printed. Other fields may follow them. */
 export const promisedFields: readonly (keyof SimulationReport)[] = [
   'scenario',
   'seed',
@@ -26,11 +26,11 @@ export const promisedFields: readonly (keyof SimulationReport)[] = [
   'realSeconds',
 ];
 
-/** Maximum number of unshelves that did not finish, and of broken invariants of a seed. */
+/** Reports list at most this many failed unshelves, and this many invariant violations per seed. */
 const MAX_LISTED_FAILURES = 20;
 const MAX_LISTED_PER_SEED = 5;
 
-/** The object that `--json` prints. Infinite numbers become null. */
+/** Builds the object that `--json` prints. Infinite values are serialized as null. */
 export function jsonReport(result: SimulationResult, realSeconds: number): Record<string, unknown> {
   const { regives, events, notes, broken, unshelves, shelved } = result;
   const report: SimulationReport = { ...result.report, realSeconds };
@@ -75,7 +75,7 @@ export function textReport({ report, ...result }: SimulationResult, bound: Bound
   ].join('\n');
 }
 
-/** The command that repeats a run of `--chaos`. */
+/** Returns the command that reproduces one `--chaos` run. */
 export function replayOf(seed: number): string {
   return `npm run simulate -- --chaos --seed ${seed}`;
 }

@@ -2,7 +2,8 @@ import type { ShelvedBytes, Storm } from '@quarry/scenario';
 import type { TraceSink } from './trace.ts';
 
 /**
- * Runs a storm to its end. Sometimes returns to the event loop, so that Ctrl-C works. Rejects with the signal's reason.
+ * Simulates a scenario to completion, yielding to the event loop periodically so that Ctrl-C works. If the signal
+ * aborts, rejects with its reason.
  */
 export type Simulate = (storm: Storm, options: SimulationOptions) => Promise<SimulationResult>;
 
@@ -14,18 +15,18 @@ export interface SimulationOptions {
 }
 
 export interface SimulationResult {
-  /** The report without the figures that need a real clock. */
+  /** The report, without the wall-clock time. */
   readonly report: Omit<SimulationReport, 'realSeconds'>;
-  /** In the order of the storm. */
+  /** In the same order as `Storm.unshelves`. */
   readonly unshelves: readonly SimulatedUnshelve[];
   readonly broken: readonly BrokenInvariant[];
-  /** Chunks that left the image store again, by their way: `seeder`, `origin` or `direct`. */
+  /** Number of chunks read from the Glance store more than once, by path: `seeder`, `origin` or `direct`. */
   readonly regives: Readonly<Record<string, number>>;
   /** Undefined if no host unshelves an image that was shelved before the start. */
   readonly shelved: ShelvedBytes | undefined;
   /** Number of simulated events. */
   readonly events: number;
-  /** Other counters, for people and for `--json`. */
+  /** Additional counters, included in both the text and the JSON report. */
   readonly notes: Readonly<Record<string, number | string>>;
 }
 
@@ -33,11 +34,13 @@ export interface SimulatedUnshelve {
   readonly host: number;
   readonly image: number;
   readonly atMs: number;
-  /** Whether the host is honest. Other hosts may ignore one that lies, so its duration does not count. */
+  /**
+   * False if the host is malicious. Peers may ignore such a host, so its unshelve is excluded from the timing results.
+   */
   readonly isHonest: boolean;
-  /** Undefined: it did not end. */
+  /** Undefined if the unshelve neither finished nor failed. */
   readonly endedMs: number | undefined;
-  /** Why it failed or did not end. */
+  /** The reason that the unshelve failed or did not finish. */
   readonly why?: string | undefined;
 }
 
@@ -54,7 +57,7 @@ export type InvariantName =
 export interface BrokenInvariant {
   readonly atMs: number;
   readonly name: InvariantName;
-  /** A sentence with the hosts, packs and numbers. */
+  /** Describes the violation, including the hosts, packs and values involved. */
   readonly message: string;
 }
 
@@ -67,12 +70,12 @@ export interface SimulationReport {
   readonly nodes: number;
   /** Number of finished unshelves. */
   readonly finished: number;
-  /** Number of unshelves whose host survives, or that finished before it died. */
+  /** Number of unshelves whose host survives, or that finished before their host died. */
   readonly expectedToFinish: number;
   readonly makespanSeconds: number;
   readonly boundSeconds: number;
   readonly ratio: number;
-  /** Durations of the unshelves. */
+  /** Percentiles of the unshelve durations. */
   readonly p50Seconds: number;
   readonly p99Seconds: number;
   readonly originBytes: number;

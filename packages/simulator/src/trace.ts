@@ -1,29 +1,30 @@
 import type { Storm } from '@quarry/scenario';
 
-/** The kinds of spans and marks. Each has its own lanes in the viewer, in this order. */
+/** The kinds of spans and marks. Each kind has its own lanes in the trace viewer, shown in this order. */
 export const traceKinds = ['unshelve', 'receive', 'originRead', 'send', 'fault', 'decision'] as const;
 export type TraceKind = (typeof traceKinds)[number];
 
-/** Details that the viewer shows for a span or mark, in this order. */
+/** Attributes that the trace viewer shows for a span or mark, in insertion order. */
 export type TraceFacts = Readonly<Record<string, string | number | boolean>>;
 
 /**
- * Receives the events of a simulation. Times are virtual milliseconds, and never decrease. Each place is a process in
- * the viewer (`tracePlaces`). The writer ends spans that are open at the end of the run, and marks them.
+ * Receives simulation events. Times are in virtual milliseconds and never decrease. Each `place` appears as a process
+ * in the trace viewer (see `tracePlaces`). The trace writer closes any spans that are still open at the end of the run,
+ * and flags them as unfinished.
  */
 export interface TraceSink {
-  /**
-   * Begins an event with a duration: an unshelve, a transfer, a read from the origin, or a fault. Returns a number for
-   * `end`.
-   */
+  /** Starts a span, such as an unshelve, a transfer, an origin read or a fault. Returns a span ID to pass to `end`. */
   begin(atMs: number, place: number, kind: TraceKind, name: string, facts?: TraceFacts): number;
-  /** Ends a span, and adds details. Does nothing if it has ended. */
+  /** Ends a span and adds attributes to it. Does nothing if the span has already ended. */
   end(atMs: number, span: number, facts?: TraceFacts): void;
-  /** An event without a duration: a kill, a new state of a download, or a new tracker. */
+  /** Records an instantaneous event, such as a kill, a download state change or a tracker failover. */
   mark(atMs: number, place: number, kind: TraceKind, name: string, facts?: TraceFacts): void;
 }
 
-/** The processes in a trace: hosts, seeders, the store, and the storm itself (for partitions and origin failures). */
+/**
+ * The processes in a trace: the hosts, the seeders, the Glance store, and one for cluster-wide faults such as
+ * partitions and origin failures.
+ */
 export interface TracePlaces {
   readonly names: readonly string[];
   readonly seeder: (index: number) => number;
@@ -46,7 +47,7 @@ export function tracePlaces(storm: Storm): TracePlaces {
   };
 }
 
-/** A trace that must be closed. Closing it ends all open spans and the JSON array. */
+/** A trace sink that must be closed, which ends all open spans and terminates the JSON array. */
 export interface TraceWriter extends TraceSink {
   close(atMs?: number): void;
 }
@@ -60,18 +61,18 @@ interface Span {
   readonly facts: TraceFacts | undefined;
 }
 
-/** Keeps the order of traceKinds in the viewer, with room for the lanes of each kind. */
+/** Spacing between the sort indexes of consecutive `traceKinds`, leaving a range for the lanes of each kind. */
 const SORT_STEP = 10_000;
 
 /**
  * Writes Chrome's Trace Event Format for chrome://tracing and ui.perfetto.dev: a JSON array of complete events ("X"),
- * instants ("i") and names ("M"), with times in microseconds. Events of one thread must not overlap. So each kind of
- * span has several threads ("lanes") per place, and a span uses the first free one. Thread numbers are unique in the
- * file, because Perfetto sometimes confuses equal ones, and takes a thread with the number of its process for the main
- * thread.
+ * instant events ("i") and metadata ("M"), with times in microseconds. Events on one thread must not overlap, so each
+ * kind of span has several threads ("lanes") per process, and a span uses the first free one. Thread IDs are unique
+ * across the file, because Perfetto sometimes confuses equal IDs, and treats a thread whose ID equals its process ID as
+ * the main thread.
  *
- * Complete events are written when they end, so the file is sorted by end times. The viewers sort it again. The same
- * calls always write the same bytes.
+ * Complete events are written when they end, so the file is ordered by end time and the viewers re-sort it. The output
+ * is deterministic.
  */
 export function createTraceWriter(places: readonly string[], write: (text: string) => void): TraceWriter {
   const threads = new Map<string, number>();

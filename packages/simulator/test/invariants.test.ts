@@ -1,4 +1,4 @@
-// Each rule is tested with a world that has a defect, and with the same world without it.
+// Each invariant is tested by running the same scenario with and without an injected bug.
 import type { Storm } from '@quarry/scenario';
 import type { Scheduler, SegmentNotice } from '@quarry/tracker/decisions';
 import { describe, expect, test } from 'vitest';
@@ -12,7 +12,7 @@ const run = (storm: Storm, defects?: Defects): Promise<SimulationResult> =>
   runWorld(createWorld(storm, undefined, defects));
 const names = ({ broken }: SimulationResult): string[] => [...new Set(broken.map(({ name }) => name))];
 
-/** A scheduler whose notices are changed on their way. */
+/** Injects a bug that alters the scheduler's notices before they are sent. */
 function changing(change: (notice: SegmentNotice) => SegmentNotice): Defects {
   const wrapScheduler = (scheduler: Scheduler): Scheduler => ({
     ...scheduler,

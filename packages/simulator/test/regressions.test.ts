@@ -3,12 +3,13 @@ import { runSeed } from '../src/chaos/run-chaos.ts';
 import { simulate } from '../src/world/simulate.ts';
 import { tinyStorm } from './support/tiny-storm.ts';
 
-/** One way. With much longer ones, hosts would lose their tracker. */
+/** One-way message latency. If it were much higher, hosts would lose their tracker connection. */
 const SLOW_HOP_MS = 1000;
 
 /**
- * Seeds of `npm run simulate -- --chaos` that once found a bug, and its name. If `randomStorm` changes, they become
- * other storms. Then remove the fix and search for a seed that finds the bug again.
+ * Seeds of `npm run simulate -- --chaos` that once exposed a bug, with a description of the bug. If `randomStorm`
+ * changes, these seeds generate different scenarios. In that case, temporarily revert the fix and search for a new seed
+ * that reproduces the bug.
  */
 const seeds: readonly (readonly [seed: number, found: string])[] = [
   [889, 'a stream from a silent liar was never replaced if other hosts had only a part of the segment'],

@@ -8,10 +8,10 @@ import { LoadTestError } from './load-test-error.ts';
 import { findCommand } from './toolkit/processes.ts';
 
 const MIB = 2 ** 20;
-/** Private memory of a host's processes in a storm: the daemon and its clients, and with disks also the writer. */
+/** Private memory per host during a load test: the daemon and its clients, plus the disk writer with `--until disk`. */
 const HOST_BYTES = { image: 60 * MIB, file: 60 * MIB, disk: 120 * MIB } as const;
 
-/** Debian's packages, by the programs that they contain. */
+/** Maps each required program to the Debian package that provides it. */
 function packagesFor({ content }: Storm, { until }: LoadTestMode): Readonly<Record<string, string>> {
   return {
     ...(until === 'disk' && { 'qemu-img': 'qemu-utils', openssl: 'openssl', flock: 'util-linux' }),
@@ -24,7 +24,7 @@ function packagesFor({ content }: Storm, { until }: LoadTestMode): Readonly<Reco
   };
 }
 
-/** Estimates the disk space: the images in Glance, the file of each unshelve, and what Quarry caches for them. */
+/** Estimates the disk space required for the images in Glance, one file per unshelve, and Quarry's caches. */
 function diskBytesFor(storm: Storm, { until }: LoadTestMode): number {
   const sizes = storm.images.map(({ runs }) => limits.fixedChunkBytes * chunksOf(runs));
   const stored = new Map(
@@ -35,7 +35,10 @@ function diskBytesFor(storm: Storm, { until }: LoadTestMode): number {
   return sum(sizes) + received + (until === 'disk' ? 2 : 1) * sum(stored.values());
 }
 
-/** Checks programs, memory and the space in `directory`. @throws LoadTestError STORM_IMPOSSIBLE_HERE */
+/**
+ * Checks that this machine has the required programs, enough memory, and enough free space in `directory`.
+ * @throws LoadTestError STORM_IMPOSSIBLE_HERE
+ */
 export async function checkMachine(storm: Storm, mode: LoadTestMode, directory: string): Promise<void> {
   const missing = Object.entries(packagesFor(storm, mode)).filter(([program]) => !findCommand(program));
   if (missing.length > 0) {

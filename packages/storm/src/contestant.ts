@@ -5,60 +5,65 @@ import type { LoadTestGlance } from './glance/load-test-glance.ts';
 import type { Site } from './site.ts';
 import type { RunningDaemon } from './toolkit/start-daemon.ts';
 
-/** One way to get images to hosts. All contestants do the same work on the same network, one after the other. */
+/**
+ * A way of distributing images to hosts, such as Quarry or BitTorrent. The load test runs the same workload on the same
+ * network with each method in turn.
+ */
 export interface Contestant {
-  /** As in `--against`. */
+  /** The name used with `--against`. */
   readonly name: string;
-  /** Programs and settings, in one line. */
+  /** One-line description of the programs and settings used. */
   readonly about: string;
   /** Commands that must be installed. */
   readonly needs: readonly string[];
   /**
-   * Starts servers, seeds and daemons, and gives hosts the data that they have at the start. The links have no limit
-   * yet. `stage.lifecycle` stops everything that this method starts.
+   * Starts servers, seeds and daemons, and preloads the hosts with their initial data. Links are not rate-limited yet.
+   * Everything started here is stopped by `context.lifecycle`.
    */
   prepare(stage: Stage): Promise<Attempt>;
 }
 
-/** A contestant that is ready. The storm begins now, and links have their limits. */
+/** A download method that has been prepared. From this point on, links are rate-limited and the storm is running. */
 export interface Attempt {
-  /** The daemon whose console shows the storm. */
+  /** The daemon that serves the live console for this run. */
   readonly seeder?: RunningDaemon | undefined;
-  /** Downloads the image to `file` on the host. One host may run several at the same time. */
+  /** Downloads the image to `file` on the host. A host can run several downloads concurrently. */
   unshelve(unshelve: StormUnshelve, file: string, options: Abortable): Promise<void>;
-  /** Uploads the image from the host, as Nova does. Resolves when Glance has it. */
+  /** Uploads the image from the host, as Nova does. Resolves once Glance has stored it. */
   shelve(shelve: StormShelve, options: Abortable): Promise<void>;
-  /** Returns false if the fault cannot be applied to the processes of this contestant. */
+  /** Injects a fault. Returns false if the fault does not apply to this download method's processes. */
   fault(fault: ProcessFault, options: Abortable): Promise<boolean>;
-  /** Processes that run now and for long. */
+  /** The long-lived processes that are currently running. */
   processes(): readonly WatchedProcess[];
-  /** Called after the storm, before everything is stopped. */
+  /** Collects statistics after the storm, while the processes are still running. */
   account(options: Abortable): Promise<AttemptAccount>;
 }
 
-/** A fault of processes. The harness itself changes links and Glance. */
+/** A fault that affects processes. Link and Glance faults are injected by the harness itself. */
 export type ProcessFault = Exclude<StormFault, { readonly kind: 'slowLink' | 'partition' | 'originFails' }>;
 
 export interface WatchedProcess {
   readonly pid: number;
-  /** Index of the host; undefined next to Glance. */
+  /** Index of the host, or undefined for a process that runs on the Glance machine. */
   readonly host: number | undefined;
-  /** Peak memory of the largest command that has worked for this process, in MiB. It is added to that of the process. */
+  /** Peak memory in MiB of the largest client command that used this process. It is added to the process's own peak. */
   readonly clientRssMiB?: number | undefined;
 }
 
 export interface AttemptAccount {
-  /** Where the data of all hosts came from. */
+  /** Bytes by source, summed over all hosts. */
   readonly sources?: HostSources;
-  /** Where the data of each host came from, by the name of the host. */
+  /** Bytes by source for each host, keyed by host name. */
   readonly sourcesByHost?: ReadonlyMap<string, HostSources> | undefined;
-  /** Bytes that compression on the way has kept off the link of the origin. */
+  /** Bytes that wire compression saved on the origin's link. */
   readonly originSavedBytes?: number;
-  /** Bytes of images that Glance has sent in the whole day. Default: all that the link of the origin has carried. */
+  /**
+   * Image bytes that Glance sent over the whole shelve/unshelve cycle. Defaults to all traffic on the origin's link.
+   */
   readonly dayStoreBytes?: number;
-  /** Reasons for the time of the slowest hosts, the slowest first, one or more sentences per line. */
+  /** Explains why the slowest hosts took as long as they did, slowest first. Each entry is one or more sentences. */
   readonly explanation?: readonly string[];
-  /** What took most of the time of each download. `host` is an index, `image` a name. */
+  /** The dominant cause of each download's duration. `host` is an index, and `image` is a name. */
   readonly causes?: readonly {
     readonly host: number;
     readonly image: string;
@@ -67,12 +72,12 @@ export interface AttemptAccount {
   }[];
 }
 
-/** Bytes of images. `local`: the disk of the host had them. */
+/** Image bytes by source. `local` counts data that was already on the host's disk. */
 export type HostSources = Readonly<Record<'local' | 'peer' | 'seeder' | 'origin', number>>;
 
-/** What a contestant works with: the site, with a directory, a lifecycle and a Glance of its own. */
+/** The environment of one download method's run: the shared site, plus its own directory, lifecycle and Glance. */
 export interface Stage extends Site {
   readonly glance: LoadTestGlance;
-  /** More arguments for the daemon of a host. `script` is the program. */
+  /** Returns extra arguments for a host's daemon. `script` is the path of the `quarry` program. */
   readonly nodeFlags?: (host: number, script: string) => readonly string[];
 }

@@ -1,4 +1,4 @@
-/** The laboratory: tools for tests and benchmarks with real processes, links of limited speed and test images. */
+/** Process helpers shared by tests and benchmarks. See ../README.md. */
 export { memoryOf, usageOfThreads, usageOfTree } from './toolkit/process-usage.ts';
 export type { ThreadUsage } from './toolkit/process-usage.ts';
 export { findCommand, nodeCommand, runToEnd, startProcess } from './toolkit/processes.ts';

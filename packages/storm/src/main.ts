@@ -37,11 +37,14 @@ interface LoadTestOptions {
   readonly scenario?: string;
   readonly hosts?: number;
   readonly seed: number;
-  /** Bytes per second, or as in the scenario. */
+  /** Bytes per second, or `file` to use the rate from the scenario file. */
   readonly link: number | 'file';
   readonly scale: number;
   readonly against: readonly Contestant[];
-  /** When an unshelve ends: with the gateway's last byte, with the end of `quarry fetch`, or when the disk is ready. */
+  /**
+   * When an unshelve counts as finished: the gateway has sent the last byte, `quarry fetch` has exited, or the disk is
+   * ready.
+   */
   readonly until: 'image' | 'file' | 'disk';
   readonly compressed?: boolean;
   readonly json?: boolean | string;
@@ -50,13 +53,13 @@ interface LoadTestOptions {
   readonly list?: boolean;
 }
 
-/** For `--against`. Quarry always runs. */
+/** The download methods that `--against` accepts. Quarry always runs. */
 export const otherContestants: readonly Contestant[] = [createAria2(), createDirect()];
 const otherNames = `${otherContestants.map(({ name }) => name).join(', ')}, or all`;
 
 const LINK = '20Mbit/s';
 const SCALE = '1/32';
-/** The defaults if no scenario is named. */
+/** Option defaults that apply when `--scenario` is not given. */
 const MISSION: Partial<LoadTestOptions> = {
   scenario: 'mission',
   until: 'disk',
@@ -125,7 +128,7 @@ function loadTestCommand(): Command {
     .exitOverride();
 }
 
-/** Runs `npm run storm` with these arguments, and returns the exit code. */
+/** Runs `npm run storm` with the given arguments and returns the exit code. */
 export async function loadTestCli(words: readonly string[], context: CommandContext): Promise<number> {
   if (words[0] === 'month') return await monthCli(words.slice(1), context);
   const { out, err } = context;
@@ -182,7 +185,10 @@ async function run(options: LoadTestOptions, context: CommandContext): Promise<n
   return code;
 }
 
-/** Whether there are no snapshots, and no host has any part of an image before its only download of it. */
+/**
+ * Whether every download starts cold: there are no snapshots, no host has cached data, and no host downloads the same
+ * image twice.
+ */
 function isEachDownloadNew(storm: Storm): boolean {
   const { images, shelves, holdings, unshelves } = storm;
   if (shelves.length + holdings.length > 0 || images.some((_, image) => baseOf(storm, image) !== undefined))
@@ -202,7 +208,7 @@ function against(value: string): readonly Contestant[] {
   });
 }
 
-// If this program is killed, the next run removes what is left.
+// If this process is killed, the next run cleans up after it.
 if (import.meta.main)
   await runProgram((signal) =>
     loadTestCli(process.argv.slice(2), { out: process.stdout, err: process.stderr, clock: systemClock, signal }),

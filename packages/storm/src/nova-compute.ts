@@ -1,4 +1,7 @@
-/** What nova-compute does with its files: `images.fetch_to_raw`, `imagebackend.Qcow2`, `_rebase_original_qcow2_image`. */
+/**
+ * Emulates nova-compute's file handling: `images.fetch_to_raw`, `imagebackend.Qcow2` and
+ * `_rebase_original_qcow2_image`.
+ */
 import { createHash } from 'node:crypto';
 import { constants, existsSync, statSync, truncateSync, watch } from 'node:fs';
 import { mkdir, open, rename, rm } from 'node:fs/promises';
@@ -9,15 +12,18 @@ import { runToEnd } from './toolkit/processes.ts';
 
 const LOCK_POLL_MS = 10;
 
-/** `prefix` runs a command on the host. */
+/** `prefix` is the command prefix that runs a command on the host. */
 type Running = Abortable & { readonly prefix?: readonly string[] };
 
-/** The file of an image in `_base`. Its name during the download ends with `.part`. */
+/** Returns the path of an image's base file in `_base`. During the download, Nova appends `.part` to it. */
 export function basePathOf(instancesPath: string, id: string): string {
   return join(instancesPath, '_base', createHash('sha1').update(id).digest('hex'));
 }
 
-/** Takes the lock of a base file, and holds it until the result is disposed. The writer recognises Nova by it. */
+/**
+ * Takes Nova's lock on a base file and holds it until the result is disposed. The disk writer identifies Nova by this
+ * lock.
+ */
 export async function acquireLock(
   base: string,
   { clock, signal }: Abortable & { readonly clock: Clock },
@@ -31,8 +37,8 @@ export async function acquireLock(
 }
 
 /**
- * Nova empties the file of its download when the headers arrive, and the writer waits for that. curl writes to another
- * file, so this function does it when the writer has made the file write-only.
+ * Nova truncates its download file when the response headers arrive, and the disk writer waits for that. Because curl
+ * writes to a different file here, this function truncates `part` as soon as the disk writer has made it write-only.
  */
 export function openLikeNova(part: string): Disposable {
   const watcher = watch(dirname(part), (_, name) => {
@@ -42,13 +48,13 @@ export function openLikeNova(part: string): Disposable {
       truncateSync(part);
       watcher.close();
     } catch {
-      // The writer has removed the file again.
+      // The disk writer has already removed the file.
     }
   });
   return { [Symbol.dispose]: () => watcher.close() };
 }
 
-/** Makes the raw file `base` from its download. */
+/** Turns the downloaded `.part` file into the raw base file `base`. */
 export async function acceptDownload(
   base: string,
   { isQcow2 }: { readonly isQcow2: boolean },
@@ -58,10 +64,10 @@ export async function acceptDownload(
   const converted = `${base}.converted`;
   await runToEnd(['qemu-img', 'info', '--force-share', '--output=json', part], running);
   if (!isQcow2) return await rename(part, base);
-  // Like Nova, this bypasses the page cache if the file system can.
+  // Like Nova, bypass the page cache if the file system supports it.
   const convert = (cache: string): Promise<unknown> =>
     runToEnd(['qemu-img', 'convert', '-t', cache, '-O', 'raw', '-f', 'qcow2', part, converted], running);
-  // Nova computes the hash during its download, so the conversion does not wait for it here.
+  // Nova hashes the image while downloading it, so hash concurrently here instead of delaying the conversion.
   const hashing = runToEnd(['openssl', 'dgst', '-sha512', part], running);
   await Promise.all([convert('none').catch(() => convert('writeback')), hashing]);
   await rm(part);
@@ -69,11 +75,11 @@ export async function acceptDownload(
 }
 
 export interface NovaFiles {
-  /** The image of the instance in `_base`. */
+  /** Path of the instance's image in `_base`. */
   readonly base: string;
-  /** Quarry may have prepared it. */
+  /** Path of the instance's disk, which Quarry may have prepared already. */
   readonly disk: string;
-  /** For a shelved instance: brings its base image into `_base`, and returns the path. */
+  /** For a shelved instance, fetches its base image into `_base` and returns the path. */
   readonly fetchBaseImage?: (() => Promise<string>) | undefined;
 }
 

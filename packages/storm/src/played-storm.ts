@@ -1,6 +1,6 @@
 /**
- * What is really played: the storm of a scenario with the files that were made for it. The work of the hosts, the
- * bound, the unique bytes and the description all come from here.
+ * The workload that is actually run: a scenario together with the image files generated for it. The hosts' downloads,
+ * the lower bound, the unique bytes and the description are all derived from it.
  */
 import { limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
@@ -16,7 +16,7 @@ interface Played extends Pick<LoadTestMode, 'until'> {
 
 const CHUNK = limits.fixedChunkBytes;
 
-/** The same storm, in which each image has the chunks of its file. */
+/** Returns a copy of the scenario in which each image's chunks match its generated file. */
 export function withFiles(storm: Storm, files: readonly SourceImage[]): Storm {
   const packs: StormPack[] = files.some(({ count }) => count) ? [] : [...storm.packs];
   const addPacks = (chunks: number, compressedShare: number): StormRun[] =>
@@ -35,7 +35,8 @@ export function withFiles(storm: Storm, files: readonly SourceImage[]): Storm {
       if (shelvedOn !== undefined) holdings.push(...own.map((run) => ({ host: shelvedOn, run })));
       continue;
     }
-    // The tables of a qcow2 file come first, and are nearly empty. A host that has the end of a snapshot has them too.
+    // A qcow2 file starts with its tables, which are nearly empty. A host that holds the end of a snapshot also holds
+    // its tables.
     const tables = addPacks(Math.ceil(sizeBytes / CHUNK) - chunksOf(runs), 0);
     images.push({ ...planned, runs: [...tables, ...runs] });
     for (const host of storm.hosts.keys())
@@ -45,7 +46,7 @@ export function withFiles(storm: Storm, files: readonly SourceImage[]): Storm {
   return { ...storm, packs, images, holdings };
 }
 
-/** The chunks with these ascending numbers. `whole` consists of whole packs. */
+/** Returns the runs that cover the given ascending chunk indexes. `whole` must consist of complete packs. */
 function selectRuns(whole: readonly StormRun[], numbers: readonly number[]): StormRun[] {
   const runs: StormRun[] = [];
   for (const number of numbers) {
@@ -59,7 +60,7 @@ function selectRuns(whole: readonly StormRun[], numbers: readonly number[]): Sto
   return runs;
 }
 
-/** Whether a host has these chunks at the start. */
+/** Whether a host holds these chunks when the storm starts. */
 export function hasRuns({ holdings }: Storm, host: number, runs: readonly StormRun[]): boolean {
   const stored = holdings.flatMap((holding) => (holding.host === host ? [holding.run] : []));
   const endOf = ({ firstChunk, chunkCount }: StormRun): number => firstChunk + chunkCount;
@@ -69,8 +70,8 @@ export function hasRuns({ holdings }: Storm, host: number, runs: readonly StormR
 }
 
 /**
- * The downloads of Nova. For a disk it also needs the base image of a snapshot, unless the host has all of it. Its
- * cache makes each download on a host only once.
+ * Returns the downloads that Nova makes. With `--until disk`, Nova also needs each snapshot's base image unless the
+ * host already holds all of it, and its image cache ensures that a host downloads each image only once.
  */
 export function downloadsOf({ storm, images, until }: Played): readonly StormUnshelve[] {
   if (until !== 'disk') return storm.unshelves;
@@ -84,7 +85,7 @@ export function downloadsOf({ storm, images, until }: Played): readonly StormUns
   );
 }
 
-/** The size of the downloads if compressed images were not compressed, divided by their size in Glance. */
+/** Returns the ratio of the downloads' uncompressed size to their size in Glance. */
 export function plainShareOf(played: Played): number {
   let plainBytes = 0;
   let storedBytes = 0;
@@ -96,7 +97,10 @@ export function plainShareOf(played: Played): number {
   return plainBytes / storedBytes;
 }
 
-/** The storm for the bound and the simulator: each image has all chunks that an unshelve of it needs. */
+/**
+ * Returns the scenario used for the lower bound and the simulator, in which each image includes every chunk needed to
+ * unshelve it.
+ */
 export function neededStorm({ storm, images, until }: Played): Storm {
   if (until !== 'disk') return storm;
   const needed = storm.images.map((planned, image) => {
@@ -107,7 +111,10 @@ export function neededStorm({ storm, images, until }: Played): Storm {
   return { ...storm, images: needed };
 }
 
-/** T* of a contestant. Only Quarry keeps the origin budget, and prefers a host that has the data to the origin. */
+/**
+ * Returns T*, the lower bound on completion time, for a download method. Only Quarry observes the origin rate limit and
+ * prefers a host that holds the data over the origin.
+ */
 export function boundFor(played: Played, contestant: string): Bound {
   const storm = neededStorm(played);
   if (contestant === 'quarry') return boundOf(storm);
@@ -122,7 +129,7 @@ const ENDS = {
   disk: 'until the disk of each instance is ready',
 } as const;
 
-/** Describes the work, the files and the start, in one sentence each. */
+/** Describes the unshelves, the image files and the initial cache state, in one line each. */
 export function describePlayed(played: Played): readonly string[] {
   const { storm, images, until = 'image' } = played;
   const used = new Set(storm.unshelves.map(({ image }) => image));

@@ -13,27 +13,30 @@ import { makeSourceImages } from './source-images.ts';
 import type { SourceImages, LoadTestMode } from './source-images.ts';
 import { LoadTestError } from './load-test-error.ts';
 
-/** The images and the network of a storm. */
+/** The environment of a load test: its images, network and working directory. */
 export interface Site extends LoadTestMode {
-  /** The storm, with the chunks of the real files in its images. */
+  /** The scenario, with each image's chunks updated to match its generated file. */
   readonly storm: Storm;
   readonly images: SourceImages;
   readonly network: TestNetwork;
-  /** For all files. The path is short, so that unix sockets fit. */
+  /** The working directory. Its path is kept short to stay within the length limit for Unix socket paths. */
   readonly directory: string;
   readonly clock: Clock;
-  /** Stops what was started on the site. */
+  /** Stops everything that was started on the site. */
   readonly lifecycle: Lifecycle;
   readonly signal: AbortSignal;
-  /** Prints a line. */
+  /** Prints a status line. */
   readonly note: (text: string) => void;
-  /** Replaces the progress line. Its latest text is also printed every 20 s. */
+  /** Replaces the progress line. The latest text is also printed as a status line every 20 s. */
   readonly progress: (text: string) => void;
 }
 
 const PROGRESS_MS = 20_000;
 
-/** Calls `play` with the site of a storm, and removes the site afterwards. @throws LoadTestError */
+/**
+ * Sets up the site for a scenario, calls `run` with it, and tears it down afterwards.
+ * @throws LoadTestError
+ */
 export async function onSite<T>(
   storm: Storm,
   deps: LoadTestMode & { readonly clock: Clock; readonly line: ProgressLine; readonly signal: AbortSignal },
@@ -79,17 +82,20 @@ export async function onSite<T>(
   }
 }
 
-/** Closes the lifecycle, and only prints failures: a process that does not die must not cost the result of a storm. */
+/**
+ * Closes the lifecycle and prints failures instead of throwing, so that a process that cannot be killed does not
+ * discard the results.
+ */
 export async function cleanUp(lifecycle: Lifecycle, note: (text: string) => void): Promise<void> {
   await lifecycle.close().catch(({ errors }: AggregateError) => {
     for (const { message, cause } of errors as Error[]) note(`${message}: ${messageOf(cause)}`);
   });
 }
 
-/** Paths of unix sockets may have 107 bytes, and the harness needs about 60 of them. */
+/** A Unix socket path is limited to 107 bytes, and the harness needs about 60 of them. */
 const MAX_DIRECTORY_BYTES = 42;
 
-/** Creates a directory that other harnesses recognize, and removes those of killed ones. */
+/** Creates a working directory whose name identifies this harness, and removes the directories of killed harnesses. */
 async function workDirectory(note: (text: string) => void): Promise<string> {
   const name = await harnessPrefix();
   const parent = Buffer.byteLength(join(tmpdir(), `${name}XXXXXX`)) <= MAX_DIRECTORY_BYTES ? tmpdir() : '/tmp';

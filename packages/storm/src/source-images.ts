@@ -13,13 +13,14 @@ import { countWrongBytes } from './toolkit/images.ts';
 import { runToEnd } from './toolkit/processes.ts';
 
 /**
- * The images of a storm as files. With random content, two images share exactly the chunks that the storm says: chunk
- * `c` of pack `p` has the same 64 KiB in all images. File systems follow the storm roughly, so their chunks are counted.
+ * The generated image files for a scenario. With random content, two images share exactly the chunks that the scenario
+ * specifies: chunk `c` of pack `p` is the same 64 KiB in every image. Images with a file system only approximate the
+ * scenario, so their chunks are counted instead.
  */
 export interface SourceImages {
-  /** In the order of the storm. */
+  /** In scenario order. */
   readonly files: readonly SourceImage[];
-  /** Number of bytes in `file` that differ from the image, including missing and additional bytes. */
+  /** Returns the number of bytes in `file` that differ from the image, including missing and extra bytes. */
   countWrongBytes(image: number, file: string, options: Abortable): Promise<number>;
 }
 
@@ -27,32 +28,37 @@ export interface SourceImage {
   readonly name: string;
   readonly path: string;
   readonly sizeBytes: number;
-  /** In hexadecimal. */
+  /** Hex-encoded. */
   readonly sha512: string;
-  /** Set if `path` is a compressed qcow2 file: the disk that it contains. */
+  /** If `path` is a compressed qcow2 file, the path of the equivalent raw disk. */
   readonly rawPath?: string;
-  /** Set if `path` is a snapshot as Nova makes it, an uncompressed qcow2 file: the index of its base image. */
+  /** If `path` is a snapshot as Nova creates it (an uncompressed qcow2 file), the index of its base image. */
   readonly baseImage?: number;
-  /** In hexadecimal. Only qcow2 files have it: the gateway prepares no file without this checksum. */
+  /** Hex-encoded, and set only for qcow2 files. The gateway does not prepare a file without this checksum. */
   readonly md5?: string;
-  /** Of `rawPath`, or else of `path`. Undefined for random content, which cannot be compressed. */
+  /**
+   * Chunk counts of `rawPath` if it is set, or else of `path`. Undefined for random content, which is incompressible.
+   */
   readonly count?: ChunkCount;
 }
 
-/** What hosts do with the images. */
+/** Controls how images are stored and how far hosts process them. */
 export interface LoadTestMode {
-  /** An unshelve ends with the gateway's last byte (default), with the end of `quarry fetch`, or with a ready disk. */
+  /**
+   * When an unshelve counts as finished: the gateway has sent the last byte (default), `quarry fetch` has exited, or
+   * the disk is ready.
+   */
   readonly until?: 'image' | 'file' | 'disk' | undefined;
-  /** Glance has compressed qcow2 files, as distributions make them. Needs qemu-img. */
+  /** Whether Glance stores compressed qcow2 files, as Linux distributions publish them. Requires qemu-img. */
   readonly isCompressed?: boolean | undefined;
 }
 
 export interface SourceImagesOptions extends LoadTestMode, Abortable {
   /** Created if missing. */
   readonly directory: string;
-  /** 32 bits. */
+  /** A 32-bit integer. */
   readonly seed: number;
-  /** Called with the number of finished images. */
+  /** Called with the number of images created so far. */
   readonly onMade?: (count: number) => void;
 }
 
@@ -60,7 +66,7 @@ const CHUNK = limits.fixedChunkBytes;
 const CHUNKS_PER_WRITE = 16;
 const IMAGES_AT_ONCE = 4;
 
-/** The image that a snapshot was made from: the first that shares chunks with it. */
+/** Returns the index of a snapshot's base image, which is the first earlier image that shares chunks with it. */
 export function baseOf({ images }: Storm, image: number): number | undefined {
   const packs = new Set(images[image]?.runs.map(({ pack }) => pack));
   const base = images.slice(0, image).findIndex(({ runs }) => runs.some(({ pack }) => packs.has(pack)));
@@ -83,7 +89,7 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
     return file;
   });
   const files = await Promise.all(making).catch(async (error: unknown) => {
-    // The caller removes the directory, so no command may still write to it.
+    // The caller will remove the directory, so wait until no command is writing to it.
     failed.abort();
     await Promise.allSettled(making);
     throw error;
@@ -99,10 +105,10 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
   };
 }
 
-/** Makes an image from a raw disk at `path`. Calls begin in the order of the images. */
+/** Creates an image, using `path` for its raw disk. Calls start in image order. */
 type Maker = (image: number, name: string, path: string) => Promise<SourceImage>;
 
-/** Raw images with the same chunks are hard links to one file. */
+/** Creates images with random content. Raw images with identical chunks are hard links to one file. */
 function createRandomMaker(storm: Storm, options: SourceImagesOptions): Maker {
   const made = new Map<string, Promise<SourceImage>>();
   return async (image, name, path) => {
@@ -162,14 +168,17 @@ async function toCompressed(raw: RawDisk, abortOptions: Abortable): Promise<{ fi
 async function toQcow2(raw: RawDisk, flags: readonly string[], { signal }: Abortable): Promise<SourceImage> {
   const path = `${raw.path}.qcow2`;
   await runToEnd(['qemu-img', 'convert', ...flags, '-f', 'raw', '-O', 'qcow2', raw.path, path], { signal });
-  // Processes use the other cores.
+  // Hash in child processes to use the other CPU cores.
   const digest = async (name: string): Promise<string> =>
     (await runToEnd(['openssl', 'dgst', `-${name}`, '-r', path], { signal })).stdout.split(' ')[0] ?? '';
   const [sha512, md5, { size }] = await Promise.all([digest('sha512'), digest('md5'), stat(path)]);
   return { name: raw.name, path, sizeBytes: size, sha512, md5 };
 }
 
-/** Compares what a guest reads from the qcow2 file `disk`. If that cannot be read, all bytes are wrong. */
+/**
+ * Compares the guest-visible contents of the qcow2 file `disk` with the source. If `disk` is unreadable, every byte
+ * counts as corrupt.
+ */
 async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }: Abortable): Promise<number> {
   const format = source.md5 === undefined ? 'raw' : 'qcow2';
   const succeeds = (...words: readonly string[]): Promise<boolean> =>
@@ -193,8 +202,8 @@ async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }
 }
 
 /**
- * Writes a new file with these chunks, which depend only on seed, pack and chunk number. The first chunk of a pack has
- * a partition table, so that Quarry and Nova accept the disk.
+ * Writes a new file with the given chunks, whose contents depend only on the seed, pack and chunk number. The first
+ * chunk of each pack contains a partition table, so that Quarry and Nova accept the disk.
  */
 export async function writeRuns(
   path: string,
@@ -208,7 +217,7 @@ export async function writeRuns(
     signal.throwIfAborted();
     const bytes = Buffer.concat(batch.splice(0));
     hash.update(bytes);
-    await file.writeFile(bytes); // throws if the disk is full, where `write` may write less
+    await file.writeFile(bytes); // throws if the disk is full, unlike a short `write`
   };
   for (const { pack, firstChunk, chunkCount } of runs) {
     for (let chunk = firstChunk; chunk < firstChunk + chunkCount; chunk += 1) {

@@ -1,136 +1,138 @@
-/** summaries: what a daemon reports to the command line and to the web console. A browser loads it, too. */
+/** The reports that a daemon provides to the CLI and the web console. See ../README.md. */
 
 /**
- * Addresses of what the console reads: GET, JSON. Times are Unix milliseconds, sizes bytes, rates bytes per second.
- * Null: no limit, or unknown.
+ * The GET endpoints that the console reads, all of which return JSON. Times are in Unix milliseconds, sizes in bytes,
+ * and rates in bytes per second. Null means unlimited or unknown.
  */
 export const summaryPaths = {
   session: '/v1/summary/session',
   overview: '/v1/summary/overview',
   cluster: '/v1/summary/cluster',
-  /** `ListedHost[]`, sorted by name. Only a seeder answers. */
+  /** `ListedHost[]`, sorted by name. Available only on a seeder. */
   hostList: '/v1/hosts',
-  /** Running downloads of this daemon, and of members that report theirs. */
+  /** Running downloads on this daemon, and on the members that report theirs. */
   transfers: '/v1/summary/transfers',
   /**
-   * Ended downloads of one node, the latest first. `/<fetch>`: one of them with its explanation. `?host=<peer>`: those
-   * of another node.
+   * Finished downloads of one node, newest first. Append `/<fetch>` for a single download with its explanation, or
+   * `?host=<peer>` for the downloads of another node.
    */
   fetches: '/v1/summary/fetches',
-  /** Ended downloads of this daemon and of members that report theirs: the failed, the slowest and the latest ones. */
+  /** The failed, slowest and most recent finished downloads on this daemon, and on the members that report theirs. */
   clusterFetches: '/v1/summary/cluster-fetches',
-  /** `ShelvedHistory`. Only a seeder answers. */
+  /** `ShelvedHistory`. Available only on a seeder. */
   shelvedHistory: '/v1/summary/shelved-history',
   health: '/v1/summary/health',
-  /** `/<image>`: number of other compute hosts that have the rarest chunk of the image. Null: unknown. */
+  /** Append `/<image>`. Returns how many other compute hosts hold the image's rarest chunk, or null if unknown. */
   copies: '/v1/summary/copies',
 } as const;
 
-/** The current session, and the settings of an operator on the answering daemon. */
+/** The current session, and the operator's settings on the responding daemon. */
 export interface SessionSummary {
-  /** Name of the user, in the console or on the unix socket. */
+  /** The name of the user in the console or on the Unix socket. */
   readonly caller: string;
-  /** Whether the caller may change anything. */
+  /** Whether the caller is allowed to make changes. */
   readonly mayControl: boolean;
-  /** Peer id of the daemon that answers. */
+  /** The responding daemon's peer ID. */
   readonly self: string;
-  /** Name of its host. */
+  /** The responding daemon's host name. */
   readonly host: string;
   readonly role: 'node' | 'seeder';
   readonly zone: string;
   readonly version: string;
   readonly startedAtMs: number;
-  /** Reads from Glance are paused, and a seeder sends nothing. */
+  /** Whether reads from Glance are paused. A paused seeder also sends no data. */
   readonly isPaused: boolean;
   readonly limits: Limits;
 }
 
-/** Limits in bytes per second, or number of reads. Null: no limit. */
+/** Limits in bytes per second, or in concurrent reads. Null means unlimited. */
 export interface Limits {
-  /** Limits on what this node sends to other nodes, and receives from them. */
+  /** Limits on the traffic that this node sends to and receives from other nodes. */
   readonly uploadBytesPerSecond: number | null;
   readonly downloadBytesPerSecond: number | null;
-  /** Limits for the whole cluster, as this node knows them. */
+  /** Cluster-wide limits on reads from the origin, as known to this node. */
   readonly originBytesPerSecond: number | null;
   readonly originReads: number | null;
 }
 
-/** A certificate in the list of hosts. */
+/** An entry in the host list. There is one entry per certificate. */
 export interface ListedHost {
   readonly peer: string;
   readonly name: string;
   readonly role: 'node' | 'seeder';
   readonly zone: string;
-  /** `waiting`: the host has joined with a token, and gets no private image by a pin until an operator approves it. */
+  /**
+   * `waiting` means that the host joined with a token. No private image is pinned on it until an operator approves it.
+   */
   readonly state: 'waiting' | 'approved' | 'banned' | 'removed';
-  /** The group of its last approval. Null: it has had none. */
+  /** The group from the host's most recent approval, or null if it has never been approved. */
   readonly group: string | null;
   readonly hasClusterKey: boolean;
-  /** The IP address from which it has joined. Empty: unknown. */
+  /** The IP address from which the host joined, or empty if unknown. */
   readonly address: string;
-  /** Empty: it has never connected. */
+  /** Empty if the host has never connected. */
   readonly version: string;
   readonly isConnected: boolean;
-  /** Null: this seeder has never seen it. */
+  /** Null if this seeder has never seen the host. */
   readonly lastContactMs: number | null;
-  /** What its pins keep for other hosts. Null: it is absent, or does not answer. */
+  /** Bytes that the host has pinned on behalf of other hosts. Null if it is offline or does not respond. */
   readonly keptBytes: number | null;
 }
 
-/** The caller, for access decisions and the audit log. */
+/** Identifies the caller for access control and the audit log. */
 export type Caller =
-  /** Only the owner can open the socket. The user name is not verified. */
+  /** A caller on the Unix socket, which only its owner can open. `claimedUser` is not verified. */
   | { readonly via: 'socket'; readonly ownerUid: number; readonly claimedUser: string | undefined }
-  /** A user of the web console, with the name and the role of its token. */
+  /** A web console user, with the name and role from their token. */
   | { readonly via: 'console'; readonly name: string; readonly role: 'public' | 'read' | 'control' }
-  /** Another node, with its verified peer id. `for` is what that node says about its own caller. */
+  /** Another node, with its verified peer ID. `for` is the original caller, as claimed by that node. */
   | { readonly via: 'swarm'; readonly peer: string; readonly for?: string };
 
 /**
- * One line of the audit log. Each change has two: the request, written before the change is made, and its result. A
- * refused attempt has only the second, and so has an event: `join`, `approve`, `remove` or `key`.
+ * One line of the audit log. Each change produces two lines: the request, written before the change is made, and the
+ * result. A refused attempt produces only the result line, as does an event (`join`, `approve`, `remove` or `key`).
  */
 export interface AuditEntry {
-  /** ISO 8601, UTC, by this host's clock. */
+  /** ISO 8601 timestamp in UTC, from this host's clock. */
   readonly at: string;
-  /** The same number in both lines of a change. It grows with each change. */
+  /** An increasing sequence number, shared by both lines of a change. */
   readonly change: number;
   readonly phase: 'asked' | 'done' | 'failed';
   /** `limits`, `ban`, `purge`, ... */
   readonly action: string;
   readonly who: Caller;
-  /** The request without secrets. A long one is truncated. */
+  /** The request with secrets removed, truncated if it is long. */
   readonly what: unknown;
-  /** The value that was changed, if there is one. */
+  /** The changed value before and after the change, where applicable. */
   readonly before?: unknown;
   readonly after?: unknown;
   readonly error?: { readonly code: string; readonly message: string };
 }
 
 export interface ClusterSummary {
-  /** Peer id of the daemon that answers. */
+  /** The responding daemon's peer ID. */
   readonly self: string;
-  /** Peer id of the host that is the tracker. Null: the daemon is looking for one. */
+  /** The tracker's peer ID, or null while the daemon is looking for a tracker. */
   readonly tracker: string | null;
-  /** Including this daemon. */
+  /** All cluster members, including this daemon. */
   readonly members: readonly MemberSummary[];
 }
 
-/** The state that an operator has set. */
+/** The state of a host as set by an operator. */
 export type OwnState = 'ok' | 'draining' | 'paused';
 
-/** A member as the answering daemon knows it. */
+/** A cluster member, as seen by the responding daemon. */
 export interface MemberSummary {
   readonly peer: string;
-  /** The name or address of the host. Empty: unknown. */
+  /** The host's name or address, or empty if unknown. */
   readonly host: string;
   readonly zone: string;
   readonly role: 'node' | 'seeder';
-  /** `silent`: absent. `passing`: the host only passes Nova's requests on to Glance. */
+  /** `silent` means offline. `passthrough` means that the host only forwards Nova's requests to Glance. */
   readonly state: OwnState | 'banned' | 'silent' | 'passthrough';
-  /** Why it is banned. */
+  /** Why the member is banned. */
   readonly reason?: string;
-  /** The figures that the member reported. Null: none. */
+  /** The statistics that the member reported, or null if there are none. */
   readonly stats: MemberStats | null;
 }
 
@@ -138,19 +140,19 @@ export interface MemberStats {
   readonly state: OwnState;
   readonly version: string;
   readonly atMs: number;
-  /** Uncompressed size of the chunks, and the maximum. */
+  /** The uncompressed size of the cached chunks, and the cache size limit. */
   readonly presentBytes: number;
   readonly maxBytes: number;
   readonly sentBytesPerSecond: number;
   readonly receivedBytesPerSecond: number;
-  /** Rate of reads from Glance for this member. */
+  /** The rate of reads from Glance for this member. */
   readonly originBytesPerSecond: number;
   /** Number of running downloads. */
   readonly fetches: number;
   readonly rssBytes: number;
 }
 
-/** Uncompressed data by source. */
+/** Uncompressed bytes, broken down by source. */
 export interface BytesBySource {
   readonly local: number;
   readonly peer: number;
@@ -158,15 +160,18 @@ export interface BytesBySource {
   readonly origin: number;
 }
 
-/** Adds the name or address of the host that downloads. Empty: unknown. */
+/** Adds the name or address of the downloading host, which is empty if unknown. */
 export type WithHost<T extends { readonly node: string }> = T & { readonly host: string };
 
 /**
  * Why a host downloads an image.
- * - `gateway`: Nova has requested it. `file`: `quarry fetch` has.
- * - `base`: for a whole base file. `lazy`: for a lazy file. `unshelve`: for the disk of an instance.
- * - `prefetch`: a pin keeps it for later, such as the copy of a shelved snapshot.
- * - `seed`: a seeder takes it from other hosts to sign it.
+ * - `gateway`: Nova requested it.
+ * - `file`: `quarry fetch` requested it.
+ * - `base`: to write a whole base file.
+ * - `lazy`: to fill a lazy file.
+ * - `unshelve`: to prepare an instance's disk.
+ * - `prefetch`: to fill a pin, such as a replica of a shelved snapshot.
+ * - `seed`: a seeder fetches it from other hosts in order to sign it.
  */
 export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'seed';
 
@@ -180,17 +185,20 @@ const PURPOSES: Readonly<Record<DownloadVia, string>> = {
   seed: 'signing',
 };
 
-/** The purpose of a download in words. A host with another version can name an unknown purpose. */
+/**
+ * Returns the display name of a download's purpose. An unknown purpose, which a host running another version can
+ * report, is returned unchanged.
+ */
 export function purposeOf(via: string): string {
   return Object.hasOwn(PURPOSES, via) ? PURPOSES[via as DownloadVia] : via;
 }
 
-/** The fields that running and ended downloads have in common. */
+/** The fields shared by running and finished downloads. */
 interface DownloadOnHost {
-  /** The id of the download. It is unique on its host. */
+  /** The download's ID, which is unique per host. */
   readonly fetch: string;
   readonly image: string;
-  /** Peer id of the host. */
+  /** The downloading host's peer ID. */
   readonly node: string;
   readonly zone: string;
   readonly via: string;
@@ -202,51 +210,54 @@ interface DownloadOnHost {
 export interface RunningSummary extends DownloadOnHost {
   /** The sum of `bytesBySource`. */
   readonly doneBytes: number;
-  /** Null: not known yet. */
+  /** Null until the total is known. */
   readonly totalBytes: number | null;
-  /** The rate at which the download has received data in the last seconds. */
+  /** The download's receive rate over the last few seconds. */
   readonly bytesPerSecond: number;
   readonly etaMs: number | null;
 }
 
-/** Whether downloads have mostly waited for the store, also through a seeder or a limit, or for something else. */
+/**
+ * Whether downloads spent most of their time waiting for the Glance store (directly, or through a seeder or a limit) or
+ * for something else.
+ */
 export type Bottleneck = 'store' | 'other';
 
-/** A download that has ended. */
+/** A finished download. */
 export interface DownloadSummary extends DownloadOnHost {
   readonly durationMs: number;
-  /** Also true if Quarry has cancelled its own work. `cause` then has the reason. */
+  /** Also true if Quarry canceled its own work, in which case `cause` gives the reason. */
   readonly isOk: boolean;
   readonly error: string | null;
   /** The sum of `bytesBySource`. */
   readonly imageBytes: number;
-  /** What took most of the time, such as `waiting for the seeder`. Of a failed download: why it failed. */
+  /** What took the most time, such as waiting for the seeder. For a failed download, why it failed. */
   readonly cause: string;
-  /** The kind of `cause`, for programs. */
+  /** A machine-readable classification of `cause`. */
   readonly bottleneck?: Bottleneck | undefined;
-  /** Why all data came from the origin or a seeder, such as `no other host had the image`. */
+  /** Why all data came from the origin or a seeder, for example because no other host had the image. */
   readonly whyNotShared?: string | undefined;
-  /** How the changes of a prepared disk got into it. `fetched`: some were not on this host. */
+  /** How the changed blocks were written to a prepared disk. `fetched` means that some were not cached on this host. */
   readonly changes?: 'cloned' | 'copied' | 'fetched' | undefined;
-  /** Set for an unshelve that got no prepared disk, or whose bytes came from the store. */
+  /** Set for an unshelve that did not receive a prepared disk, or that read its data from the Glance store. */
   readonly slowUnshelve?: UnshelveCause | undefined;
 }
 
 export interface UnshelveCause {
-  /** A label of `quarry_slow_unshelves_total`, such as `nova-url`. */
+  /** A label value of `quarry_slow_unshelves_total`, such as `nova-url`. */
   readonly cause: string;
-  /** A clause without a full stop. */
+  /** The explanation, as a clause without a final period. */
   readonly reason: string;
-  /** One or more sentences. */
+  /** What the operator can do, in one or more sentences. */
   readonly fix: string;
 }
 
 export interface DownloadExplanation extends DownloadSummary {
-  /** One or more sentences. */
+  /** The explanation as prose. Each entry contains one or more sentences. */
   readonly words: readonly string[];
-  /** Duration of each cause. Together they are the duration of the download. */
+  /** The time attributed to each cause. The entries add up to the download's duration. */
   readonly waits: readonly { readonly cause: string; readonly ms: number }[];
-  /** The periods in order. Times are in milliseconds since the start. */
+  /** The download's phases in chronological order. Times are in milliseconds since it started. */
   readonly timeline: readonly {
     readonly fromMs: number;
     readonly toMs: number;
@@ -257,7 +268,7 @@ export interface DownloadExplanation extends DownloadSummary {
 }
 
 export interface HealthSummary {
-  /** The worst of the findings. */
+  /** The most severe level among the findings. */
   readonly level: FindingLevel;
   readonly findings: readonly Finding[];
 }
@@ -270,24 +281,24 @@ export interface Finding {
   readonly level: FindingLevel;
   /** The result in one sentence. */
   readonly message: string;
-  /** What the operator should do. Empty: nothing. */
+  /** What the operator should do, or empty if no action is needed. */
   readonly advice: string;
-  /** The topic of the daemon's warning that reports the same problem, if there is one. */
+  /** The topic of the daemon warning that reports the same problem, if any. */
   readonly topic?: string;
 }
 
 export interface ImageListing {
   readonly image: string;
-  /** The id, if the image has no name. */
+  /** The image's name, or its ID if it has no name. */
   readonly name: string;
   readonly imageBytes: number;
   readonly dedupScope: string;
   readonly hash?: string | undefined;
   readonly publisher: string;
   readonly isTrusted: boolean;
-  /** Bytes of the image that are on this host. Undefined: the chunks of the image are unknown here. */
+  /** Bytes of the image cached on this host. Undefined if this host does not know the image's chunks. */
   readonly localBytes?: number | undefined;
-  /** Bytes of the image's raw image that are on this host. Undefined: this host has no raw image of it. */
+  /** Bytes of the raw image cached on this host. Undefined if this host has no raw image for the image. */
   readonly rawImageBytes?: number | undefined;
   readonly isPinned: boolean;
   /** Requests per day. */
@@ -295,105 +306,112 @@ export interface ImageListing {
 }
 
 /**
- * The picture of a cluster: the first page of the console, and the report of a storm. A node shows only itself. "The
- * store" is the storage behind Glance; what seeders send counts as leaving it.
+ * A cluster overview, shown on the console's Overview page and in the load test report. A node reports only itself.
+ * "The store" is Glance's storage backend, and data sent by seeders counts as read from the store.
  */
 export interface Overview {
   readonly atMs: number;
   readonly store: OriginTraffic;
-  /** Null: not counted, as in the report of a storm. */
+  /** Null if savings were not measured, as in a load test report. */
   readonly saved: { readonly today: Savings; readonly week: Savings } | null;
-  /** The hosts of the running storm, or else of the last one. Hosts that have finished stay until the next storm. */
+  /**
+   * The hosts in the current burst of downloads (a storm), or in the most recent one. Hosts that have finished remain
+   * listed until the next storm.
+   */
   readonly hosts: readonly HostProgress[];
   /**
-   * Problems of all hosts: absent, paused and full hosts, and failed downloads. One finding for each kind, never `ok`.
-   * Show them in one list with those of `summaryPaths.health`. If both have a check, this one is newer.
+   * Problems across the cluster: offline, paused and full hosts, and failed downloads. There is one finding per kind,
+   * and its level is never `ok`. Display them in one list with the findings from `summaryPaths.health`. If a check
+   * appears in both, the finding here is newer.
    */
   readonly attention?: readonly Finding[];
-  /** Only a seeder knows it. */
+  /** Available only on a seeder. */
   readonly shelved?: ShelvedSummary | undefined;
-  /** Set if the figures are those of one host only: a sentence with that fact, and where to see the cluster. */
+  /** Set if the statistics cover only one host: a sentence that says so, and where to view the entire cluster. */
   readonly onlyThisHost?: string;
 }
 
-/** The last minutes, with one sample for each `everyMs`. The last sample ends at `Overview.atMs`. */
+/** Traffic over the last few minutes, with one sample per `everyMs`. The last sample ends at `Overview.atMs`. */
 export interface OriginTraffic {
   readonly everyMs: number;
-  /** Bytes that left the store. */
+  /** Bytes read from the Glance store. */
   readonly sentBytes: readonly number[];
-  /** Bytes of images that hosts delivered. Without Quarry all of them would have left the store. */
+  /** Image bytes delivered by hosts. Without Quarry, all of them would have been read from the Glance store. */
   readonly deliveredBytes: readonly number[];
-  /** The operator's limit. Null: none. */
+  /** The operator's rate limit, or null if there is none. */
   readonly limitBytesPerSecond: number | null;
-  /** Speed of the link of the store. Null: unknown. */
+  /** The speed of the Glance store's network link, or null if unknown. */
   readonly linkBytesPerSecond: number | null;
 }
 
 /**
- * Hosts delivered the sum of `bytesBySource` and `runningBytes`. Sharing saved that sum minus `plainSentBytes`, and
- * compression saved `plainSentBytes` minus `sentBytes`. Prefetches deliver nothing, so a saving can be
- * below zero.
+ * The total delivered by hosts is the sum of `bytesBySource` and `runningBytes`. Sharing saved that total minus
+ * `plainSentBytes`, and compression saved `plainSentBytes` minus `sentBytes`. Prefetches deliver nothing, so savings
+ * can be negative.
  */
 export interface Savings {
   readonly bytesBySource: BytesBySource;
-  /** Bytes of downloads that still run. They move to `bytesBySource` at the end. Default: 0. */
+  /** Bytes of downloads in progress, which move to `bytesBySource` when they finish. Defaults to 0. */
   readonly runningBytes?: number;
-  /** Bytes that left the store, after compression. */
+  /** Bytes read from the Glance store, after compression. */
   readonly sentBytes: number;
-  /** The same before compression. Default: `seeder` plus `origin`. */
+  /** `sentBytes` before compression. Defaults to the sum of the `seeder` and `origin` sources. */
   readonly plainSentBytes?: number;
-  /** Bytes that left the store without Quarry, if a storm has measured them. Default: the bytes of all downloads. */
+  /**
+   * Bytes read from the Glance store without Quarry, if a load test measured them. Defaults to the total of all
+   * downloads.
+   */
   readonly baselineBytes?: number;
 }
 
-/** All downloads of one host in a storm. */
+/** The combined progress of one host's downloads during a storm. */
 export interface HostProgress {
   readonly host: string;
   readonly zone: string;
   readonly downloads: { readonly running: number; readonly done: number; readonly failed: number };
-  /** Data that the downloads need, without zeros. The sum of `bytesBySource` has arrived. */
+  /** Bytes that the downloads need, excluding zeros. The sum of `bytesBySource` is the amount received so far. */
   readonly totalBytes: number;
   readonly bytesBySource: BytesBySource;
-  /** From the start of its first download to the end of its last one, or until now. */
+  /** Time from the start of the host's first download to the end of its last one, or until now. */
   readonly elapsedMs: number;
-  /** Time that it still needs. Null: unknown. */
+  /** Estimated time remaining, or null if unknown. */
   readonly etaMs: number | null;
-  /** What took most of its time, in the words of `quarry explain`. Empty: unknown. */
+  /** What took most of the host's time, as worded by `quarry explain`. Empty if unknown. */
   readonly cause: string;
-  /** The kind of `cause`, for programs. Undefined: unknown. */
+  /** A machine-readable classification of `cause`, or undefined if unknown. */
   readonly bottleneck?: Bottleneck | undefined;
 }
 
-/** What the unshelve of all shelved instances would read from the store now, and why. */
+/** How much unshelving all shelved instances would read from the Glance store right now, and why. */
 export interface ShelvedSummary {
-  /** Number of shelved snapshots, and of those whose chunks are all on connected compute hosts. */
+  /** The total number of shelved snapshots, and how many of them have all their chunks on connected compute hosts. */
   readonly snapshots: number;
   readonly readySnapshots: number;
-  /** Bytes that would leave the store. Chunks that snapshots share count once. */
+  /** Bytes that would be read from the Glance store, summed over all snapshots. */
   readonly storeBytes: number;
-  /** Why these numbers may be wrong. */
+  /** Why these results may be inaccurate. */
   readonly caveat?: string | undefined;
-  /** Number of snapshots that are at most `pins.recentMs` old, and of the ready ones among them. */
+  /** The number of snapshots that are at most `pins.recentMs` old, and how many of those are ready. */
   readonly recentSnapshots: number;
   readonly readyRecentSnapshots: number;
-  /** By how much the caches of all hosts together must grow for one copy of each recent snapshot. */
+  /** The additional cache space, across all hosts, that is needed to store one replica of every recent snapshot. */
   readonly missingCacheBytes: number;
-  /** Why the other snapshots are not ready. Warnings come first, then the reason with the most snapshots. */
+  /** Why the remaining snapshots are not ready. Warnings come first, then reasons by descending snapshot count. */
   readonly reasons: readonly UnreadySummary[];
-  /** This seeder's reads of snapshots for which no download has waited: their sum since its start, and their rate. */
+  /** This seeder's background reads of snapshots: the total since startup, and the current rate. */
   readonly backgroundReads: { readonly bytes: number; readonly bytesPerSecond: number };
 }
 
-/** The shelved snapshots that are not ready for one reason. */
+/** The shelved snapshots that are not ready for the same reason. */
 export interface UnreadySummary {
-  /** A stable word, such as `no-capacity`. */
+  /** A stable identifier, such as `no-capacity`. */
   readonly reason: string;
   readonly snapshots: number;
-  /** The sum of what each of these snapshots would read from the store. */
+  /** The sum of what each of these snapshots would read from the Glance store. */
   readonly storeBytes: number;
-  /** Whether these snapshots should be ready, and need an operator for that. */
+  /** Whether these snapshots should be ready, but will not be without operator action. */
   readonly isWarning: boolean;
-  /** The reason and its remedy, in whole sentences. */
+  /** The reason and its fix, as complete sentences. */
   readonly message: string;
   readonly fix: string;
 }
@@ -402,7 +420,7 @@ export interface ShelvedSample extends Pick<ShelvedSummary, 'recentSnapshots' | 
   readonly atMs: number;
 }
 
-/** The samples of the last week, the oldest first. There are none for the times when the seeder was down. */
+/** The samples from the last week, oldest first. There are no samples for periods when the seeder was down. */
 export interface ShelvedHistory {
   readonly everyMs: number;
   readonly samples: readonly ShelvedSample[];

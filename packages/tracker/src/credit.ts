@@ -1,33 +1,38 @@
 import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 
-/** A message costs its bytes, and this many more. */
+/** Fixed overhead charged for each message, in bytes, on top of its size. */
 const MESSAGE_COST = 1024;
-/** An honest host sends at most 400 small messages in a second. */
+/** Credit earned per second, in bytes. A well-behaved host sends at most 400 small messages per second. */
 const PER_SECOND = 2 ** 20;
-/** Enough for everything that a large seeder reports when it connects: 32 MiB, or two seconds of work. */
+/**
+ * Maximum accumulated credit: 32 MiB, or two seconds of processing. This covers a large seeder's initial state report.
+ */
 const BURST_MS = 32_000;
-/** A peer may use a sixteenth of this host's time. */
+/** A peer is allowed 1/16 of this host's processing time. */
 const TIME_FACTOR = 16;
-/** One piece of work counts for at most this time, because the process may have been suspended meanwhile. */
+/** Cap on the time charged for one task, because the process may have been suspended while it ran. */
 const MAX_WORK_MS = 1000;
 const MAX_PEERS = 8192;
 
-/** Bounds the work that one peer can cause on this host. A new session brings no new credit. */
+/** A per-peer rate limit on the work that a peer can cause on this host. Reconnecting does not reset it. */
 export interface Credit {
-  /** Returns false, and charges nothing, if the peer has too little credit. */
+  /** Charges for a message of this size. Returns false, without charging, if the peer has insufficient credit. */
   take(peer: PeerId, bytes: number): boolean;
-  /** Charges bytes that this host sends because of the peer, even if the credit is too small. */
+  /** Charges for bytes that this host sends on the peer's behalf, even if that overdraws the credit. */
   chargeBytes(peer: PeerId, bytes: number): void;
   isSpent(peer: PeerId): boolean;
   /** Whether less than half of the credit is left. */
   isLow(peer: PeerId): boolean;
-  /** Charges the time that `work` takes, because a few bytes can cause much work. The peers share it equally. */
+  /**
+   * Charges for the time that `work` takes, split equally among the peers, because a small message can be expensive to
+   * process.
+   */
   timed<T>(peers: readonly PeerId[], work: () => T): T;
 }
 
 export function createCredit(clock: Clock): Credit {
-  /** When each peer has its full credit again (the generic cell rate algorithm of ITU-T I.371). */
+  /** When each peer's credit will be fully replenished (the generic cell rate algorithm of ITU-T I.371). */
   const fullAtMs = new Map<PeerId, number>();
   const usedMs = (peer: PeerId): number => Math.max(0, (fullAtMs.get(peer) ?? -Infinity) - clock.now());
   const charge = (peer: PeerId, ms: number): void => {

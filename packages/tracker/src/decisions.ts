@@ -1,4 +1,4 @@
-/** The tracker's decisions without I/O, for the simulator. */
+/** Entry point for the simulator: the tracker's scheduling and quota logic, without I/O. */
 export type * from './scheduler/scheduler-port.ts';
 export * from './segments/segment-messages.ts';
 export { createScheduler } from './scheduler/scheduler.ts';

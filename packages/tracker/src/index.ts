@@ -1,16 +1,4 @@
-/**
- * tracker: decides all that concerns more than one host. Start at `service.ts`. PROTOCOL.md describes the messages.
- * - members/ knows which hosts are in the cluster.
- * - segments/ is the half in each host: it reports what the host has and needs, and starts the assigned streams.
- * - scheduler/ names a source for each segment (`choose.ts`). A seeder comes last.
- * - quota/ divides the limit on reads from the store.
- * - images/ passes on which host knows which image.
- * - settings/ spreads what a seeder has signed: limits, bans, and the list of hosts.
- *
- * The tracker runs in the first seeder. If that fails, the next seeder takes over, or a node while no seeder can be
- * reached. The tracker saves nothing: the hosts send their state again, and running streams continue. That includes
- * the signed settings, so two seeders agree, and a restored seeder needs only its key.
- */
+/** The cluster coordinator and its client on each host. See ../README.md. */
 export type { DataProblem, HostEntry, Member, PassthroughReason, Role } from './members/member.ts';
 export { channelNumbers } from './service.ts';
 export type * from './service.ts';

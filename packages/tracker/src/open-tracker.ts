@@ -11,19 +11,19 @@ import { DESCRIBE_CALL, descriptionMessage, streamLimits, TRACKER_PROTOCOL } fro
 
 export interface TrackerDeps {
   readonly network: Network;
-  /** This host as it is now. Called every few seconds. */
+  /** Returns the current description of this host. Called every few seconds. */
   readonly self: () => Omit<Member, 'clockAheadMs'>;
-  /** Whether the whole cluster has banned or removed the peer. It then has no share of the limit any more. */
+  /** Whether the peer is banned or removed cluster-wide, in which case it loses its share of the origin limit. */
   readonly isExpelled: (peer: PeerId) => boolean;
-  /** The signed list of hosts. Called four times a second. */
+  /** Returns the signed host list. Called four times per second. */
   readonly listedHosts?: () => Iterable<HostEntry>;
-  /** Whether the configuration names other hosts. A node then waits a few seconds for them when it starts. */
+  /** Whether the configuration lists other hosts. If so, a node waits a few seconds for them at startup. */
   readonly expectsPeers: boolean;
-  /** What `saveMembers` got in the last run. */
+  /** The list that was last passed to `saveMembers` in the previous run. */
   readonly savedMembers: readonly Member[];
   /** Called when the member list has changed, at most every two seconds. Must not throw. */
   readonly saveMembers: (members: readonly Member[]) => void;
-  /** Closes the data connections with a peer, because one of the two hosts has a new address. */
+  /** Closes the data connections to a peer. Called when the address of either host has changed. */
   readonly disconnectData?: (peer: PeerId) => void;
   readonly clock: Clock;
   readonly random: Random;
@@ -33,19 +33,19 @@ export interface TrackerDeps {
 export interface OpenedTracker {
   /** The tracker that runs on this host. */
   readonly tracker: Tracker;
-  /** The connection to the tracker that this host uses, which may be its own. */
+  /** The client for the elected tracker, which may be the one on this host. */
   readonly client: TrackerClient;
-  /** The other seeders that this one has heard of, also while it cannot get the member list. */
+  /** The other seeders known to this host. Works even while the member list is unavailable. */
   knownSeeders(): readonly Member[];
   /** `Member.clockAheadMs` of this host. */
   clockAheadMs(): number;
-  /** Call it after all services were added to `tracker` and `client`. */
+  /** Call this after all services have been registered with `tracker` and `client`. */
   start(): void;
-  /** Ends all sessions. The caller closes the network afterwards. */
+  /** Closes all sessions. The caller is responsible for closing the network afterwards. */
   close(): void;
 }
 
-/** Every host has both halves: it uses a tracker, and it can be one. */
+/** Creates both a tracker client and a tracker server, because every host uses a tracker and can also become one. */
 export function openTracker(deps: TrackerDeps): OpenedTracker {
   const { network, isExpelled, expectsPeers, clock, random, logger, disconnectData = () => {} } = deps;
   const disconnect = (peer: PeerId, addresses: readonly string[]): void => {
@@ -53,7 +53,8 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
     if (!addresses.some((address) => address.includes(`/${network.hostOf(peer)}/`))) network.hangUp(peer);
   };
   let last: Member | undefined;
-  // Timers call this, and listing the addresses fails while the process has no free file descriptor.
+  // Fall back to the last description: this runs from timers, and listing addresses throws if the process is out of
+  // file descriptors.
   const self = (): Member => {
     try {
       const now = { ...deps.self(), clockAheadMs: 0 };

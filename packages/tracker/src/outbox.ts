@@ -3,7 +3,7 @@ import type { Clock } from '@quarry/runtime';
 import { batchMessage, HEARTBEAT_MS, MAX_PART_BYTES, MAX_PARTS } from './stream-messages.ts';
 import type { Part } from './stream-messages.ts';
 
-/** Collects parts, and sends them in as few batches as the limits allow. */
+/** Buffers outgoing updates or notices and sends them in as few batches as the size limits allow. */
 export interface Outbox {
   add(part: Part): void;
   flush(): void;
@@ -37,7 +37,7 @@ export function createOutbox(stream: MessageStream, clock: Clock): Outbox {
   };
 }
 
-/** Two connected streams in memory, for a host that uses its own tracker. */
+/** Creates two connected in-memory streams, for a host that uses its own tracker. */
 export function createStreamPair(): readonly [MessageStream, MessageStream] {
   type Events = Parameters<MessageStream['listen']>[0];
   const listeners = [Promise.withResolvers<Events>(), Promise.withResolvers<Events>()] as const;

@@ -1,7 +1,6 @@
 /**
- * The tracker is a set of services that share one stream to each host. A service has two halves: one runs in the
- * tracker and one in each host. The tracker's half keeps its state in memory, and the hosts send it again to each new
- * tracker.
+ * The tracker is a set of services multiplexed over one stream per host. Each service has a tracker side and a host
+ * side. The tracker side keeps its state only in memory, and hosts resend their state to each new tracker.
  */
 import type { PeerId } from '@quarry/content';
 import type { Message } from '@quarry/network/messages';
@@ -9,7 +8,7 @@ import type { Clock, Logger, Random } from '@quarry/runtime';
 import type { Credit } from './credit.ts';
 import type { Member } from './members/member.ts';
 
-/** The number of each service in the messages. */
+/** The channel number that identifies each service on the wire. */
 export const channelNumbers = {
   members: 1,
   segments: 2,
@@ -19,14 +18,14 @@ export const channelNumbers = {
   reports: 6,
 } as const;
 
-/** An update goes from a host to the tracker, and a notice goes back. One of them may have at most 1 MiB. */
+/** Hosts send updates to the tracker, and the tracker sends notices to hosts. Each is limited to 1 MiB. */
 export interface Channel<Update, Notice> {
   readonly number: number;
   readonly update: Message<Update>;
   readonly notice: Message<Notice>;
 }
 
-/** A connected member. The tracker keeps one object for it until it leaves. */
+/** A connected member. The tracker uses the same object until the member leaves. */
 export type Session = Member;
 
 export interface TrackerContext<Notice> {
@@ -35,32 +34,34 @@ export interface TrackerContext<Notice> {
   readonly random: Random;
   readonly logger: Logger;
   readonly sessions: ReadonlyMap<PeerId, Session>;
-  /** The tracker charges updates by itself. A service charges other work for a host here. */
+  /** The tracker charges hosts for their updates automatically. Services use this to charge for any other work. */
   readonly credit: Pick<Credit, 'isLow' | 'timed'>;
   /**
-   * All notices of one turn of the event loop leave as one message. Does nothing if the host has left.
-   * `isPaced`: the notice waits up to a second if the host's credit is low. That slows a host that sends an update
-   * after each such notice, so it does not lose its session.
+   * Sends a notice to one host, or does nothing if the host has left. Notices from the same event loop iteration are
+   * batched into one message.
+   *
+   * With `isPaced`, the notice is delayed by up to a second if the host's credit is low. This throttles a host that
+   * responds to each such notice with an update, so that it does not run out of credit and lose its session.
    */
   send(peer: PeerId, notice: Notice, options?: { readonly isPaced: boolean }): void;
   /**
-   * Sends a notice to all hosts within about a second, together with other notices. No host pays for the copies, so a
-   * node must not be able to cause such notices at will.
+   * Sends a notice to all hosts within about a second, batched with other notices. No host is charged for a broadcast,
+   * so nodes must not be able to trigger one at will.
    */
   broadcast(notice: Notice): void;
   /**
-   * The connected members divided by all members that this host knows, from 0 to 1. The shares of the trackers of a
-   * split cluster add up to at most 1.
+   * The fraction of all known members that are connected to this tracker, from 0 to 1. In a partitioned cluster, the
+   * shares of all trackers add up to at most 1.
    */
   share(): number;
   /**
-   * Whether hosts of an earlier tracker may still be on their way to this one. Until then, missing information does not
-   * mean that no host has a thing. Lasts a few seconds at most, and is false in a cluster of one host.
+   * Whether hosts may still be moving over from a previous tracker. During this time, missing information does not mean
+   * that no host has the data. Settling lasts at most a few seconds, and never applies to a single-host cluster.
    */
   isSettling(): boolean;
 }
 
-/** The half of a service in the tracker. No method may throw, except `update` with SWARM_BAD_MESSAGE. */
+/** The tracker side of a service. Its methods must not throw, except that `update` can throw SWARM_BAD_MESSAGE. */
 export interface TrackerService<Update> {
   join?(session: Session): void;
   update(session: Session, update: Update): void;
@@ -69,18 +70,20 @@ export interface TrackerService<Update> {
   tick?(nowMs: number): void;
 }
 
-/** The tracker of this host. Each host has one. It is idle unless hosts have chosen it. */
+/** This host's tracker. Every host has one, which is idle unless it has been elected. */
 export interface Tracker {
-  /** Adds a service. Only before the start. Returns what `create` returns. */
+  /** Registers a service and returns the result of `create`. Must be called before the tracker starts. */
   serve<Update, Notice, Service extends TrackerService<Update>>(
     channel: Channel<Update, Notice>,
     create: (context: TrackerContext<Notice>) => Service,
   ): Service;
 }
 
-/** The half of a service in a host. No method may throw. A tracker may be hostile unless it is trusted. */
+/** The host side of a service. Its methods must not throw. An untrusted tracker may be malicious. */
 export interface ChannelListener<Notice> {
-  /** A tracker, perhaps another one, knows nothing of this host. Send all state again. */
+  /**
+   * Called on connecting to a tracker, possibly a different one. It has no state for this host, so resend everything.
+   */
   onConnect?(tracker: CurrentTracker): void;
   onNotice(notice: Notice): void;
   onDisconnect?(): void;
@@ -92,21 +95,25 @@ export interface CurrentTracker {
   readonly isTrusted: boolean;
 }
 
-/** The connection of this host to the tracker that it has chosen. If it reaches no other one, it uses its own. */
+/** This host's connection to the elected tracker. If no other tracker is reachable, the host uses its own. */
 export interface TrackerClient {
   readonly self: PeerId;
   /**
-   * Only before the start. Returns the function that sends an update. Without a tracker it drops the update. All
-   * updates of one turn of the event loop leave as one message. An urgent update does not wait for later ones.
+   * Registers a listener and returns a function that sends updates. Must be called before the client starts. Updates
+   * are dropped while there is no tracker. Updates from the same event loop iteration are batched into one message, but
+   * an urgent update is sent without waiting for later ones.
    */
   open<Update, Notice>(channel: Channel<Update, Notice>, listener: ChannelListener<Notice>): SendUpdate<Update>;
-  /** Undefined for a few seconds at the start, and after a tracker was lost. */
+  /** Returns undefined for a few seconds after startup and after losing a tracker. */
   current(): CurrentTracker | undefined;
-  /** The other members. The list stays as it is while there is no tracker. */
+  /** The other connected members. The list is retained unchanged while there is no tracker. */
   members(): ReadonlyMap<PeerId, Member>;
   /** The other hosts that belong to the cluster, connected or not. */
   roster(): ReadonlyMap<PeerId, Member>;
-  /** Whether the peer has shown the certificate of a seeder: to this host, or to a seeder that was its tracker. */
+  /**
+   * Whether the peer has presented a seeder certificate, either to this host or to a seeder that was this host's
+   * tracker.
+   */
   isSeeder(peer: PeerId): boolean;
 }
 

@@ -1,4 +1,4 @@
-/** The stream between a host and its tracker, and the messages about members. */
+/** Framing of the stream between a host and its tracker, and the membership messages. */
 import type { PeerId } from '@quarry/content';
 import type { MessageLimits } from '@quarry/network';
 import { pb } from '@quarry/network/messages';
@@ -14,12 +14,15 @@ export const MAX_PART_BYTES: number = 2 ** 20;
 export const MAX_PARTS = 4096;
 export const streamLimits: MessageLimits = { maxMessageBytes: 3 * MAX_PART_BYTES, maxQueuedBytes: 32 * MAX_PART_BYTES };
 
-/** Both sides count silence in ticks, so a host that was blocked itself does not blame the other side. */
+/** Both sides measure silence in ticks, so a host whose own event loop was blocked does not time out the other side. */
 export const TICK_MS = 250;
-/** Each side sends at least an empty batch after this time. The clock measures it, because a busy host ticks late. */
+/**
+ * Each side sends at least an empty batch at this interval. It is measured with the clock, because a busy host ticks
+ * late.
+ */
 export const HEARTBEAT_MS = 900;
 
-/** An update or a notice. A receiver ignores channels that it does not know. */
+/** An update or a notice. Receivers ignore unknown channels. */
 export interface Part {
   readonly channel: number;
   readonly body: Uint8Array;
@@ -32,21 +35,23 @@ export interface Batch {
 const part = pb.message<Part>('Part', { channel: [1, pb.uint()], body: [2, pb.bytes(MAX_PART_BYTES)] });
 export const batchMessage: Message<Batch> = pb.message<Batch>('Batch', { parts: [1, pb.repeated(part, MAX_PARTS)] });
 
-/** The first update of a host. It is sent again when the host has changed. */
+/** A host's first update. It is resent whenever the host's description changes. */
 export interface Hello {
   readonly member: Member;
-  /** Unix milliseconds. */
+  /** Unix time in milliseconds. */
   readonly wallMs: number;
-  /** From a seeder: `member` is another host that it knows. A new tracker would not count that one. */
+  /**
+   * Set by a seeder when `member` describes another host that it knows, which a new tracker would otherwise not count.
+   */
   readonly isOther?: boolean | undefined;
 }
 
 export interface MemberNotice {
   readonly joined: Member | undefined;
   readonly left: PeerId | undefined;
-  /** A host that belongs to the cluster, but is not connected. */
+  /** A host that belongs to the cluster but is not connected. */
   readonly absent: Member | undefined;
-  /** The notices before this one named all members. */
+  /** Marks the end of the initial member list. */
   readonly isComplete: boolean;
 }
 
@@ -65,7 +70,7 @@ export const memberChannel: Channel<Hello, MemberNotice> = {
   }),
 };
 
-/** The answer to `DESCRIBE_CALL`. */
+/** The response to `DESCRIBE_CALL`. */
 export interface Description {
   readonly member: Member;
   readonly tracker: Member | undefined;

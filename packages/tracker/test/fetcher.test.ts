@@ -13,7 +13,7 @@ async function startStorm(isSeeded = true) {
   const seeder = await cluster.start('s', { role: 'seeder', isFull: isSeeded });
   const nodes = await Promise.all(Array.from('abcde').map((name) => cluster.start(name)));
   await cluster.clock.advance(4000);
-  /** Resolves to the reports or errors of the fetches that have ended after this time. */
+  /** Advances the clock and resolves to each fetch's report or error, or 'running' if it has not finished. */
   const settle = async (fetches: readonly Promise<unknown>[], ms: number): Promise<unknown[]> => {
     const results: unknown[] = fetches.map(() => 'running');
     fetches.forEach(
@@ -51,7 +51,8 @@ describe('a fetch', () => {
         const chunks = createChunkSet(chunkCount);
         for (let chunk = first; chunk < chunkCount; chunk += step) addChunk(chunks, chunk);
         await clock.sleep(atMs);
-        // The stream of an earlier fetch may have brought a whole segment, with chunks that no fetch wanted then.
+        // An earlier fetch's stream may have delivered an entire segment, including chunks that no fetch wanted at the
+        // time.
         addAll(all, minus(chunks, host.cache.present(pack.descriptor.id) ?? createChunkSet(chunkCount)));
         const { bytesBySource } = await host.fetcher.fetch([{ pack: pack.descriptor.id, chunks }]);
         seederBytes += bytesBySource.seeder;

@@ -17,7 +17,7 @@ test('the memory of a stream is passed on without a copy, and reused only when e
   const receiveInMemory = createMemoryStreams({ receive }, createVirtualClock());
   const { signal } = new AbortController();
   const uses: PromiseWithResolvers<void>[] = [];
-  /** Resolves to the memory of a new stream. Its pieces stay in use. */
+  /** Runs a new stream and resolves to its buffer. Its pieces remain in use. */
   const runStream = async (): Promise<unknown> => {
     await nextTurn();
     const onPiece = ({ bytes }: { readonly bytes: Uint8Array }): Promise<void> => {

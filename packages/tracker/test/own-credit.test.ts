@@ -11,7 +11,8 @@ test('a host is never cut off by its own tracker', async () => {
   let joins = 0;
   host.tracker.serve(channel, () => ({ update() {}, join: () => void (joins += 1) }));
   const send = host.client.open(channel, { onNotice() {} });
-  // Each attempt reads the clock. Without this, the fault would freeze the test.
+  // Every connection attempt reads the clock. Kill the host after too many, so that a reconnect loop cannot hang the
+  // test.
   let reads = 0;
   const wallMs = clock.wallMs.bind(clock);
   clock.wallMs = () => ((reads += 1) === 10_000 && queueMicrotask(() => host.kill()), wallMs());

@@ -13,7 +13,7 @@ test('a large host that has once spent its credit gets a lasting session again',
   const sendMib = (mib: number): void => {
     for (let count = 0; count < 8 * mib; count += 1) send({ bytes: new Uint8Array(2 ** 17) });
   };
-  // 8,000 packs and 20,000 images are about 2 MiB.
+  // The state for 8,000 packs and 20,000 images is about 2 MiB.
   const send = host.client.open(channel, { onNotice() {}, onConnect: ({ peer }) => sendMib(peer === 's' ? 2 : 0) });
   seeder.start();
   host.start();
@@ -37,7 +37,7 @@ test('a host that sends an update after each paced notice is slowed, and keeps i
       context.send(peer, { bytes: new Uint8Array(0) }, { isPaced: true });
     },
   }));
-  // Each of these costs an eighth of a second of credit.
+  // Each request costs an eighth of a second of credit.
   const request = (): void => send({ bytes: new Uint8Array(2 ** 17) }, { isUrgent: true });
   const send = host.client.open(channel, { onNotice: request, onConnect: request });
   seeder.start();
@@ -66,7 +66,7 @@ test.each([1, 20])('a node pays for the notices that it makes the tracker send t
     send({ bytes: new Uint8Array(0) });
     await clock.advance(25);
   }
-  // The credit is 32 MiB, and 1 MiB for each second. The last message may exceed it.
+  // The credit is 32 MiB plus 1 MiB per second. The last message can overdraw it.
   expect(sentBytes / 2 ** 20).toBeGreaterThan(30);
   expect(sentBytes / 2 ** 20).toBeLessThanOrEqual(32 + 10 + count / 4);
   expect(others.map((one) => one.client.current()?.peer)).toEqual(others.map(() => 's'));

@@ -3,26 +3,29 @@ import { abortable } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { ArrivingFile } from './thread-protocol.ts';
 
-/** A segment that this host receives now. */
+/** A segment that this host is currently receiving. */
 export interface Arrival {
-  /** A set of the whole pack. */
+  /** The incoming chunks, as a set over the entire pack. */
   readonly chunks: ChunkSet;
-  /** Set while a thread has the target. Undefined while the stream connects or commits. */
+  /** Set while a thread holds the write target. Undefined while the stream is connecting or committing. */
   relayed: RelayedFile | undefined;
 }
 
-/** Lets answers read the file of an arriving segment. The file stays open until each of them has returned it. */
+/** Lets responses read from the file of an incoming segment. The file stays open until all of them have released it. */
 export interface RelayedFile {
   readonly file: ArrivingFile;
-  /** One for each grant with the file. It recalls the grant, and resolves when its thread no longer reads the file. */
+  /**
+   * One callback per grant that uses the file. It revokes the grant and resolves once the grant's thread has stopped
+   * reading.
+   */
   readonly recalls: Set<() => Promise<void>>;
 }
 
-/** Lets requests of other hosts wait for the streams of this host. */
+/** Lets requests from other hosts wait for this host's incoming streams. */
 export interface Arrivals {
-  /** By `segmentKey`. */
+  /** Keyed by `segmentKey`. */
   readonly streams: Map<string, Arrival>;
-  /** Reports that the streams or the present chunks of a pack have changed. */
+  /** Signals that a pack's streams or cached chunks have changed. */
   notify(pack: PackId): void;
   /** Resolves at the next `notify` for the pack, or after `timeoutMs`. */
   changed(pack: PackId, timeoutMs: number, options: Abortable): Promise<void>;

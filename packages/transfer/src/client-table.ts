@@ -7,18 +7,19 @@ import type { ConnectionEvent } from './thread-protocol.ts';
 import type { TransferThread } from './transfer-thread.ts';
 import type { TransferThreads } from './transfer-threads.ts';
 
-/** The authenticated connections that other hosts have opened, on all threads. It applies their limits. */
+/** Tracks authenticated inbound connections across all threads, and enforces the connection limits. */
 export interface ClientTable {
   handle(thread: TransferThread, event: ConnectionEvent): void;
   handleThreadExit(thread: TransferThread): void;
-  /** Returns undefined if the connection has closed, or is about to. */
+  /** Returns undefined if the connection is closed or closing. */
   get(connection: number): Client | undefined;
   /**
-   * Call it when a request has arrived. Closes the connection if another thread should answer, and returns whether it
-   * did. TLS cannot move, but a client repeats a request on a new connection if a reused one closes without an answer.
+   * Call this when a request arrives. Closes the connection if another thread should serve the client, and returns
+   * whether it did. A TLS session cannot move between threads, but a client retries on a new connection if a reused one
+   * closes without a response.
    */
   move(client: Client): boolean;
-  /** Number of connections that were closed because of a limit. */
+  /** The number of connections closed for exceeding a limit. */
   refused(): number;
 }
 
@@ -27,16 +28,19 @@ export interface Client extends Incoming {
   readonly thread: TransferThread;
   readonly isLibp2p: boolean;
   isBusy: boolean;
-  /** Whether the connection has carried an answer. */
+  /** Whether the connection has already carried a response. */
   isReused: boolean;
 }
 
 /**
- * TCP shares a link between connections, so a peer gets only as many as a tracker can assign to it: four streams, and
- * eight urgent ones. Each connection uses one buffer while it sends.
+ * TCP shares bandwidth per connection, so a peer is limited to the number of streams that a tracker can assign to it:
+ * four regular and eight urgent. Each connection holds one buffer while sending.
  */
 const CLIENTS = { maxPerOwner: 12, maxTotal: 2048 };
-/** Moves of one peer's connections. They use at most half of the handshakes that `HandshakeQueue` does not limit. */
+/**
+ * Rate limit for moving one peer's connections between threads. Moves use at most half of the handshakes that
+ * `HandshakeQueue` exempts from its limit.
+ */
 const MOVES = { burst: 12, perSecond: 2 };
 
 export function createClientTable(threads: Pick<TransferThreads, 'shouldLeave'>, clock: Clock): ClientTable {

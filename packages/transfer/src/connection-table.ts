@@ -1,6 +1,6 @@
 /** An incoming connection. */
 export interface Incoming {
-  /** The peer id. */
+  /** The peer ID. */
   readonly owner: string;
   readonly isBusy?: boolean;
   close(): void;
@@ -12,9 +12,9 @@ export interface ConnectionLimits {
 }
 
 /**
- * Chooses the connection to close so that `added` fits, or undefined if it fits already. The victim belongs to the same
- * owner, or to the owner with the most connections, so no host can lock out another one. It is the oldest idle one if
- * possible. `open` is in the order of age.
+ * Chooses a connection to close so that `added` fits, or returns undefined if it already fits. The victim belongs to
+ * the same owner or to the owner with the most connections, so no host can lock out another. The oldest idle connection
+ * is preferred. `open` is ordered oldest first.
  */
 function victimFor<T extends Incoming>(open: readonly T[], added: T, limits: ConnectionLimits): T | undefined {
   const oldest = (group: readonly T[]): T | undefined => group.find(({ isBusy }) => !isBusy) ?? group[0];
@@ -25,7 +25,9 @@ function victimFor<T extends Incoming>(open: readonly T[], added: T, limits: Con
   return oldest(groups.reduce((largest, group) => (group.length > largest.length ? group : largest)));
 }
 
-/** Adds a connection to a set, and closes another one if the limits require it. Returns how many it closed. */
+/**
+ * Adds a connection to the set, closing another one if the limits require it. Returns the number of connections closed.
+ */
 export function addWithin<T extends Incoming>(open: Set<T>, added: T, limits: ConnectionLimits): number {
   const victim = victimFor([...open], added, limits);
   if (victim) open.delete(victim);

@@ -1,21 +1,21 @@
-/** Numbers in shared memory, so that other threads read them without a message. Each has only one writer. */
+/** Counters in shared memory, which other threads can read without a message. Each counter has a single writer. */
 export type Counters = Float64Array;
 
-/** The counters of a stream. The first two count bytes on the wire. */
+/** Indexes of the per-stream counters. The first two count bytes on the wire. */
 export const WIRE_PLAIN = 0;
 export const WIRE_ZSTD = 1;
 export const PLAIN_BYTES = 2;
 export const LIMIT_MS = 3;
 export const VERIFY_MS = 4;
 export const WRITE_MS = 5;
-/** The time that the receiver has waited for some of the bytes on the wire. See `createLinkMeter`. */
+/** A sample of wire bytes, and the time that the receiver waited for them. See `createLinkMeter`. */
 export const LINK_MS = 6;
 export const LINK_BYTES = 7;
 
-/** The counters of a thread. The main thread writes the last one. */
+/** Indexes of the per-thread counters. The last one is written by the main thread. */
 export const CONNECTIONS = 0;
 export const REFUSED = 1;
-/** Number of answers that send a record now. */
+/** The number of responses that are currently sending a record. */
 export const SENDING = 2;
 export const IS_QUOTA_LIMITED = 3;
 

@@ -18,7 +18,7 @@ import { createTransferThreads } from './transfer-threads.ts';
 const NO_LIMITS: TransferRates = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
 const SEED_BYTES = 32;
 
-/** Resolves when the data port listens. Rejects with SWARM_BAD_ADDRESS if an address is wrong or in use. */
+/** Resolves once the data port is listening. Rejects with SWARM_BAD_ADDRESS if an address is invalid or in use. */
 export async function createTransfer(deps: TransferDeps, options: TransferOptions): Promise<TransferService> {
   const { cache, network, identity, admits, quota, clock, logger } = deps;
   const files = cache.chunkFiles;
@@ -66,7 +66,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   ];
   const removeListeners = (): void => listeners.splice(0).forEach((remove) => remove?.());
   updateQuota();
-  // Without a data port, the first stream starts the thread.
+  // Without a data port, the thread is started lazily by the first stream.
   if (listen.length > 0) {
     const ports = await threads.listen().catch((error: unknown) => {
       removeListeners();
@@ -113,7 +113,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   };
 }
 
-/** Returns copies, because a message to a thread would copy the whole buffer of a view. */
+/** Copies the keys, because posting a view to a thread would clone its entire underlying buffer. */
 function ownKeysOf({ identity, certificate, cluster }: TransferDeps): OwnKeys {
   return {
     peerId: identity.peerId,
@@ -123,7 +123,7 @@ function ownKeysOf({ identity, certificate, cluster }: TransferDeps): OwnKeys {
   };
 }
 
-/** A wrong rate must fail here, and not in the thread. */
+/** Validates the rates up front, so that an invalid value throws here rather than in the thread. */
 function checkRates({ uploadBytesPerSecond, downloadBytesPerSecond }: TransferRates): TransferRates {
   if (uploadBytesPerSecond > 0 && downloadBytesPerSecond > 0) return { uploadBytesPerSecond, downloadBytesPerSecond };
   throw new TypeError(`rates must be above 0, not ${uploadBytesPerSecond} and ${downloadBytesPerSecond}`);

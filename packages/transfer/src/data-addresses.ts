@@ -7,12 +7,12 @@ export interface Endpoint {
   readonly port: number;
 }
 
-/** Maximum number of endpoints of one source to try. */
+/** Maximum number of endpoints to try for one source. */
 const MAX_ENDPOINTS = 8;
 const MULTIADDR = /^\/(?:ip[46]|dns[46]?)\/([\w.:-]{1,253})\/tcp\/(\d{1,5})(?:\/|$)/;
 const DATA_ADDRESS = /^(?:\[([\da-f:.]+)\]|([\w.-]{0,253})):(\d{1,5})$/i;
 
-/** Parses a TCP multiaddr of the configuration. Throws SWARM_BAD_ADDRESS. */
+/** Parses a TCP multiaddr from the configuration. Throws SWARM_BAD_ADDRESS if it is invalid. */
 export function parseEndpoint(multiaddr: string): Endpoint {
   const [, host = '', port] = MULTIADDR.exec(multiaddr) ?? [];
   if (Number(port) < 2 ** 16 && (!multiaddr.startsWith('/ip') || isIP(host))) return { host, port: Number(port) };
@@ -29,8 +29,8 @@ export function dataAddressOf({ host, port }: Endpoint): string {
 }
 
 /**
- * The endpoints at which a source may listen. Addresses that are not valid are skipped.
- * `connectedHost`: the address at which libp2p reaches the source now.
+ * Lists the endpoints on which a source may be listening, skipping invalid addresses. `connectedHost` is the address at
+ * which libp2p is currently connected to the source.
  */
 export function endpointsOf(source: SegmentSource, connectedHost: string | undefined): Endpoint[] {
   const hosts = [connectedHost, ...source.addresses.map((address) => MULTIADDR.exec(address)?.[1])];

@@ -15,12 +15,12 @@ export interface GrantDeps extends Pick<TransferDeps, 'cache' | 'admits' | 'cloc
   readonly arrivals: Arrivals;
 }
 
-/** Time that a request waits for chunks that are neither present nor arriving. Their stream may be about to begin. */
+/** How long a request waits for chunks that are neither cached nor arriving, in case their stream is about to start. */
 const GRACE_MS = 2000;
-/** A grant is recalled after this time, so that a peer that does not read cannot prevent the eviction of a pack. */
+/** A grant is recalled after this long, so a peer that stops reading cannot block the eviction of a pack. */
 const GRANT_MS = 10_000;
 
-/** An answer to another host, seen from the main thread. */
+/** The main thread's state for a response to another host. */
 export interface Answer {
   readonly id: number;
   readonly peer: PeerId;
@@ -29,19 +29,21 @@ export interface Answer {
   readonly chunks: readonly number[];
   readonly counted: ReturnType<TrafficTable['begin']>;
   readonly ended: AbortController;
-  /** Whether the client has asked for an urgent answer, and whether it has got one. */
+  /** Whether the client requested urgent priority, and whether it was granted. */
   wantsUrgency: boolean;
   isUrgent: boolean;
   descriptor?: PackDescriptor;
   hasDamage?: boolean;
   graceEndMs?: number | undefined;
-  /** Set while the thread has a grant. */
+  /** Set while the thread holds a grant. */
   returnGrant?: (() => void) | undefined;
 }
 
 type CachedSegment = Omit<GrantedSegment, 'arriving'>;
 
-/** Waits until the next chunk can be answered, and sends a grant. Resolves when the thread has returned the grant. */
+/**
+ * Waits until the next chunk can be served, then sends the thread a grant. Resolves when the thread returns the grant.
+ */
 export async function grantChunks(deps: GrantDeps, answer: Answer, answered: number): Promise<void> {
   const { cache } = deps;
   const { chunks, request } = answer;
@@ -61,7 +63,10 @@ export async function grantChunks(deps: GrantDeps, answer: Answer, answered: num
   await send({ ...segment, isFinal: true });
 }
 
-/** Adds the file in which the segment arrives now, if any. Resolves when the thread has returned the grant. */
+/**
+ * Sends a grant, including the file into which the segment is currently arriving, if any. Resolves when the thread
+ * returns the grant.
+ */
 function sendGrant(
   { arrivals, clock }: GrantDeps,
   answer: Answer,
@@ -95,8 +100,9 @@ function sendGrant(
 }
 
 /**
- * Resolves when the chunk is present or arrives in a thread, or when the grace time has ended (`isFinal`). There is
- * no descriptor if the pack is unknown or the peer may not read it. These two cases take the same time.
+ * Resolves when the chunk is cached or being received by a thread, or when the grace period expires (`isFinal`). The
+ * descriptor is undefined if the pack is unknown or the peer is not allowed to read it. Both cases take the same time,
+ * so the peer cannot distinguish them.
  */
 async function untilAnswerable(
   deps: GrantDeps,
@@ -140,7 +146,7 @@ function mayRead({ cache, self }: GrantDeps, { peer, request }: Answer): boolean
   return checkPackProof(request.proof, access.secret, { requester: peer, server: self });
 }
 
-/** Makes chunks of the answer's segment absent. They are counted from the start of the segment. */
+/** Drops damaged chunks of the response's segment from the cache. `chunks` are relative to the start of the segment. */
 export async function dropDamaged(
   { cache, logger }: GrantDeps,
   answer: Answer,

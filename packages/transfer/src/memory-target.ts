@@ -1,7 +1,7 @@
 import { chunkLength, hasChunk, segmentChunks } from '@quarry/content';
 import type { WriteTarget, SegmentRequest } from '@quarry/content';
 
-/** The target for `SegmentRequest.into`. It has no file. */
+/** Creates the write target for `SegmentRequest.into`, which is not backed by a file. */
 export function memoryTarget({ descriptor, segment, chunks }: SegmentRequest): WriteTarget {
   const { first, count } = segmentChunks(descriptor.chunkCount, segment);
   const isWanted = new Uint8Array(count).map((_, i) => Number(hasChunk(chunks, first + i)));

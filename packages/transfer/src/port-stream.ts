@@ -2,10 +2,10 @@ import { Duplex } from 'node:stream';
 import { MessageChannel } from 'node:worker_threads';
 import type { MessagePort } from 'node:worker_threads';
 
-/** The reader has room for more bytes. */
+/** Signals that the reader can accept more data. */
 const ACK = 0;
 
-/** A stream of bytes between two threads. Each direction has one message in flight, so it has back pressure. */
+/** A byte stream between two threads. Each direction has at most one message in flight, which provides backpressure. */
 export function portStream(port: MessagePort): Duplex {
   let onAck: ((error?: Error) => void) | undefined;
   let owesAck = false;
@@ -46,17 +46,17 @@ export function portStream(port: MessagePort): Duplex {
     else if (stream.push(message)) port.postMessage(ACK);
     else owesAck = true;
   });
-  // Every byte that the other side wrote has arrived. The reader still gets them, unless a write waits.
+  // Everything that the other side wrote has arrived. Let the reader drain it, unless a write is still pending.
   port.once('close', () => (onAck || stream.readableLength === 0 ? stream.destroy() : stream.push(null)));
-  return stream.on('error', () => {}); // the owner sees 'close'
+  return stream.on('error', () => {}); // the owner handles 'close' instead
 }
 
-/** Pumps a stream to and from the returned port. When one of them closes, the other one closes too. */
+/** Pipes a stream to and from the returned port. Closing either one also closes the other. */
 export function portOf(stream: Duplex): MessagePort {
   const { port1, port2 } = new MessageChannel();
   const local = portStream(port1);
   stream
-    .on('error', () => {}) // 'close' follows, and closes the port
+    .on('error', () => {}) // the 'close' event that follows closes the port
     .pipe(local)
     .pipe(stream);
   local.once('close', () => stream.destroy());

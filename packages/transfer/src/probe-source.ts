@@ -6,10 +6,10 @@ import type { ClientDeps, ClientState } from './run-job.ts';
 import type { JobResult, ReceiveJob } from './thread-protocol.ts';
 import type { ProbeResult } from './transfer-service.ts';
 
-/** Time that a probe waits for a libp2p stream. */
+/** How long a probe waits for a libp2p stream to open. */
 const PROBE_OPEN_MS = 3000;
 
-/** Tries the data port of a source, and then libp2p. See `TransferService.probe`. */
+/** Probes a source on its data port, falling back to libp2p. See `TransferService.probe`. */
 export async function probeSource(
   deps: ClientDeps,
   state: ClientState,

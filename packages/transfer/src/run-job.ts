@@ -34,31 +34,31 @@ export interface Stream extends Arrival {
   readonly key: string;
   readonly stop: AbortController;
   readonly signal: AbortSignal;
-  /** The counters of each attempt. */
+  /** One set of counters per attempt. */
   readonly attempts: Counters[];
   readonly startedMs: number;
   isUrgent: boolean;
-  /** The job that a thread runs now. */
+  /** The job that a thread is currently running for this stream. */
   job: { readonly id: number; readonly thread: TransferThread } | undefined;
   firstByteMs: number | undefined;
-  /** Time in which the cache flushed the chunks and updated its index. */
+  /** Time that the cache spent flushing the chunks and updating its index. */
   commitMs: number;
 }
 
 export interface ClientState {
   readonly jobs: Map<number, { readonly thread: TransferThread; readonly finish: (result: JobResult) => void }>;
-  /** Peers that have sent a wrong chunk. */
+  /** Peers that have sent a corrupt chunk. */
   readonly suspects: Map<PeerId, true>;
-  /** Peers whose data port did not answer the last attempt. */
+  /** Peers whose data port did not respond to the last connection attempt. */
   readonly unreachable: Map<PeerId, true>;
-  /** The measured speed of the link from each source. */
+  /** The measured link speed from each source. */
   readonly links: Map<PeerId, Pace>;
   lastId: number;
   badPieces: number;
   fallbacks: number;
 }
 
-/** Returns the route over libp2p, or undefined if the source cannot be reached. */
+/** Opens a libp2p stream to the source. Returns undefined if the source is unreachable. */
 export async function openLibp2p(
   { network, logger }: ClientDeps,
   source: SegmentSource,
@@ -73,7 +73,9 @@ export async function openLibp2p(
   }
 }
 
-/** Sends one request. Resolves when no thread uses the target any more, and rejects if it could not be written. */
+/**
+ * Sends one request. Resolves once no thread is using the write target anymore, and rejects if writing to it failed.
+ */
 export async function runJob(
   deps: ClientDeps,
   state: ClientState,
@@ -99,7 +101,7 @@ export async function runJob(
   const counted = deps.traffic.begin({ peer, direction: 'receivedBytes', isLibp2p: port !== undefined });
   const { counters } = counted;
   const id = (state.lastId += 1);
-  // The first thread most likely has an open connection, and it remembers which data ports do not answer.
+  // The first thread is the most likely to have an open connection, and it remembers which data ports are unreachable.
   const thread = isUrgent || port || state.unreachable.has(peer) ? threads.first() : threads.choose();
   const abort = (): void => thread.send({ kind: 'abort', id });
   const delayMs = deps.clock.now() - stream.startedMs;
@@ -125,7 +127,8 @@ export async function runJob(
     arrivals.notify(pack);
   });
   signal.removeEventListener('abort', abort);
-  // The cache may close the file after this call, and its descriptor may then name another file.
+  // Wait for all relays to release the file. The cache may close it after this call, and its descriptor may then be
+  // reused for another file.
   await Promise.all([...relayed.recalls].map((recall) => recall()));
   if (outcome === 'unreachable') setRecent(state.unreachable, peer, true, MAX_PEERS);
   else if (!port && firstByteMs !== undefined) state.unreachable.delete(peer);

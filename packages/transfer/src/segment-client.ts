@@ -13,18 +13,18 @@ import type { TransferStats, TransferService } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
-/** The main thread's part of receiving: it gets the write target, chooses the route, and repeats failed requests. */
+/** The main thread's side of receiving: it obtains the write target, chooses the route, and retries failed requests. */
 export interface SegmentClient extends Pick<TransferService, 'receive' | 'probe'> {
   handleResult(id: number, result: JobResult): void;
   handleThreadExit(thread: TransferThread): void;
-  /** Ends the streams from a peer as `failed`. */
+  /** Stops all streams from a peer with the outcome `failed`. */
   disconnect(peer: PeerId): void;
   stats(): Pick<TransferStats, 'badPieces' | 'receivedStreams' | 'fallbacks'>;
-  /** Ends all streams as `aborted`, and resolves when their chunks are present. */
+  /** Stops all streams with the outcome `aborted`, and resolves once the chunks that they received are cached. */
   close(): Promise<void>;
 }
 
-/** The reason with which `disconnect` stops a stream. */
+/** The abort reason that `disconnect` uses to stop a stream. */
 const DISCONNECTED = Symbol('disconnected');
 
 export function createSegmentClient(deps: ClientDeps): SegmentClient {
@@ -80,7 +80,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         });
       running.set(
         stream,
-        done.catch(() => {}), // the caller gets the error
+        done.catch(() => {}), // the error is delivered to the caller
       );
       const prioritise = (): void => {
         stream.isUrgent = true;
@@ -139,7 +139,8 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
       deps.logger.warn('a peer sent a damaged chunk. It must check its chunks from now on', { peer: source.peer });
       setRecent(state.suspects, source.peer, true, MAX_PEERS);
     } else if (outcome === 'recalled') {
-      // The cache recalls a target if it is complete, or closes, or if another stream replaces this one.
+      // The cache recalls a write target when it is complete, when the cache closes, or when another stream replaces
+      // this one.
       if (deps.arrivals.streams.get(stream.key) !== stream) break;
     } else return outcome === 'broken' ? 'corrupt' : outcome;
   }

@@ -3,23 +3,23 @@ import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import { MAX_LINK_BYTES_PER_SECOND } from './pace.ts';
 
-/** The protocol of segments on a libp2p stream. A data connection carries the same bytes. */
+/** The libp2p protocol for segment transfers. Connections to the data port use the same wire format. */
 export const SEGMENT_PROTOCOL = '/quarry/segment/1';
 
-/** Requests chunks of one segment. `records.ts` describes the answer. */
+/** A request for chunks of one segment. The response format is described in `records.ts`. */
 export interface ChunkRequest {
   readonly pack: PackId;
   readonly segment: number;
-  /** One bit for each chunk of the segment, lowest bit first. */
+  /** One bit per chunk of the segment, least significant bit first. */
   readonly mask: Uint8Array;
-  /** From `makePackProof`. Empty for a public pack. */
+  /** Created by `makePackProof`. Empty for a public pack. */
   readonly proof: Uint8Array;
-  /** The source must compare each chunk with its digest before it sends the chunk. */
+  /** Whether the source must verify each chunk against its digest before sending it. */
   readonly isChecked: boolean;
   /** See `SegmentRequest`. */
   readonly isUrgent: boolean;
   readonly skipsMissing: boolean;
-  /** The speed at which earlier answers of this source have arrived. 0: unknown. The source compresses if it is low. */
+  /** The measured speed of earlier responses from this source, or 0 if unknown. The source compresses if it is low. */
   readonly linkBytesPerSecond: number;
 }
 
@@ -34,14 +34,14 @@ export const chunkRequest: Message<ChunkRequest> = pb.message<ChunkRequest>('Chu
   linkBytesPerSecond: [8, pb.uint(MAX_LINK_BYTES_PER_SECOND)],
 });
 
-/** The mask for a list with 1 for each requested chunk. */
+/** Packs an array with a 1 for each requested chunk into a bitmask. */
 export function maskOf(isWanted: Uint8Array): Uint8Array {
   const mask = new Uint8Array(Math.ceil(isWanted.length / 8));
   for (const [chunk, bit] of isWanted.entries()) mask[chunk >> 3] = (mask[chunk >> 3] ?? 0) | (bit << (chunk & 7));
   return mask;
 }
 
-/** The chunks of a mask in ascending order, counted from the start of the segment. */
+/** Lists the chunks of a mask in ascending order, relative to the start of the segment. */
 export function chunksOfMask(mask: Uint8Array): number[] {
   const chunks: number[] = [];
   for (let chunk = 0; chunk < 8 * mask.length; chunk += 1)

@@ -10,11 +10,11 @@ import type { TransferDeps } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
 import type { TransferThreads } from './transfer-threads.ts';
 
-/** The main thread's part of sending: it checks the access, and gives the file handle to a thread. */
+/** The main thread's side of sending: it checks access and hands the file descriptor to a thread. */
 export interface SegmentServer {
   handle(event: SenderEvent): void;
   handleThreadExit(thread: TransferThread): void;
-  /** Makes the answers from this pack ask again, because chunks have become absent. */
+  /** Recalls the grants for this pack because chunks have been dropped. The affected responses request new grants. */
   recall(pack: PackId): void;
 }
 
@@ -24,21 +24,23 @@ export interface ServerDeps extends GrantDeps, Pick<TransferDeps, 'quota'> {
   readonly traffic: TrafficTable;
 }
 
-/** Further answers to one peer are not urgent. So a peer gains little if it calls all its requests urgent. */
+/**
+ * Additional responses to the same peer get normal priority, so a peer gains little by marking all requests as urgent.
+ */
 const MAX_URGENT_PER_PEER = 4;
-/** The reason for all aborts. The default reason would record a stack trace for each request. */
+/** A shared abort reason, because the default one would capture a stack trace for every request. */
 const ENDED = new Error('the answer has ended');
 
 export function createSegmentServer(deps: ServerDeps): SegmentServer {
   const { clients, logger } = deps;
   const answers = new Map<number, Answer>();
 
-  /** Returns undefined if the connection closes instead. */
+  /** Starts a response. Returns undefined if the connection is closed instead, to move it to another thread. */
   const begin = ({ id, request: bytes }: GrantRequest, client: Client): Answer | undefined => {
     const request = chunkRequest.decode(bytes);
     const chunks = chunksOfMask(request.mask);
     if (chunks.length === 0) throw new RangeError('it names no chunk');
-    // An urgent request does not wait for a new handshake.
+    // Never move an urgent request, which would have to wait for a new handshake.
     if (!request.isUrgent && clients.move(client)) return undefined;
     const { owner: peer, isLibp2p } = client;
     const counted = deps.traffic.begin({ peer, direction: 'sentBytes', isLibp2p });
@@ -103,7 +105,8 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
       const answer = answers.get(event.id) ?? (event.kind === 'request' ? beginOrRefuse(event) : undefined);
       if (!answer) return;
       handle(event, answer).catch((error: unknown) => {
-        // After the end of an answer, its connection is closed or carries the next one.
+        // Once a response has finished, its connection is either closed or carrying the next response, so leave it
+        // alone.
         if (!answer.ended.signal.aborted) refuse(answer.client, error);
       });
     },

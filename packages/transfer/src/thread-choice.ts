@@ -1,63 +1,66 @@
-/** Decides how many transfer threads run, and which of them takes a stream. All functions are pure. */
+/** Pure functions that decide how many transfer threads to run, and which thread handles a stream. */
 
 export const MAX_THREADS = 4;
 
-/** The plain bytes that all threads together have sent and received. */
+/** The uncompressed bytes sent and received by all threads combined. */
 export interface Load {
   readonly atMs: number;
   readonly totalBytes: number;
-  /** Older bytes count less. At a steady rate, these are the bytes of `LOAD_WINDOW_MS`. */
+  /** An exponentially decaying sum. At a steady rate, it equals the bytes transferred in `LOAD_WINDOW_MS`. */
   readonly recentBytes: number;
-  /** The last time at which `recentBytes` has reached `HEAVY_BYTES`. */
+  /** The last time that `recentBytes` reached `HEAVY_BYTES`. */
   readonly heavyAtMs: number;
 }
 
 export const NO_LOAD: Load = { atMs: -Infinity, totalBytes: 0, recentBytes: 0, heavyAtMs: -Infinity };
 
 const LOAD_WINDOW_MS = 1000;
-/** A thread costs 14 MiB and a tenth of a second to start. So a small image or a slow link starts none. */
+/** Starting a thread costs 14 MiB and a tenth of a second, so a small image or a slow link should not start one. */
 const HEAVY_BYTES = 32 * 2 ** 20;
-/** After this time without heavy load, only the first thread takes new streams and connections. */
+/** After this long without heavy load, new streams and connections go only to the first thread. */
 const SPREAD_MS = 30_000;
-/** After this time the other threads may end. All their handshakes have finished or timed out by then. */
+/**
+ * After this long without heavy load, the additional threads can stop. All their handshakes have finished or timed out
+ * by then.
+ */
 const KEEP_MS = 60_000;
 
 export function loadAt(before: Load, atMs: number, totalBytes: number): Load {
   const windows = (atMs - before.atMs) / LOAD_WINDOW_MS;
-  // After a long pause of the caller, only the last window of the added bytes counts.
+  // After a long gap between calls, count only the last window's share of the added bytes.
   const addedBytes = (totalBytes - before.totalBytes) / Math.max(1, windows);
   const recentBytes = Math.exp(-windows) * before.recentBytes + addedBytes;
   return { atMs, totalBytes, recentBytes, heavyAtMs: recentBytes >= HEAVY_BYTES ? atMs : before.heavyAtMs };
 }
 
 /**
- * Number of threads up to which new ones start now. A stream stays on its thread, so one stream needs only one.
- * Half of the cores remain for the guests and for Nova.
+ * The number of threads to scale up to. A stream stays on one thread, so there is no need for more threads than
+ * streams. Half of the CPU cores are left for the guests and Nova.
  */
 export function threadsWanted({ recentBytes }: Load, streams: number, cores: number): number {
   return recentBytes >= HEAVY_BYTES ? Math.max(1, Math.min(MAX_THREADS, streams, Math.floor(cores / 2))) : 1;
 }
 
-/** Whether new work goes to all threads. */
+/** Whether new work is spread across all threads. */
 export function isSpreading({ atMs, heavyAtMs }: Load): boolean {
   return atMs - heavyAtMs < SPREAD_MS;
 }
 
 export interface ThreadUse {
-  /** Number of streams that the thread receives or sends now. */
+  /** The number of streams that the thread is currently receiving or sending. */
   readonly streams: number;
-  /** Number of authenticated connections that other hosts have opened. */
+  /** The number of authenticated inbound connections. */
   readonly connections: number;
 }
 
-/** Whether a thread other than the first one may end now. */
+/** Whether an additional thread (any but the first) can be stopped now. */
 export function mayEnd({ atMs, heavyAtMs }: Load, { streams, connections }: ThreadUse): boolean {
   return atMs - heavyAtMs >= KEEP_MS && streams === 0 && connections === 0;
 }
 
 /**
- * Returns the thread with the fewest streams. For a connection, the fewest connections come next, because each may
- * bring a stream at any time. Among equal threads the earliest in the list wins.
+ * Returns the thread with the fewest streams. When placing a connection, ties are broken by the number of connections,
+ * because each can start a stream at any time. Remaining ties go to the earliest thread in the list.
  */
 export function leastUsed<T extends ThreadUse>(threads: readonly T[], work: 'stream' | 'connection'): T | undefined {
   const byConnections = (a: T, b: T): number => (work === 'connection' ? a.connections - b.connections : 0);
@@ -65,9 +68,9 @@ export function leastUsed<T extends ThreadUse>(threads: readonly T[], work: 'str
 }
 
 /**
- * Whether a connection should leave its thread before its next answer. That costs a handshake, so another thread must
- * have less than half of the streams.
- * @param open the threads that take new work
+ * Whether a connection should move to another thread before its next response. Moving costs a handshake, so the other
+ * thread must have fewer than half as many streams.
+ * @param open the threads that accept new work
  */
 export function shouldMove(own: ThreadUse, open: readonly ThreadUse[]): boolean {
   return !open.includes(own) || open.some(({ streams }) => 2 * streams < own.streams);

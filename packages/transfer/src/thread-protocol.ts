@@ -1,4 +1,4 @@
-/** What the main thread and a transfer thread send to each other. */
+/** Messages between the main thread and a transfer thread. */
 import type { MessagePort } from 'node:worker_threads';
 import type { ChunkFile, WriteTarget, PeerId } from '@quarry/content';
 import type { HostsByAddress } from '@quarry/network/messages';
@@ -7,26 +7,26 @@ import type { Endpoint } from './data-addresses.ts';
 import type { SegmentLayout } from './segment-layout.ts';
 import type { TransferRates } from './transfer-service.ts';
 
-/** Maximum number of peers in each table about other hosts. */
+/** Maximum number of entries in each per-peer table. */
 export const MAX_PEERS = 4096;
 
 export interface ThreadStart {
   /** 0 for the first thread. No two running threads have the same index. */
   readonly index: number;
-  /** The port on which a further thread calls the limits. Undefined in the first thread. */
+  /** The port through which an additional thread accesses the host-wide limits. Undefined in the first thread. */
   readonly toFirst: MessagePort | undefined;
   readonly keys: OwnKeys;
   readonly listen: readonly Endpoint[];
   readonly rates: TransferRates;
   readonly hosts: HostsByAddress;
   readonly host: SendingHost;
-  /** The counters of each thread, by its index. */
+  /** The counters of all threads, by thread index. */
   readonly allCounters: readonly Counters[];
 }
 
 export interface SendingHost {
   readonly isSeeder: boolean;
-  /** Speed of its own link. Infinity: unknown. */
+  /** This host's link speed, or Infinity if unknown. */
   readonly linkBytesPerSecond: number;
 }
 
@@ -34,40 +34,45 @@ export interface OwnKeys {
   readonly peerId: PeerId;
   /** The Ed25519 seed. */
   readonly seed: Uint8Array;
-  /** The encoded certificate of this host, and the public half of the cluster key. */
+  /** This host's encoded certificate, and the cluster's public key. */
   readonly certificate: Uint8Array;
   readonly cluster: Uint8Array;
 }
 
-/** The file of a segment that arrives now. Any thread may read its written chunks while it has a grant with it. */
+/**
+ * The file of a segment that is being received. Any thread can read its written chunks while holding a grant that
+ * includes it.
+ */
 export interface ArrivingFile {
   readonly target: WriteTarget;
-  /** One counter in shared memory. The writer increases it, and notifies its waiters, after it has written chunks. */
+  /**
+   * A single shared-memory counter. After writing chunks, the writing thread increments it and notifies its waiters.
+   */
   readonly writes: Int32Array;
 }
 
-/** One request to a source, and the file for its answer. */
+/** One request to a source, and the file to write the response to. */
 export interface ReceiveJob extends ArrivingFile {
   readonly id: number;
   readonly peer: PeerId;
-  /** The data ports of the source, or a libp2p stream to it. */
+  /** The source's data port endpoints, or a libp2p stream to it. */
   readonly route: readonly Endpoint[] | MessagePort;
   readonly request: Uint8Array;
   readonly layout: SegmentLayout;
-  /** Shared memory that replaces the file of the target. */
+  /** Shared memory to write to instead of the target's file. */
   readonly into: Uint8Array | undefined;
   readonly isUrgent: boolean;
   readonly counters: Counters;
 }
 
-/** A probe ends as `absent` if its small answer arrives, and nothing of a larger one. */
+/** A probe has the outcome `absent` if the small response arrives but no part of a larger one does. */
 export type ProbeJob = Pick<ReceiveJob, 'id' | 'peer' | 'route'>;
 
 export interface JobResult {
   /**
-   * - `mismatch`: a chunk has the wrong digest.
-   * - `broken`: the source broke the protocol.
-   * - `unreachable`: no data port of the source accepted a connection.
+   * - `mismatch`: a chunk does not match its digest.
+   * - `broken`: the source violated the protocol.
+   * - `unreachable`: none of the source's data ports accepted a connection.
    */
   readonly outcome: 'complete' | 'absent' | 'failed' | 'aborted' | 'mismatch' | 'broken' | 'unreachable';
   readonly firstByteMs?: number | undefined;
@@ -75,29 +80,38 @@ export interface JobResult {
   readonly writeError?: { readonly code: string | undefined; readonly message: string } | undefined;
 }
 
-/** Permits the thread to answer a request, until the main thread recalls it. */
+/** Allows the thread to serve a request until the main thread recalls the grant. */
 export interface Grant {
-  /** The requested chunks in ascending order, counted from the start of the segment. */
+  /** The requested chunks in ascending order, relative to the start of the segment. */
   readonly chunks: readonly number[];
-  /** From the request. */
+  /** Copied from the request. */
   readonly linkBytesPerSecond: number;
   readonly counters: Counters;
-  /** Undefined: the pack is unknown, or the peer may not read it. All remaining chunks are absent. */
+  /**
+   * Undefined if the pack is unknown or the peer is not allowed to read it. All remaining chunks are then reported as
+   * absent.
+   */
   readonly segment: GrantedSegment | undefined;
 }
 
 export interface GrantedSegment {
   readonly layout: SegmentLayout;
-  /** The present chunks. Undefined: there are none. */
+  /** The file with the cached chunks. Undefined if none are cached. */
   readonly file: ChunkFile | undefined;
-  /** The main thread recalls the grant when the stream of this file ends. */
+  /** The main thread recalls the grant when the stream that writes this file ends. */
   readonly arriving: ArrivingFile | undefined;
   readonly isChecked: boolean;
-  /** Whether chunks that are neither present nor arriving are absent. Otherwise the thread asks again for them. */
+  /**
+   * Whether to report chunks that are neither cached nor arriving as absent. Otherwise the thread requests a new grant
+   * for them.
+   */
   readonly isFinal: boolean;
 }
 
-/** A connection to the data port whose handshake may begin. The thread that gets the message owns the descriptor. */
+/**
+ * A data port connection that is ready for its handshake. The thread that receives this message owns the file
+ * descriptor.
+ */
 interface AcceptedSocket {
   readonly kind: 'socket';
   readonly fd: number;
@@ -105,7 +119,7 @@ interface AcceptedSocket {
 
 export type ToThread =
   | AcceptedSocket
-  /** For the first thread: the other end of a new thread's `toFirst`. */
+  /** Sent to the first thread, with the other end of a new thread's `toFirst` port. */
   | { readonly kind: 'join'; readonly port: MessagePort }
   | { readonly kind: 'receive'; readonly job: ReceiveJob }
   | { readonly kind: 'probe'; readonly job: ProbeJob }
@@ -115,7 +129,7 @@ export type ToThread =
   | { readonly kind: 'accept'; readonly peer: PeerId; readonly port: MessagePort }
   | { readonly kind: 'grant'; readonly id: number; readonly grant: Grant }
   | { readonly kind: 'recall'; readonly id: number }
-  /** The answer is urgent from now on. */
+  /** Raises the response to urgent priority. */
   | { readonly kind: 'urgent'; readonly id: number }
   | { readonly kind: 'close'; readonly connection: number }
   | { readonly kind: 'quota'; readonly id: number; readonly bytes: number }
@@ -123,17 +137,17 @@ export type ToThread =
   | { readonly kind: 'hosts'; readonly hosts: HostsByAddress }
   | { readonly kind: 'disconnect'; readonly peer: PeerId };
 
-/** Asks for a grant, and returns the earlier one. */
+/** Requests a grant, and implicitly returns the previous one. */
 export interface GrantRequest {
   readonly kind: 'request';
   readonly id: number;
   readonly connection: number;
   readonly request: Uint8Array;
-  /** Number of requested chunks that were answered already. */
+  /** The number of requested chunks that have already been served. */
   readonly answered: number;
 }
 
-/** About an authenticated connection that another host has opened. */
+/** An event on an authenticated inbound connection. */
 export type ConnectionEvent =
   | { readonly kind: 'connected'; readonly connection: number; readonly peer: PeerId; readonly isLibp2p: boolean }
   | { readonly kind: 'closed'; readonly connection: number };
@@ -146,13 +160,13 @@ export type SenderEvent =
   | { readonly kind: 'returned'; readonly id: number }
   | { readonly kind: 'take'; readonly id: number; readonly maxBytes: number; readonly isUrgent: boolean }
   | { readonly kind: 'damaged'; readonly id: number; readonly chunks: readonly number[] }
-  /** The answer is complete, or its connection has closed. */
+  /** The response is complete, or its connection has closed. */
   | { readonly kind: 'served'; readonly id: number };
 
 export type FromThread =
   | SenderEvent
   | ConnectionEvent
   | AcceptedSocket
-  /** The thread takes work now. `ports`: those of `listen`, from the first thread. */
+  /** The thread is ready for work. The first thread reports the ports of `listen` in `ports`. */
   | { readonly kind: 'ready'; readonly ports: readonly number[] }
   | { readonly kind: 'received'; readonly id: number; readonly result: JobResult };

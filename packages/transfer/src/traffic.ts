@@ -5,11 +5,11 @@ import type { Counters } from './counters.ts';
 import type { Traffic, TransferStats } from './transfer-service.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
-/** Adds up the counters of all streams. */
+/** Aggregates the counters of all streams. */
 export interface TrafficTable {
-  /** Returns the counters for a new stream. Call `end` when the thread no longer writes them. */
+  /** Returns the counters for a new stream. Call `end` once the thread has stopped writing to them. */
   begin(stream: Stream): { readonly counters: Counters; end(): void };
-  /** The plain bytes that all streams have sent and received. */
+  /** The uncompressed bytes sent and received by all streams. */
   plainBytes(): number;
   stats(): Omit<TransferStats, 'badPieces' | 'receivedStreams' | 'connections' | 'fallbacks' | 'refusedConnections'>;
 }
@@ -23,7 +23,7 @@ interface Stream {
 const NONE: Traffic = { sentBytes: 0, receivedBytes: 0 };
 
 export function createTrafficTable(isOtherZone: (peer: PeerId) => boolean): TrafficTable {
-  /** For each running stream: the values of its counters that the totals include. */
+  /** For each running stream, the counter values that are already included in the totals. */
   const running = new Map<Counters, { readonly stream: Stream; counted: Counters }>();
   const peers = new Map<PeerId, Traffic>();
   const totals = { plain: NONE, zstd: NONE, decoded: NONE, crossZone: NONE, bulk: NONE, libp2p: NONE };

@@ -2,69 +2,77 @@ import type { PackCache, PeerId, SegmentSource, SendQuota, Transfer } from '@qua
 import type { HostsByAddress, Network } from '@quarry/network';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 
-/** The port `Transfer`, and what the daemon needs to operate it. */
+/** The `Transfer` interface, plus the methods that the daemon uses to manage it. */
 export interface TransferService extends Transfer {
   /** The new limits also apply to running streams. */
   setRates(rates: TransferRates): void;
-  /** Names the addresses whose handshakes a flood must not delay. */
+  /** Sets the addresses of known hosts, whose handshakes must not be delayed by a connection flood. */
   setHosts(hosts: HostsByAddress): void;
   stats(): TransferStats;
-  /** Requests a block of zeros on the route that a stream would take. Takes at most a few seconds, and never rejects. */
+  /**
+   * Requests a block of zeros over the route that a stream would use. Takes at most a few seconds and never rejects.
+   */
   probe(source: SegmentSource, options: Abortable): Promise<ProbeResult>;
-  /** Closes all connections and streams of a peer now. Call it when `admits` has become false for the peer. */
+  /**
+   * Immediately closes all of a peer's connections and streams. Call this when `admits` starts returning false for the
+   * peer.
+   */
   disconnect(peer: PeerId): void;
-  /** Running streams end as `aborted`. Call it before the cache and the network are closed. */
+  /** Stops running streams with the outcome `aborted`. Call this before closing the cache and the network. */
   close(): Promise<void>;
 }
 
 /**
- * - `fallback`: the block arrived over libp2p, because the data port could not be reached.
- * - `stalled`: a small answer arrived, but nothing of the block.
- * - `unreachable`: the source did not answer on any port.
- * - `unknown`: the source refused the probe, or only a part of the block arrived in time.
+ * - `fallback`: the block arrived over libp2p, because the data port was unreachable.
+ * - `stalled`: a small response arrived, but no part of the block did.
+ * - `unreachable`: the source did not respond on any port.
+ * - `unknown`: the source refused the probe, or only part of the block arrived in time.
  */
 export type ProbeResult = 'unknown' | 'ok' | 'fallback' | 'stalled' | 'unreachable';
 
 export interface TransferDeps {
   readonly cache: PackCache;
-  /** Carries the data if the data port of a source cannot be reached. */
+  /** The fallback transport for sources whose data port is unreachable. */
   readonly network: Pick<Network, 'dial' | 'hostOf' | 'openBytes' | 'handleBytes'>;
-  /** An `Identity`. The raw key begins with the 32 bytes of the Ed25519 seed. */
+  /** An `Identity`. The first 32 bytes of the raw key are the Ed25519 seed. */
   readonly identity: { readonly peerId: PeerId; readonly privateKey: { readonly raw: Uint8Array } };
   /** See `Credentials`. */
   readonly certificate: { readonly encoded: Uint8Array };
   readonly cluster: Uint8Array;
-  /** Whether the peer may read from this host. Called for each request. */
+  /** Whether the peer is allowed to read from this host. Called for every request. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isOtherZone: (peer: PeerId) => boolean;
-  /** Only on a seeder. */
+  /** Set only on a seeder. */
   readonly quota?: SendQuota | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
 export interface TransferOptions {
-  /** TCP multiaddrs of the data port. Port 0 means any free port. Empty: this host only opens connections. */
+  /**
+   * TCP multiaddrs for the data port. Port 0 selects any free port. If empty, this host only makes outbound
+   * connections.
+   */
   readonly listen: readonly string[];
   /** TCP multiaddrs to announce instead of `listen`, for a host behind NAT. */
   readonly announce?: readonly string[] | undefined;
-  /** False: `addresses` is empty, so other hosts read from this one over libp2p. The default is true. */
+  /** If false, `addresses` is empty, so other hosts read from this host over libp2p. Defaults to true. */
   readonly isAnnounced?: boolean | undefined;
-  /** The default is no limit. */
+  /** Defaults to unlimited. */
   readonly rates?: TransferRates | undefined;
-  /** Speed of this host's link, if it is known. It is no limit, but the sender compresses if it is low. */
+  /** This host's link speed, if known. It is not enforced as a limit, but the sender compresses if it is low. */
   readonly linkBytesPerSecond?: number | undefined;
-  /** Number of processor cores. Default: those of this machine. */
+  /** The number of CPU cores. Defaults to the number available on this host. */
   readonly cores?: number | undefined;
 }
 
-/** Limits for all streams together, in bytes on the wire. Infinity means no limit. */
+/** Limits for all streams combined, in bytes on the wire. Infinity means unlimited. */
 export interface TransferRates {
   readonly uploadBytesPerSecond: number;
   readonly downloadBytesPerSecond: number;
 }
 
-/** How chunks are sent: plain, or in zstd frames. */
+/** How chunks are sent: uncompressed, or in zstd frames. */
 type Encoding = 'plain' | 'zstd';
 
 export interface Traffic {
@@ -72,7 +80,7 @@ export interface Traffic {
   readonly receivedBytes: number;
 }
 
-/** Totals since the start, including running streams. Sizes are those on the wire, without encryption. */
+/** Totals since startup, including running streams. Sizes are bytes on the wire, excluding encryption overhead. */
 export interface TransferStats extends Traffic {
   readonly sentByEncoding: Readonly<Record<Encoding, number>>;
   readonly receivedByEncoding: Readonly<Record<Encoding, number>>;
@@ -82,18 +90,18 @@ export interface TransferStats extends Traffic {
   readonly crossZoneReceivedBytes: number;
   /** The 4,096 peers with the most recent traffic. */
   readonly peers: ReadonlyMap<PeerId, Traffic>;
-  /** Traffic by the kind of connection: the data port, or libp2p. */
+  /** Traffic by transport: the data port or libp2p. */
   readonly bulk: Traffic;
   readonly libp2p: Traffic;
-  /** Number of answers that were ended by a wrong digest. */
+  /** The number of responses that were aborted because of a digest mismatch. */
   readonly badPieces: number;
-  /** Number of streams that this host sends, and receives, now. */
+  /** The number of streams that this host is currently sending, and receiving. */
   readonly servedStreams: number;
   readonly receivedStreams: number;
   /** Open data connections, in both directions. */
   readonly connections: number;
-  /** Number of streams that used libp2p because the data port of their source could not be reached. */
+  /** The number of streams that fell back to libp2p because their source's data port was unreachable. */
   readonly fallbacks: number;
-  /** Number of connections to the data port that did not authenticate, or exceeded a limit. */
+  /** The number of data port connections that failed to authenticate or exceeded a limit. */
   readonly refusedConnections: number;
 }

@@ -2,34 +2,39 @@ import { Worker } from 'node:worker_threads';
 import type { MessagePort } from 'node:worker_threads';
 import type { FromThread, ThreadStart, ToThread } from './thread-protocol.ts';
 
-/** One transfer thread, seen from the main thread. */
+/** The main thread's handle to one transfer thread. */
 export interface TransferThread {
   /** `ThreadStart.index`. */
   readonly index: number;
-  /** See `ThreadUse`. The code that begins and ends a stream or a connection updates them. */
+  /** See `ThreadUse`. Updated by the code that opens and closes streams and connections. */
   streams: number;
   connections: number;
-  /** `port` is a port in the message, and moves to the thread. Does nothing if the thread has ended. */
+  /**
+   * `port` is a port contained in the message, and is transferred to the thread. Does nothing if the thread has exited.
+   */
   send(message: ToThread, port?: MessagePort): void;
   stop(): Promise<void>;
 }
 
 export interface ThreadListener {
   readonly onMessage: (message: FromThread) => void;
-  /** The thread has ended, so it no longer uses any file. `cause`: its error, or a text if it was stopped. */
+  /**
+   * Called when the thread has exited and no longer uses any files. `cause` is its error, or a string if it was
+   * stopped.
+   */
   readonly onExit: (cause: unknown) => void;
 }
 
-/** The script is TypeScript in the sources, and JavaScript after a build or in the bundle. */
+/** The worker script is TypeScript when run from source, and JavaScript in a build or the bundle. */
 const SCRIPT = new URL(`./transfer-worker.${import.meta.url.endsWith('.ts') ? 'ts' : 'js'}`, import.meta.url);
 
-/** @throws Error if the system permits no further thread */
+/** @throws Error if the system does not allow another thread */
 export function startTransferThread(start: ThreadStart, { onMessage, onExit }: ThreadListener): TransferThread {
   const worker = new Worker(SCRIPT, {
     workerData: start,
     transferList: start.toFirst ? [start.toFirst] : [],
     name: `transfer-${start.index + 1}`,
-    // The thread keeps few objects, and a small young generation stays in the cache of the core.
+    // The thread retains few objects, and a small young generation fits in the CPU core's cache.
     resourceLimits: { maxYoungGenerationSizeMb: 6 },
   });
   let cause: unknown = 'it was stopped';

@@ -11,21 +11,23 @@ import { startTransferThread } from './transfer-thread.ts';
 import type { TransferThread } from './transfer-thread.ts';
 
 /**
- * The transfer threads. The first one has the data port and the limits of the host, and is started again if it dies.
- * The others start under load, and end when they are idle or when the first one ends.
+ * The pool of transfer threads. The first thread owns the data port and the host-wide limits, and is restarted if it
+ * dies. Additional threads start under load, and stop when they are idle or when the first thread exits.
  */
 export interface TransferThreads {
-  /** Starts the first thread, and resolves to the ports of `listen`. Rejects with SWARM_BAD_ADDRESS. */
+  /**
+   * Starts the first thread and resolves to the ports of `listen`. Rejects with SWARM_BAD_ADDRESS if it cannot listen.
+   */
   listen(): Promise<readonly number[]>;
-  /** Starts the first thread if it does not run. Do not call it after `close`. */
+  /** Returns the first thread, starting it if necessary. Do not call this after `close`. */
   first(): TransferThread;
-  /** Returns the thread for a new stream. Like `first` unless the load is heavy. */
+  /** Returns the thread for a new stream. This is the first thread unless the load is heavy. */
   choose(): TransferThread;
-  /** Call it after a stream has begun. The load is then measured until all streams have ended. */
+  /** Call this after starting a stream. The load is then measured until all streams have finished. */
   noteStream(): void;
-  /** Whether a connection of this thread should move to another one. */
+  /** Whether a connection on this thread should move to another thread. */
   shouldLeave(thread: TransferThread): boolean;
-  /** Sends a message to each thread that runs. */
+  /** Sends a message to every running thread. */
   broadcast(message: ToThread): void;
   close(): Promise<void>;
 }
@@ -36,15 +38,15 @@ export interface ThreadsDeps {
   readonly cores: number;
   /** Returns the arguments for a new thread. */
   readonly start: () => Omit<ThreadStart, 'index' | 'toFirst'>;
-  /** Returns the plain bytes that all threads have sent and received. */
+  /** Returns the uncompressed bytes sent and received by all threads. */
   readonly totalBytes: () => number;
   readonly onMessage: (thread: TransferThread, message: Exclude<FromThread, { kind: 'ready' | 'socket' }>) => void;
-  /** The thread has ended, so it no longer uses any file. */
+  /** Called when a thread has exited and no longer uses any files. */
   readonly onExit: (thread: TransferThread) => void;
 }
 
 const RESTART_DELAY_MS = 1000;
-/** After a further thread has failed, no other one starts for this time. */
+/** After an additional thread fails, no new one is started for this long. */
 const FAILURE_PAUSE_MS = 60_000;
 const MEASURE_EVERY_MS = 100;
 
@@ -61,7 +63,7 @@ export function createTransferThreads(deps: ThreadsDeps): TransferThreads {
 
 class ThreadSet implements TransferThreads {
   readonly #deps: ThreadsDeps;
-  /** The thread that was chosen last comes last, so equal threads take turns. */
+  /** Ordered from least to most recently chosen, so equally loaded threads are used round-robin. */
   readonly #states = new Map<TransferThread, State>();
   readonly #listening = Promise.withResolvers<readonly number[]>();
   #first: TransferThread | undefined;
@@ -74,7 +76,7 @@ class ThreadSet implements TransferThreads {
 
   constructor(deps: ThreadsDeps) {
     this.#deps = deps;
-    this.#listening.promise.catch(() => {}); // the thread may fail before a caller waits
+    this.#listening.promise.catch(() => {}); // the thread may fail before anyone awaits this
   }
 
   listen(): Promise<readonly number[]> {
@@ -110,7 +112,7 @@ class ThreadSet implements TransferThreads {
     await Promise.all([...this.#states.keys()].map((thread) => this.#stop(thread)));
   }
 
-  /** The threads that take new work. */
+  /** The threads that accept new work. */
   #open(): TransferThread[] {
     const ready = [...this.#states.keys()].filter((thread) => this.#states.get(thread) === 'ready');
     return isSpreading(this.#load) ? ready : ready.filter((thread) => thread === this.#first);
@@ -122,7 +124,7 @@ class ThreadSet implements TransferThreads {
     return thread;
   }
 
-  /** Measures the load, and starts and ends threads. Repeats that while a stream or a further thread runs. */
+  /** Measures the load and starts or stops threads. Repeats while any stream or additional thread is running. */
   #adjust(): void {
     const { clock, totalBytes } = this.#deps;
     this.#load = loadAt(this.#load, clock.now(), totalBytes());
@@ -187,12 +189,12 @@ class ThreadSet implements TransferThreads {
   #handleExitOfFirst(cause: unknown, hasDataPort: boolean): void {
     const { clock, logger } = this.#deps;
     this.#first = undefined;
-    // The other threads cannot keep the limits alone.
+    // Stop the other threads, which cannot enforce the limits without the first one.
     for (const thread of this.#states.keys()) void this.#stop(thread);
     if (!this.#hasListened) this.#listening.reject(cannotListen(cause));
     if (this.#isClosed || (hasDataPort && !this.#hasListened)) return;
     logger.error('the transfer thread has ended. Starting it again', { error: messageOf(cause) });
-    // Without a data port, the next stream starts the thread.
+    // Without a data port, the thread is restarted lazily by the next stream.
     if (hasDataPort) this.#cancelRestart = clock.after(RESTART_DELAY_MS, () => void this.first());
   }
 

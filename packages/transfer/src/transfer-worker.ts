@@ -1,4 +1,4 @@
-// The script of a transfer thread. It owns its sockets, and reads and writes files with blocking calls.
+// The entry point of a transfer thread. The thread owns its sockets and uses blocking file I/O.
 import { Socket } from 'node:net';
 import { performance } from 'node:perf_hooks';
 import { parentPort, workerData } from 'node:worker_threads';
@@ -39,14 +39,14 @@ const sendingAnswers = (): number => sumOf(allCounters, SENDING);
 const sender = createSender(index, { limits, compressor, sendingAnswers, counters, clock, post });
 const shakeHands = createDataServer({ keys, limits, counters, serve: sender.serve });
 
-/** While other threads run, the main thread chooses the one that gets a new connection. */
+/** If other threads are running, the main thread chooses which one handles a new connection. */
 function place(socket: Socket): void {
   if (!ownLimits.isShared()) return shakeHands(socket);
   try {
     post({ kind: 'socket', fd: duplicateSocket(socket) });
     socket.destroy();
   } catch {
-    shakeHands(socket); // no descriptor is free, or this system has no native module. This thread can serve it too
+    shakeHands(socket); // no free file descriptor or no native module, so serve the connection on this thread
   }
 }
 
@@ -65,7 +65,7 @@ main.on('message', (message: ToThread) => {
     case 'accept':
       return sender.serve({ peer: message.peer, isLibp2p: true }, portStream(message.port));
     case 'socket':
-      return shakeHands(new Socket({ fd: message.fd }).on('error', () => {})); // the TLS socket reports it too
+      return shakeHands(new Socket({ fd: message.fd }).on('error', () => {})); // also reported by the TLS socket
     case 'join':
       return ownLimits.serve(message.port);
     case 'rates':

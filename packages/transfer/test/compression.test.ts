@@ -16,7 +16,7 @@ const blockOf = (isCompressible: boolean): Uint8Array =>
 const text = blockOf(true);
 const noise = blockOf(false);
 
-/** A compressor on a machine that needs `msPerBlock` for each attempt. */
+/** Creates a compressor on a simulated machine that takes `msPerBlock` for each compression attempt. */
 function startSender({ isSeeder = false, linkBytesPerSecond = Infinity } = {}) {
   const machine = { msPerBlock: 0.65, nowMs: 0 };
   const compressor = createCompressor(
@@ -46,7 +46,7 @@ describe('the choice', () => {
     });
     fc.assert(
       fc.property(cases, ({ mbits, compressMbPerSecond, savedPercent, sendingAnswers }) => {
-        // Each answer has 1 MB. One link and one thread serve them all, and each receiver decodes its own.
+        // Each response is 1 MB. One link and one thread serve all of them, and each receiver decompresses its own.
         const plainMs = (sendingAnswers * 8000) / mbits;
         const compressMs = 1000 / compressMbPerSecond;
         const framedMs = plainMs * (1 - savedPercent / 100) + sendingAnswers * compressMs + compressMs / 3;

@@ -1,4 +1,4 @@
-// Both ends of the port are in this thread, so they share one virtual clock.
+// Both ends of the port run in this thread, so they share one virtual clock.
 import { once } from 'node:events';
 import { MessageChannel } from 'node:worker_threads';
 import type { PeerId } from '@quarry/content';
@@ -23,7 +23,7 @@ function startThreads() {
     stop.abort();
     port1.close();
   });
-  /** Resolves when all earlier messages on the port have their replies. */
+  /** Resolves once all earlier messages on the port have been replied to. */
   const roundTrip = (): Promise<unknown> => further.admitsProbe('round trip' as PeerId);
   const run = async (ms: number): Promise<void> => {
     for (let passed = 0; passed < ms; passed += 5) {
@@ -81,7 +81,7 @@ test('a limit that is not reached costs no call for each record, until its rate 
 test.each(['is cancelled', 'has lost its thread'])('a call that %s delays no other', async (how) => {
   const { first, further, clock, ports, roundTrip } = startThreads();
   const cancel = new AbortController();
-  further.upload.take(1000 * RATE, cancel)?.catch(() => {}); // cancelled below
+  further.upload.take(1000 * RATE, cancel)?.catch(() => {}); // canceled below
   await roundTrip();
   const next = first.upload.take(1000);
   if (how === 'is cancelled') {

@@ -1,4 +1,5 @@
-// The main thread's parts with a real cache. The test plays two transfer threads, so it decides when they answer.
+// Tests the main thread's components with a real cache. Two fake transfer threads let the test control when they
+// respond.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fullChunkSet } from '@quarry/content';
 import type { ChunkFiles } from '@quarry/content';

@@ -16,7 +16,7 @@ test('a probe reads the answer that arrived while its process stood still', asyn
   const outcome = probe({ dialer, clock }, { id: 1, peer: 'peer' as PeerId, route: [] });
   for (const units of [0, ...PROBE_UNITS]) {
     await new Promise(setImmediate);
-    // After a pause, Node runs all timers that are due before it reads from sockets.
+    // After a pause, Node.js runs all expired timers before it reads from sockets.
     if (units > 0) for (const ring of new Set(timers)) if (timers.delete(ring)) ring();
     connection.onBytes(new Uint8Array(), probeAnswerBytes(units));
   }

@@ -7,7 +7,7 @@ const MIB = 2 ** 20;
 const IDLE = { streams: 0, connections: 0 };
 const gapsMs = fc.array(fc.integer({ min: 1, max: 10_000 }), { minLength: 1, maxLength: 200, size: 'max' });
 
-/** The load after each gap, at a steady rate. */
+/** Returns the load after each gap, at a steady rate. */
 function loadsAt(bytesPerSecond: number, gaps: readonly number[]): Load[] {
   let load = loadAt(NO_LOAD, 0, 0);
   return gaps.map((ms) => (load = loadAt(load, load.atMs + ms, load.totalBytes + (ms * bytesPerSecond) / 1000)));

@@ -1,4 +1,4 @@
-// Real hosts with real caches, threads and sockets. They are shared, because a thread needs time to start.
+// Real hosts with real caches, threads and sockets. The tests share them, because threads are slow to start.
 import { once } from 'node:events';
 import { readFile, stat, symlink, truncate } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
@@ -33,7 +33,10 @@ const ALL = range(0, 8);
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
 const PROJECT = dedupScope('project:0123456789abcdef0123456789abcdef');
 
-/** The quota of host `a`. While it is limited, it admits only what the test has added. `takes`: which were urgent. */
+/**
+ * The quota of host `a`. While limited, it grants only the bytes that the test adds. `takes` records which requests
+ * were urgent.
+ */
 const budget = {
   isLimited: false,
   bytes: 0,
@@ -73,7 +76,7 @@ async function rawServer(...[answer, options]: [Parameters<typeof serveRaw>[1], 
   onTestFinished(() => server.close());
   return server;
 }
-/** A source that sends the first chunks of a pack. The test writes the rest to its socket. */
+/** Creates a source that sends the first chunks of a pack and then stalls. The test writes the rest to its socket. */
 async function stalledSource(first: Uint8Array): Promise<RawServer & { readonly socket: Promise<Duplex> }> {
   const { promise, resolve } = Promise.withResolvers<Duplex>();
   return { ...(await rawServer((_, socket) => socket.write(first, () => resolve(socket)))), socket: promise };
@@ -194,7 +197,8 @@ describe('segments', () => {
 
   test('chunks arrive at their places, in an image file or beside it', async () => {
     const pack = newPack({ isCompressible: true });
-    // Chunks 3 and 7 lie in the pack's own file. Chunk 3 has the position there that would follow chunk 2 in the image.
+    // Chunks 3 and 7 are stored in the pack's own file. Chunk 3's offset there equals the offset that follows chunk 2
+    // in the image.
     const image = sampleImage('with-a-gap', [[pack, 0, 3], 500, [pack, 4, 3]]);
     await a.put(pack);
     await b.cache.beginImage?.(image);
@@ -214,7 +218,7 @@ describe('streams that are still running', () => {
     await until(() => c.transfer.stats().servedStreams === 1);
     const streams = [last, await c.receive(b, pack), await b.receive(source, pack)];
     await until(() => last.receivedBytes() === pack.run(0, 3).length);
-    // Neither the end of the grace time nor a recalled grant ends an answer whose chunks are arriving.
+    // Neither an expired grace period nor a recalled grant ends a response whose chunks are still arriving.
     for (const host of [b, c]) await host.clock.advance(60_000);
     (await source.socket).write(chunks(pack, 3, 8));
     for (const { done } of streams) expect(await done).toMatchObject({ outcome: 'complete' });
@@ -472,7 +476,7 @@ describe('access', () => {
   test('a peer that sends pieces without a request is disconnected', async () => {
     const { socket, closed } = await rawClient(c);
     for (let i = 0; i < 17; i += 1) await new Promise((resolve) => socket.write(PRIORITISE, resolve));
-    socket.write(withLength(Uint8Array.of(0))); // a probe, which would get an answer
+    socket.write(withLength(Uint8Array.of(0))); // a probe, which would normally get a response
     socket.resume();
     await closed;
     expect((socket as Socket).bytesRead).toBe(0);
@@ -514,7 +518,7 @@ describe('limits', () => {
     const client = await rawClient(c);
     client.socket.write(encodeRequest({ pack: pack.descriptor.id }));
     await until(() => c.transfer.stats().servedStreams === 1);
-    await rawClient(c); // the grant reaches the thread before this handshake ends
+    await rawClient(c); // the grant reaches the thread before this handshake completes
     client.socket.destroy();
     await until(() => c.transfer.stats().servedStreams === 0);
   });
@@ -703,7 +707,7 @@ describe('a probe', () => {
         .on('error', () => {})
         .on('close', () => remote.destroy())
         .pipe(remote);
-      // The handshake and the two small answers fit into this size together.
+      // The handshake and the two small responses together fit within this size.
       remote.on('data', (bytes) => remote.bytesRead < 4000 && local.write(bytes));
     });
     onTestFinished(() => void relay.close());

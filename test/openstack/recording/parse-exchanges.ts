@@ -1,30 +1,30 @@
-/** One request and what was answered, as the bytes on the wire say. */
+/** An HTTP request and its responses, parsed from the bytes on the wire. */
 export interface Exchange {
   readonly method: string;
   readonly path: string;
   readonly request: Message;
-  /** Absent where the connection ended before an answer. Interim answers (100) come before the last one. */
+  /** Empty if the connection closed before any response. Interim (100) responses precede the final one. */
   readonly answers: readonly Message[];
 }
 
 export interface Message {
   /** `GET /v2/images HTTP/1.1` or `HTTP/1.1 200 OK`. */
   readonly startLine: string;
-  /** In the order and in the letters in which they were sent. */
+  /** Headers in their original order and letter case. */
   readonly headers: readonly (readonly [name: string, value: string])[];
   readonly body: Buffer;
-  /** False where the connection ended, or was forgotten, before all of the body was there. */
+  /** False if the connection closed, or the recording was taken, before the entire body arrived. */
   readonly isWhole: boolean;
 }
 
-/** What one connection carried, each direction whole. */
+/** All bytes sent over one connection, in each direction. */
 export interface Conversation {
   readonly fromClient: Buffer;
   readonly fromServer: Buffer;
   readonly isOver: boolean;
 }
 
-/** An exchange and where its request begins in what came from the client. */
+/** An exchange, and the offset of its request in the client's byte stream. */
 export interface PlacedExchange {
   readonly exchange: Exchange;
   readonly offset: number;
@@ -58,7 +58,7 @@ export function headerOf(message: Message, name: string): string | undefined {
   return message.headers.find(([each]) => each.toLowerCase() === name)?.[1];
 }
 
-/** How a message without a length ends: RFC 9112, section 6.3. */
+/** How the body is delimited in a message that does not specify its length (RFC 9112, section 6.3). */
 type Unframed = 'none' | 'until-close' | 'never';
 
 function bodyOfAnswer(method: string, status: number): Unframed {
@@ -90,7 +90,7 @@ function createReader(bytes: Buffer, isOver: boolean): Reader {
       const size = line();
       const length = size === undefined ? Number.NaN : Number.parseInt(size, 16);
       if (length === 0) {
-        while (line() !== '' && at < bytes.length); // trailers
+        while (line() !== '' && at < bytes.length); // skip trailers
         return { body: Buffer.concat(parts), isWhole: true };
       }
       const part = Number.isNaN(length) ? Buffer.alloc(0) : take(length);

@@ -2,17 +2,17 @@ import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
 import { parseExchanges, type Exchange } from './parse-exchanges.ts';
 
-/** Stands before an HTTP server, changes no byte, and keeps all of them. */
+/** A proxy in front of an HTTP server that records all traffic without modifying it. */
 export interface Recorder {
-  /** The URL that clients use in place of the server's. */
+  /** The URL that clients use instead of the server's URL. */
   readonly url: string;
-  /** What was exchanged since the last time, in the order in which the requests came. */
+  /** Returns the exchanges recorded since the previous call, in the order in which the requests arrived. */
   take(): Exchange[];
   close(): Promise<void>;
 }
 
 interface Piece {
-  /** Orders the pieces of all connections. */
+  /** Sequence number that orders the pieces across all connections. */
   readonly turn: number;
   readonly bytes: Buffer;
 }
@@ -21,7 +21,7 @@ interface Connection {
   readonly fromClient: Piece[];
   readonly fromServer: Piece[];
   isOver: boolean;
-  /** How many exchanges of it were taken before. */
+  /** Number of this connection's exchanges that `take` has already returned. */
   taken: number;
 }
 
@@ -38,12 +38,12 @@ export async function startRecorder(target: string): Promise<Recorder> {
       sockets.add(from);
       from.on('data', (bytes: Buffer) => {
         turn += 1;
-        pieces.push({ turn, bytes }); // before it is passed on: who has the answer finds it recorded
+        pieces.push({ turn, bytes }); // record before the receiver can see the bytes
         if (!to.write(bytes)) from.pause();
       });
       to.on('drain', () => from.resume());
       from.on('end', () => to.end());
-      from.on('error', () => {}); // 'close' follows
+      from.on('error', () => {}); // handled by the 'close' event that follows
       from.on('close', (hadError) => {
         sockets.delete(from);
         connection.isOver = true;

@@ -1,21 +1,21 @@
 /**
- * Formats requests and answers as text. Two recordings are equal if they differ only in request ids, dates, generated
- * ids, the address of the server, and what belongs to one connection.
+ * Formats requests and responses as text. Request IDs, dates, generated IDs, the server address and hop-by-hop headers
+ * are normalized, so that recordings that differ only in these respects compare equal.
  */
 import { createHash } from 'node:crypto';
 import { headerOf, type Exchange, type Message } from './parse-exchanges.ts';
 
-/** Longer bodies and those that are not text are shown by their hash. */
+/** Binary bodies, and text bodies longer than this, are represented by their hash. */
 const MAX_PRINTED_BYTES = 20_000;
 
-/** `outcomes`: what a client made of it, in its words. */
+/** Returns one string per exchange, followed by `outcomes`, the results that the client reported. */
 export function transcribe(exchanges: readonly Exchange[], outcomes: readonly string[], url: string): string[] {
   const neutral = createNeutralizer(new URL(url).host);
   const spoken = exchanges.map(({ request, answers }) => {
     const lines = [
       ...linesOf('>', request, neutral, { showsBody: answers.every(({ isWhole }) => isWhole) && request.isWhole }),
       ...answers
-        .filter(({ startLine }) => !startLine.includes(' 100 ')) // uWSGI never sends it
+        .filter(({ startLine }) => !startLine.includes(' 100 ')) // uWSGI never sends 100 Continue
         .flatMap((answer) => linesOf('<', answer, neutral, { showsBody: true })),
     ];
     if (answers.length === 0) lines.push('< (no answer)');
@@ -34,12 +34,12 @@ function linesOf(
 ): string[] {
   const lines = [neutral(message.startLine)];
   for (const [name, value] of message.headers) {
-    // These headers belong to a connection, not to the messages: a proxy has its own on each side (RFC 9110, section
-    // 7.6.1). A proxy also adds the date, which uWSGI leaves out (section 6.6.1).
+    // Skip hop-by-hop headers, which a proxy sets separately on each side (RFC 9110, section 7.6.1). Also skip `Date`,
+    // which uWSGI omits and a proxy adds (section 6.6.1).
     if (sign === '<' && /^(connection|keep-alive|transfer-encoding|date)$/i.test(name)) continue;
     lines.push(`${name.toLowerCase()}: ${neutral(value)}`);
   }
-  // A server that refuses before it has read all of a body may have been sent more or less of it.
+  // The body is omitted for incomplete exchanges: if the server rejects a request early, the amount sent varies.
   if (showsBody && message.body.length > 0) lines.push(...bodyOf(message, neutral).split('\n'));
   if (!message.isWhole && sign === '<') lines.push('(cut)');
   return lines.map((line) => `${sign} ${line}`);

@@ -2,7 +2,7 @@ import { makeBytes } from './made-bytes.ts';
 import type { Scenario, Stage } from './scenario.ts';
 import { large, octets, small, withImage } from './with-image.ts';
 
-/** Without `bytes=-`: Glance fails at it, and uWSGI then closes the connection without an answer. */
+/** `bytes=-` is omitted because it makes Glance fail, and uWSGI then closes the connection without a response. */
 const RANGES = [
   'bytes=0-99',
   `bytes=${large.length - 10}-`,

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { makeBytes } from './made-bytes.ts';
 import type { Scenario, Stage } from './scenario.ts';
 
-// Larger than what the façade always leaves to Glance.
+// Larger than the gateway's `minImageBytes`, below which downloads are always forwarded to Glance.
 const base = makeBytes('base', 1_500_000);
 const UNKNOWN = '00000000-0000-4000-8000-000000000000';
 const INSTANCE = '11111111-0000-4000-8000-000000000000';
@@ -14,7 +14,7 @@ async function makeImage(stage: Stage, visibility = 'private'): Promise<string> 
   return (await stage.straight(stage.alice).createImage(image)).id;
 }
 
-/** The outcome tells whether the file at `path` is what it should be. */
+/** Throws unless the file at `path` contains exactly `bytes`. */
 async function sameFile(path: string, bytes: Uint8Array): Promise<void> {
   const found = createHash('sha256')
     .update(await readFile(path))

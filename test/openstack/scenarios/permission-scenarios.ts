@@ -11,7 +11,7 @@ export const permissionScenarios: readonly Scenario[] = [
       '200 401 401 401 401 401 401 401 401 401 401 401 401 401 401 401 404 404 404 404 404 404 404 404 404 404 404 404 404 200 400 401 401 401 401 401 401 404 404 404',
     async run(stage) {
       await withImage(stage, large, async (file, image) => {
-        await stage.call('GET', file, stage.alice); // from now on Quarry could give it
+        await stage.call('GET', file, stage.alice); // lets Quarry cache the image
         for (const as of [undefined, stage.bob]) {
           for (const accept of ['*/*', 'application/json', 'text/plain', 'text/html', 'image/png']) {
             for (const path of [image, file]) await stage.call('GET', path, as, { headers: { accept } });
@@ -22,7 +22,7 @@ export const permissionScenarios: readonly Scenario[] = [
           await stage.call('GET', '/v2/images', as);
           await stage.call('POST', '/v2/images', as, { headers: json, body: '{"name":1}' });
         }
-        // A bad token costs Keystone a third of a second each time.
+        // Send few requests with an invalid token, because Keystone takes a third of a second to reject each one.
         for (const as of [undefined, nobody, stage.bob]) {
           await stage.call('GET', file, as);
           await stage.call('PUT', file, as, { headers: octets, body: 'granite' });

@@ -11,16 +11,16 @@ import type { Scenario, Stage } from './scenario.ts';
 export interface Theatre {
   readonly cloud: Cloud;
   readonly nova: NovaClient;
-  /** Records in front of Glance, or in front of a server that must behave like it. */
+  /** The recording proxy in front of Glance, or in front of a server that must behave like Glance. */
   readonly recorder: Recorder;
-  /** Where each run makes a directory of its own. */
+  /** Parent of each run's scratch directory. */
   readonly dir: string;
   readonly imageSizeCap: number;
 }
 
 export interface Played {
   readonly statuses: string;
-  /** One text for each exchange, then one for each outcome; equal for equal doings. */
+  /** One string per exchange, followed by one per outcome. Runs that behave the same have equal transcripts. */
   readonly transcript: readonly string[];
 }
 

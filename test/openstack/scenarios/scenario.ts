@@ -3,11 +3,11 @@ import type { HttpAnswer, HttpRequest } from '../http-caller.ts';
 import type { Identity } from '../keystone-client.ts';
 import type { NovaConfig, NovaImages } from '../nova-client.ts';
 
-/** Requests that clients send to Glance, or to a server that must behave like it. */
+/** A sequence of client requests to Glance, or to a server that must behave like Glance. */
 export interface Scenario {
   readonly title: string;
   run(stage: Stage): Promise<void>;
-  /** The statuses of all answers in turn: what it is to be equal to is known to be what was meant. */
+  /** Expected status of each response, in order. Confirms that the reference run against Glance behaved as intended. */
   readonly statuses: string;
 }
 
@@ -16,18 +16,18 @@ export interface Stage {
   readonly bob: Identity;
   readonly admin: Identity;
   readonly keystoneUrl: string;
-  /** Scratch directory of this run. */
+  /** Scratch directory for this run. */
   readonly dir: string;
-  /** Glance's option of the name, in bytes. */
+  /** The value of Glance's `image_size_cap` option, in bytes. */
   readonly imageSizeCap: number;
-  /** Removes an image's file from Glance's store behind its back. */
+  /** Deletes an image's file from the Glance store without Glance's knowledge. */
   loseFile(image: string): Promise<void>;
-  /** Straight to Glance, for what has to be there before; not recorded. */
+  /** Returns a client that connects directly to Glance, for test setup. Its requests are not recorded. */
   straight(identity: Identity): GlanceClient;
-  /** Nova's code; recorded, what it raises too. */
+  /** Returns a client that runs Nova's own code. Its requests, and the exceptions passed to `outcome`, are recorded. */
   nova(identity: Identity, config?: NovaConfig): NovaImages;
-  /** Plain HTTP, recorded. With an identity its token is sent. */
+  /** Sends a plain HTTP request and records it. If an identity is given, its token is included. */
   call(method: string, path: string, as: Identity | undefined, what?: HttpRequest): Promise<HttpAnswer>;
-  /** Lets what Nova does fail, and keeps how; the same must happen elsewhere. */
+  /** Awaits a Nova operation that is allowed to fail, and records the result for comparison with other runs. */
   outcome(doing: Promise<unknown>): Promise<void>;
 }

@@ -5,7 +5,7 @@ import { recordScenarios } from './record-scenarios.ts';
 import type { Scenario } from './scenario.ts';
 import { uploadScenarios } from './upload-scenarios.ts';
 
-/** Everything that is sent both straight to Glance and through Quarry, and must have the same answers. */
+/** Each scenario runs both directly against Glance and through Quarry, and must produce the same responses. */
 export const scenarios: readonly Scenario[] = [
   ...novaScenarios,
   ...downloadScenarios,

@@ -53,7 +53,7 @@ export const uploadScenarios: readonly Scenario[] = [
       });
       await withImage(stage, undefined, async (file, image) => {
         const headers = { 'content-type': 'application/octet-stream; charset=utf-8' };
-        await stage.call('PUT', file, alice, { headers, body: large }); // it takes this one
+        await stage.call('PUT', file, alice, { headers, body: large }); // Glance accepts this content type
         await stage.call('GET', image, alice);
       });
       await stage.call('PUT', `/v2/images/${UNKNOWN}/file`, alice, { headers: octets, body: 'granite' });
@@ -73,7 +73,8 @@ export const uploadScenarios: readonly Scenario[] = [
       await stage.call('GET', file, alice);
       await stage.call('DELETE', `/v2/images/${id}`, alice);
       await stage.call('GET', file, alice);
-      // uWSGI resets the connection of a large upload that Glance refuses, so its client may miss the answer.
+      // Keep this body small: uWSGI resets the connection when Glance rejects a large upload, so the client could miss
+      // the response.
       await stage.call('PUT', file, alice, { headers: octets, body: [Buffer.from('granite')] });
       await stage.call('POST', '/v2/images', alice, { headers: json, body });
     },

@@ -5,15 +5,15 @@ import { fileURLToPath } from 'node:url';
 
 export interface Child {
   readonly process: ChildProcess;
-  /** The lines of standard output. Ends with the process. */
+  /** Lines of standard output, until the process exits. */
   readonly lines: AsyncIterable<string>;
   /** Resolves when the process has exited and its output has been read. */
   readonly closed: Promise<{ readonly code: number | null; readonly errors: string }>;
 }
 
 /**
- * Runs a script of this directory with the same Node and the TypeScript sources. `through` is a command that starts it,
- * with its arguments.
+ * Runs a script from this directory with the current Node.js binary and the TypeScript sources. `through` is an
+ * optional wrapper command, with its arguments, that launches it.
  */
 export function startChild(file: string, args: readonly string[], through: readonly string[] = []): Child {
   const script = fileURLToPath(new URL(file, import.meta.url));
@@ -25,6 +25,6 @@ export function startChild(file: string, args: readonly string[], through: reado
     child.on('error', reject);
     child.on('close', (code) => resolve({ code, errors }));
   });
-  closed.catch(() => {}); // a test may read only the lines
+  closed.catch(() => {}); // some tests only read `lines`
   return { process: child, lines: createInterface({ input: child.stdout }), closed };
 }

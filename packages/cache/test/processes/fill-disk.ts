@@ -1,5 +1,5 @@
-// Fills a small disk with and without a reserve, and prints what happened as one line of JSON. Argument: the disk's
-// mount point.
+// Fills a small disk with and without a free-space reserve, and prints the results as one line of JSON. The only
+// argument is the disk's mount point.
 import { open, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
@@ -26,7 +26,7 @@ async function codeOf(work: () => Promise<unknown>): Promise<string> {
   }
 }
 
-/** Writes packs until the cache rejects one. Returns the error code and the number of written pieces. */
+/** Writes packs until a write fails. Returns the error code and the number of pieces written. */
 async function fill(cache: PackCache): Promise<{ code: string; pieces: number }> {
   let pieces = 0;
   const code = await codeOf(async () => {
@@ -41,7 +41,7 @@ async function fill(cache: PackCache): Promise<{ code: string; pieces: number }>
   return { code, pieces };
 }
 
-/** Counts the present chunks, and those of them that are correct. */
+/** Counts the present chunks, and how many of them contain correct data. */
 async function compare(cache: PackCache): Promise<{ present: number; right: number }> {
   let present = 0;
   let right = 0;
@@ -70,7 +70,7 @@ async function withReserve(): Promise<unknown> {
   const stage = await cache.packs.stagePack();
   const staged = await codeOf(() => stage.append([samples[11]?.bytes ?? Buffer.of()]));
   await stage.discard();
-  // The reserve exists for these operations.
+  // These operations must succeed on a full cache, which is the purpose of the reserve.
   const kept = await codeOf(async () => {
     await cache.packs.sync();
     await cache.packs.pin([samples[0]?.descriptor.id ?? never()], 'golden');
@@ -89,7 +89,7 @@ async function withReserve(): Promise<unknown> {
   return { filled, staged, kept, full, evictedPacks: evicted.evictedPacks, again, reopened, badChunks };
 }
 
-/** Writes twice the size of the disk, and returns the free space afterwards. */
+/** Writes twice the disk's capacity, and reports how much space is left for other programs. */
 async function withSpaceForOthers(): Promise<unknown> {
   const cache = await opened({ reserveBytes: 0, reservePart: 0.25 });
   const filled = await fill(cache.packs);
@@ -134,7 +134,7 @@ async function withoutReserve(): Promise<unknown> {
   const synced = await codeOf(() => cache.packs.sync());
   const before = await compare(cache.packs);
   await takeTheRest(ballast);
-  // Continues until the index cannot write either.
+  // Add pins until writes to the index fail too.
   let pinned = 'done';
   let pins = 0;
   for (; pinned === 'done' && pins < 10_000; pins += 1) {

@@ -1,4 +1,5 @@
-// Opens a cache, prints a line, and keeps the cache open until standard input ends. Argument: directory.
+// Opens a cache, prints a line, and holds the cache open until standard input closes. The only argument is the cache
+// directory.
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 

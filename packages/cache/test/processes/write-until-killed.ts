@@ -1,9 +1,9 @@
-// Runs random operations on a cache forever, and prints what must survive a crash.
-//   durable <id>:<hex of presence> …   resolved syncs; printed before anything else happens
-//   absent <id>                        chunks of this pack are about to go
-//   discarded <id>                     this pack may not come back, until
-//   adding <id>                        it is about to be added again
-// Arguments: directory, seed.
+// Runs random cache operations until killed, and prints the state that must survive a crash:
+//   durable <id>:<hex bitmap> …   a sync has completed; printed before any further operation
+//   absent <id>                   chunks of this pack are about to be dropped
+//   discarded <id>                this pack must not reappear unless an `adding` line follows
+//   adding <id>                   this pack is about to be added again
+// Arguments: cache directory, random seed.
 import { rmSync, writeSync } from 'node:fs';
 import { flushCompileCache } from 'node:module';
 import { addRun, createChunkSet } from '@quarry/content';
@@ -37,7 +37,7 @@ const reportAdding = (id: PackId): void => {
   if (discarded.delete(id)) say(`adding ${id}`);
 };
 let reference = cache.reference([]);
-flushCompileCache(); // the process is killed, so it cannot do this at its end
+flushCompileCache(); // this process is killed, so it cannot flush on exit
 say('open');
 
 for (;;) {
@@ -47,7 +47,7 @@ for (;;) {
   const dice = below(100);
   if (dice < 6) {
     const packs = samples.slice(0, 2 + below(2));
-    // The image lacks the first chunk of each pack.
+    // The image omits the first chunk of each pack.
     const image = sampleImage(
       `image-${packs.length}`,
       packs.map((each) => [each, 1, each.descriptor.chunkCount - 1]),

@@ -1,21 +1,21 @@
 /** Sends requests to the daemon that served the page. */
 export interface ApiClient {
-  /** Rejects with ApiError. */
+  /** Sends a GET request. Rejects with ApiError. */
   get<T>(path: string, signal?: AbortSignal): Promise<T>;
-  /** Makes a change. Resolves to the result in the last line. Rejects with ApiError. */
+  /** Sends a change request, and resolves to the result in the last line of the response. Rejects with ApiError. */
   post<T>(path: string, body: Readonly<Record<string, unknown>>): Promise<T>;
 }
 
 export type ApiErrorKind =
-  /** The daemon does not answer. */
+  /** The daemon is not responding. */
   | 'gone'
-  /** The token is missing, or not valid any more. */
+  /** The token is missing or no longer valid. */
   | 'unauthorized'
-  /** The token may not do this. */
+  /** The token does not permit this operation. */
   | 'forbidden'
-  /** Not available on this daemon, or not yet. */
+  /** The resource is not available on this daemon, or not available yet. */
   | 'missing'
-  /** The error message of the daemon. */
+  /** Any other error. The message comes from the daemon. */
   | 'refused';
 
 export class ApiError extends Error {
@@ -54,13 +54,13 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
       const answer = (await response.json().catch(() => {
         throw new ApiError('gone', 'the connection to the daemon broke');
       })) as (T & { readonly event?: unknown; readonly error?: unknown }) | null;
-      // A call that can take long has sent its status 200 before it fails.
+      // A long-running call sends status 200 up front, so a later failure is reported in the body.
       if (answer?.event === 'error') throw new ApiError('refused', wordsOf(answer.error));
       return answer as T;
     },
     async post<T>(path: string, body: Readonly<Record<string, unknown>>) {
       const response = await send(path, { method: 'POST', body: JSON.stringify(body) });
-      const text = await response.text().catch(() => ''); // a broken answer has no last event, which is reported below
+      const text = await response.text().catch(() => ''); // a missing final event is reported below
       const last = parsed(text.trim().split('\n').at(-1) ?? '');
       if (last.event === 'error') throw new ApiError('refused', wordsOf(last.error));
       if (last.event !== 'done') throw new ApiError('gone', 'the connection to the daemon broke before it answered');
@@ -70,7 +70,7 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
 }
 
 async function messageOf(response: Response): Promise<string> {
-  // Without a body, the status is the message.
+  // If the body contains no error message, report the HTTP status instead.
   return wordsOf(parsed(await response.text().catch(() => '')).error) || `the daemon answered ${response.status}`;
 }
 
@@ -79,7 +79,7 @@ function parsed(text: string): Readonly<Record<string, unknown>> {
     const value: unknown = JSON.parse(text);
     return typeof value === 'object' && value !== null ? (value as Readonly<Record<string, unknown>>) : {};
   } catch {
-    return {}; // not JSON, such as the error page of a proxy
+    return {}; // not JSON, for example a proxy's error page
   }
 }
 
@@ -87,7 +87,7 @@ function wordsOf(failure: unknown): string {
   return typeof failure === 'object' && failure !== null && 'message' in failure ? String(failure.message) : '';
 }
 
-/** Keeps the token until the browser's tab is closed. */
+/** Stores the access token until the browser tab is closed. */
 export interface TokenStorage {
   get: () => string;
   set(token: string): void;
@@ -96,8 +96,8 @@ export interface TokenStorage {
 const KEY = 'quarry-token';
 
 /**
- * `quarry console` prints an address that ends in `#token=…`. The browser does not send this part to the server, and
- * the page removes it from the address bar.
+ * Reads the token from the URL printed by `quarry console`, which ends in `#token=…`. Browsers do not send the fragment
+ * to the server, and this function removes it from the address bar.
  */
 export function createTokenStorage(browser: {
   readonly location: Pick<Location, 'hash' | 'pathname'>;

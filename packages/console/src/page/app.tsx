@@ -109,7 +109,7 @@ function statusText({ value, error, atMs }: Query<SessionSummary>): string {
   return `live · ${value.caller} · ${value.mayControl ? 'can make changes' : 'read only'}`;
 }
 
-/** Shows the daemon, and whether it still answers. */
+/** Shows which daemon the console is connected to, and whether it is still responding. */
 function Session({ query }: { query: Query<SessionSummary> }): VNode {
   const { value, error, again } = query;
   return (

@@ -13,7 +13,7 @@ const PHASES: Readonly<Record<AuditEntry['phase'], string>> = {
   failed: '✕ failed',
 };
 
-/** The request of the events `join`, `approve` and `remove`. */
+/** The `what` field of the `join`, `approve` and `remove` audit events. */
 type HostEvent = Readonly<Partial<Record<'host' | 'peer' | 'address' | 'group' | 'reason' | 'signedAt', string>>>;
 
 const EVENT_TEXTS = new Map<string, (event: HostEvent) => string>([
@@ -40,7 +40,7 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
 
 export function AuditSection(): VNode {
   const { session } = usePage();
-  /** The answer of a call that can take long. */
+  /** This is a long-running call, so the response wraps its value in `result`. */
   const query = useQuery<{ readonly result?: readonly AuditEntry[] }>(
     session?.mayControl ? `/v1/audit?limit=${LINES}&keys=none` : undefined,
     EVERY_MS,
@@ -68,12 +68,12 @@ export function AuditSection(): VNode {
   );
 }
 
-/** The last line of each change, which has its result. The latest change is first. */
+/** Returns the last line of each change, which contains its result, newest change first. */
 function latestLines(entries: readonly AuditEntry[]): readonly AuditEntry[] {
   return [...new Map(entries.map((entry) => [entry.change, entry])).values()].sort((a, b) => b.change - a.change);
 }
 
-/** Undefined: the entry is about a command. */
+/** Returns the host event in an audit entry, or undefined if the entry records a command. */
 function eventOf({ action, what }: AuditEntry): HostEvent | undefined {
   return EVENT_TEXTS.has(action) ? (what as HostEvent | undefined) : undefined;
 }

@@ -1,8 +1,8 @@
-/** The clock of the page. Tests replace it, so no other file uses the browser's clock. */
+/** The console's clock. Tests replace it, so no other file should use the browser's clock directly. */
 export interface PageClock {
-  /** Unix milliseconds of the browser's host. */
+  /** The browser's current time, in Unix milliseconds. */
   wallMs(): number;
-  /** Runs `work` once. The returned function cancels it. */
+  /** Runs `work` once after `ms`. Returns a function that cancels it. */
   after(ms: number, work: () => void): () => void;
 }
 

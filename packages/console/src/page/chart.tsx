@@ -1,4 +1,4 @@
-/** Connects Chart.js with Preact and with the colours of the style sheet. */
+/** Integrates Chart.js with Preact and with the style sheet's colors. */
 import {
   BarController,
   BarElement,
@@ -20,13 +20,13 @@ Chart.register(CategoryScale, LinearScale, Filler, Tooltip);
 Chart.defaults.animation = false;
 Chart.defaults.maintainAspectRatio = false;
 
-/** The value of a colour of the style sheet, such as `peer`, as `#rrggbb`. A canvas cannot use CSS variables. */
+/** Resolves a color variable from the style sheet, such as `peer`, to `#rrggbb`. A canvas cannot use CSS variables. */
 export function colour(name: string): string {
   const value = getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
   return value.length === 4 ? value.replaceAll(/\w/g, '$&$&') : value;
 }
 
-/** Draws a chart, and updates it in place so that an open tooltip stays. `label` is its text alternative. */
+/** Renders a chart, and updates it in place so that an open tooltip stays open. `label` is its text alternative. */
 export function Canvas(props: {
   label: string;
   isTall?: boolean;
@@ -59,7 +59,7 @@ export function Canvas(props: {
 
 export interface LegendItem {
   readonly name: string;
-  /** The name of a colour of the style sheet. */
+  /** The name of a color variable in the style sheet. */
   readonly tone: string;
   readonly isDashed?: boolean;
 }

@@ -64,7 +64,7 @@ const ENDED: readonly Column<Ended>[] = [
   },
 ];
 
-/** The numbers of downloads are only unique on one node. */
+/** Download IDs are unique only within a node. */
 const keyOf = ({ node, fetch }: Running | Ended): string => `${node} ${fetch}`;
 
 export function DownloadsSection(): VNode {
@@ -106,7 +106,7 @@ export function DownloadsSection(): VNode {
   );
 }
 
-/** Says why a download took as long as it did. `quarry explain` prints the same, with a timeline. */
+/** Explains why a download took as long as it did. `quarry explain` prints the same information, plus a timeline. */
 function Explanation({ fetch }: { fetch: Ended }): VNode {
   const path = `${summaryPaths.fetches}/${encodeURIComponent(fetch.fetch)}?host=${encodeURIComponent(fetch.node)}`;
   const query = useQuery<DownloadExplanation>(path, ONCE_MS);

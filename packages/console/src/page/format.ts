@@ -1,4 +1,4 @@
-// Uses the same formats as the command line.
+// These formats match the CLI's.
 const BYTE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'];
 
 export function formatBytes(bytes: number): string {
@@ -20,14 +20,14 @@ export function formatDuration(ms: number): string {
   return `${Math.round(minutes / 1440)}\u00a0days`;
 }
 
-/** Like `formatDuration`, but with seconds up to an hour, so that the times of hosts can be compared. */
+/** Like `formatDuration`, but includes seconds for durations under an hour, so that hosts' times can be compared. */
 export function formatElapsed(ms: number): string {
   const seconds = Math.round(ms / 1000);
   if (seconds < 120 || seconds >= 3600) return formatDuration(ms).replace('.0', '');
   return `${Math.floor(seconds / 60)}\u00a0min${seconds % 60 === 0 ? '' : ` ${seconds % 60}\u00a0s`}`;
 }
 
-/** A fraction as a percentage. Only 0 becomes 0 %, and only 1 becomes 100 %. */
+/** Formats a fraction as a percentage, without ever rounding to 0% or 100%. */
 export function formatPercent(part: number): string {
   if (part <= 0) return '0\u00a0%';
   if (part >= 1) return '100\u00a0%';
@@ -43,7 +43,7 @@ export function formatCount(count: number): string {
 
 const two = (value: number): string => String(value).padStart(2, '0');
 
-/** The local time of day. */
+/** Formats the time of day in the local time zone. */
 export function formatTime(atMs: number): string {
   const at = new Date(atMs);
   return `${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`;
@@ -54,17 +54,20 @@ export function formatDateTime(atMs: number): string {
   return `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} ${formatTime(atMs)}`;
 }
 
-/** The name of a host: its address, or its peer id if the address is unknown, as in a cluster on one machine. */
+/**
+ * Returns a host's display name: its address, or its shortened peer ID if the address is unknown, as in a
+ * single-machine cluster.
+ */
 export function hostName({ host, node }: { readonly host: string; readonly node: string }): string {
   return host === '' ? shortPeer(node) : host;
 }
 
-/** Shortens all peer ids in a text. */
+/** Shortens every peer ID in a text. */
 export function withShortPeers(text: string): string {
   return text.replaceAll(/12D3KooW\w{30,}/g, shortPeer);
 }
 
-/** The end of a peer id, because all of them begin with the same letters. */
+/** Shortens a peer ID to its last characters, because all peer IDs share the same prefix. */
 export function shortPeer(peer: string): string {
   return peer.length <= 12 ? peer : `…${peer.slice(-8)}`;
 }
@@ -83,8 +86,8 @@ const RATE_UNITS: Readonly<Record<string, number>> = {
 };
 
 /**
- * Parses `100 MiB/s` or `800 Mbit/s` to bytes per second. Null: `unlimited`. Undefined: not valid. `Mb/s` is not valid,
- * because it is used for both bits and bytes.
+ * Parses a rate such as `100 MiB/s` or `800 Mbit/s` into bytes per second. Returns null for `unlimited`, and undefined
+ * for invalid input. `Mb/s` is rejected, because it is commonly used for both bits and bytes.
  */
 export function parseRate(text: string): number | null | undefined {
   const plain = text.trim();
@@ -102,7 +105,7 @@ export function sentence(text: string): string {
   return /[.!?…]$/.test(begun) ? begun : `${begun}.`;
 }
 
-/** Such as `1 host` or `300 hosts`. */
+/** Formats a count with its noun, such as `1 host` or `300 hosts`. */
 export function counted(count: number, noun: string): string {
   return `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`;
 }

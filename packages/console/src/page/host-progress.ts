@@ -1,4 +1,4 @@
-/** The order of the hosts in a storm, and their progress in words. */
+/** Sorts the hosts in a storm, and formats their progress as text. */
 import type { BytesBySource, HostProgress, Savings } from '@quarry/summaries';
 import { counted, formatElapsed, formatPercent, withShortPeers } from './format.ts';
 
@@ -23,19 +23,25 @@ export function isRunning({ downloads }: HostProgress): boolean {
   return downloads.running > 0;
 }
 
-/** The part of its data that a host has, from 0 to 1. */
+/** Returns the fraction (0 to 1) of its data that a host has received. */
 export function progressOf(host: HostProgress): number {
   if (!isRunning(host) && host.downloads.failed === 0) return 1;
   return Math.min(1, sumOf(host.bytesBySource) / Math.max(1, host.totalBytes));
 }
 
-/** The time that a running host still needs, or that another one took. Without an estimate, its speed stays. */
+/**
+ * Returns the remaining time of a running host, or the total time of a finished one. Without an ETA, assumes that the
+ * host's speed stays constant.
+ */
 function expectedMs(host: HostProgress): number {
   if (!isRunning(host)) return host.elapsedMs;
   return host.etaMs ?? host.elapsedMs * (1 / Math.max(0.01, progressOf(host)) - 1);
 }
 
-/** Running hosts, the last to finish first. Then hosts with failed downloads, then the others, each by their time. */
+/**
+ * Sorts running hosts first, then hosts with failed downloads, then the rest. Within each group, the host with the
+ * longest remaining or total time comes first.
+ */
 export function slowestFirst(hosts: readonly HostProgress[]): readonly HostProgress[] {
   const group = (host: HostProgress): number => (isRunning(host) ? 2 : Math.sign(host.downloads.failed));
   return hosts.toSorted(
@@ -43,7 +49,7 @@ export function slowestFirst(hosts: readonly HostProgress[]): readonly HostProgr
   );
 }
 
-/** Such as `41 % done, about 12 s left`. */
+/** Describes a host's progress, such as `41% done, about 12 s left`. */
 export function stateText(host: HostProgress): string {
   const { downloads, elapsedMs, etaMs } = host;
   const failed = `${counted(downloads.failed, 'download')} failed`;
@@ -55,7 +61,7 @@ export function stateText(host: HostProgress): string {
   return `${formatPercent(progressOf(host))} done${time}${downloads.failed > 0 ? `, ${failed}` : ''}`;
 }
 
-/** The time of several downloads includes the pauses between them. */
+/** For multiple downloads, the elapsed time includes the pauses between them. */
 function doneText({ downloads: { done }, elapsedMs }: HostProgress): string {
   return done > 1 ? `${done} downloads within ${formatElapsed(elapsedMs)}` : `took ${formatElapsed(elapsedMs)}`;
 }
@@ -64,12 +70,15 @@ export function causeText({ cause }: HostProgress): string {
   return cause === '' ? 'not known' : withShortPeers(cause);
 }
 
-/** Bytes that the store would send without Quarry. */
+/** Returns the bytes that would be read from the Glance store without Quarry. */
 export function baselineOf({ bytesBySource, runningBytes = 0, baselineBytes }: Savings): number {
   return baselineBytes ?? sumOf(bytesBySource) + runningBytes;
 }
 
-/** Bytes that did not leave the store. Overhead reduces the part of compression first. No part is negative. */
+/**
+ * Splits the avoided Glance store reads into savings from sharing and from compression. Overhead is deducted from
+ * compression first, and neither value is negative.
+ */
 export function savedBytes(savings: Savings): { sharing: number; compression: number } {
   const { bytesBySource, sentBytes, plainSentBytes = bytesBySource.seeder + bytesBySource.origin } = savings;
   const saved = Math.max(0, baselineOf(savings) - sentBytes);

@@ -1,16 +1,16 @@
-/** The rows of the page Hosts: the members as they are now, with what `quarry hosts` lists about them. Pure. */
+/** Builds the rows of the Hosts page by merging the live member state with the host list from `quarry hosts`. */
 import type { ListedHost, MemberSummary } from '@quarry/summaries';
 import { formatDateTime } from './format.ts';
 
 export interface HostRow extends Omit<MemberSummary, 'state'> {
   readonly state: MemberSummary['state'] | 'removed';
-  /** Undefined on a node, and until the list has this host. */
+  /** The host list entry. Undefined on a node, or until the list includes this host. */
   readonly listed: ListedHost | undefined;
 }
 
 /**
- * One row for each certificate. Hosts that need an operator come first, and removed ones last. The list may be older
- * than the members, so it decides only about approvals and removals.
+ * Returns one row per certificate, with hosts that need operator attention first and removed hosts last. The host list
+ * may be older than the member state, so its state is used only for approvals and removals.
  */
 export function hostRows(members: readonly MemberSummary[], list: readonly ListedHost[]): readonly HostRow[] {
   const rows = new Map<string, HostRow>(members.map((member) => [member.peer, { ...member, listed: undefined }]));
@@ -23,7 +23,7 @@ export function hostRows(members: readonly MemberSummary[], list: readonly Liste
   return [...rows.values()].sort((a, b) => urgencyOf(b) - urgencyOf(a));
 }
 
-/** 1: the host needs an operator. 0: it works. -1: it was removed. */
+/** Returns 1 if the host needs operator attention, 0 if it is healthy, and -1 if it has been removed. */
 export function urgencyOf(row: HostRow): number {
   if (row.state === 'removed') return -1;
   return Number(row.state !== 'ok' || needsApproval(row));

@@ -5,9 +5,9 @@ import { Canvas, colour, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatElapsed } from './format.ts';
 import { causeText, isRunning, progressOf, SOURCES, sourcesText, stateText, sumOf } from './host-progress.ts';
 
-/** Up to this number each host has a row with its name. More hosts are columns. */
+/** Up to this many hosts are drawn as labeled rows. Larger clusters are drawn as columns. */
 const MAX_ROWS = 12;
-/** Up to this number the columns have names. */
+/** Columns are labeled only up to this many hosts. */
 const MAX_NAMED_COLUMNS = 32;
 const MAX_NAME_LENGTH = 16;
 const SLOWEST = 5;
@@ -17,7 +17,7 @@ const KINDS = [
   { name: 'missing', tone: 'rest' },
 ] as const;
 
-/** One bar for each host, and the slowest hosts with their causes. `hosts` are sorted, the slowest first. */
+/** Shows one bar per host, and lists the slowest hosts with their causes. `hosts` must be sorted slowest first. */
 export function HostsChart(props: { hosts: readonly HostProgress[]; children?: ComponentChildren }): VNode {
   const { hosts } = props;
   if (hosts.length === 0)
@@ -59,7 +59,7 @@ export function HostsChart(props: { hosts: readonly HostProgress[]; children?: C
   );
 }
 
-/** The parts of a bar, in the order of `KINDS`. Their sum is 1. */
+/** Returns the segments of a host's bar as fractions that add up to 1, in the order of `KINDS`. */
 function partsOf(host: HostProgress): readonly number[] {
   const arrived = sumOf(host.bytesBySource);
   const done = arrived === 0 ? 0 : progressOf(host);
@@ -76,7 +76,7 @@ function tooltipOf(host: HostProgress): string[] {
   ].filter((line) => line !== '');
 }
 
-/** After the storm all bars would be full, so their length is then the time of the host. */
+/** Once the storm is over, every progress bar would be full, so bar length shows each host's elapsed time instead. */
 function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfiguration<'bar'> {
   const hasRows = hosts.length <= MAX_ROWS;
   const color = colour('muted');

@@ -9,7 +9,7 @@ import { ReadOnly, QueryContent, Table, useChange, usePage, useQuery } from './p
 import type { Column } from './page.tsx';
 
 const EVERY_MS = 5000;
-/** For each request of the list, the seeder requests the pins of all hosts. */
+/** Poll the host list rarely, because each request makes the seeder query the pins of every host. */
 const LIST_EVERY_MS = 60_000;
 
 const nameOf = ({ host, peer }: HostRow): string => hostName({ host, node: peer });
@@ -100,7 +100,7 @@ function ApprovalNotice(): VNode {
   );
 }
 
-/** The changes that an operator can make to a host. */
+/** Shows the selected host's details, and the actions that an operator can take on it. */
 function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; again: () => void }): VNode {
   const { peer, role, state, reason, stats, listed } = member;
   const change = useChange(again);

@@ -6,7 +6,7 @@ import { formatBytes } from './format.ts';
 import { ReadOnly, QueryContent, Table, useChange, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
-/** The daemon reads the chunk list of every image for this. */
+/** Poll rarely, because the daemon reads every image's chunk list to build this listing. */
 const EVERY_MS = 60_000;
 
 const COLUMNS: readonly Column<ImageListing>[] = [
@@ -26,7 +26,7 @@ const COLUMNS: readonly Column<ImageListing>[] = [
 ];
 
 export function ImagesSection(): VNode {
-  /** The answer of a call that can take long. */
+  /** This is a long-running call, so the response wraps its value in `result`. */
   const query = useQuery<{ readonly result?: readonly ImageListing[] }>('/v1/images?byDemand=true', EVERY_MS);
   const [chosen, setChosen] = useState<ImageListing>();
   return (

@@ -27,7 +27,7 @@ export function LimitsSection(): VNode {
   );
 }
 
-/** Undefined: not valid. Null: no limit. */
+/** Parses a limit entered by the user. Returns null for no limit, and undefined for invalid input. */
 function amountOf(name: LimitName, text: string): number | null | undefined {
   if (name !== 'originReads') return parseRate(text);
   if (text.trim().toLowerCase() === 'unlimited') return null;

@@ -4,7 +4,7 @@ import { App } from './app.tsx';
 import { browserClock } from './browser-clock.ts';
 
 const token = createTokenStorage({ location, history, storage: sessionStorage });
-// A browser does not load an open page again if only the part after # is new.
+// Browsers do not reload a page when only the URL fragment changes, so reload explicitly to pick up a new token.
 addEventListener('hashchange', () => location.hash.startsWith('#token=') && location.reload());
 const client = createApiClient({ fetch: (...what) => fetch(...what), token: token.get });
 const page = document.getElementById('page');

@@ -9,9 +9,9 @@ import type { Ceiling } from './verdict.ts';
 interface OriginChartProps {
   readonly store: OriginTraffic;
   readonly ceiling: Ceiling | undefined;
-  /** Measured samples of Glance alone. They replace the estimate from `store.deliveredBytes`. */
+  /** Samples measured without Quarry. If present, they replace the estimate from `store.deliveredBytes`. */
   readonly aloneBytes?: readonly number[] | undefined;
-  /** Text for a time, in milliseconds since the first sample began. */
+  /** Formats a time, given in milliseconds since the start of the first sample. */
   readonly timeText: (ms: number) => string;
 }
 
@@ -19,10 +19,12 @@ interface Line extends LegendItem {
   readonly points: { x: number; y: number }[];
 }
 
-/** Maximum number of points of a line. More samples are averaged. */
+/** Maximum number of points per line. Any more samples are averaged down to fit. */
 const MAX_POINTS = 90;
 
-/** What leaves the store over time, against its ceiling and against the traffic without Quarry. */
+/**
+ * Charts Glance store throughput over time, compared with its ceiling and with the throughput needed without Quarry.
+ */
 export function OriginChart({ store, ceiling, aloneBytes, timeText }: OriginChartProps): VNode {
   const { sentBytes, everyMs } = store;
   const without = aloneBytes ?? store.deliveredBytes;
@@ -49,7 +51,7 @@ export function OriginChart({ store, ceiling, aloneBytes, timeText }: OriginChar
   );
 }
 
-/** Average rates. The line begins at the start of the first sample, and ends at the end of the last one. */
+/** Converts samples to average rates. The line spans from the start of the first sample to the end of the last. */
 function pointsOf(bytes: readonly number[], everyMs: number): Line['points'] {
   const size = Math.ceil(bytes.length / MAX_POINTS);
   const points = [];
@@ -70,7 +72,7 @@ function configure(
   endMs: number,
   timeText: (ms: number) => string,
 ): ChartConfiguration<'line'> {
-  // Ticks are round numbers only if the values are in the unit of their labels.
+  // Scale the values to the unit of the labels, so that the ticks fall on round numbers.
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, peakOf(lines))) / 10);
   const color = colour('muted');
   const grid = { color: colour('line') };

@@ -13,10 +13,13 @@ import { ceilingOf, currentVerdict, ratesNow, useText } from './verdict.ts';
 
 const EVERY_MS = 2000;
 const CHECKS_EVERY_MS = 10_000;
-/** Minimum time that the chart of the store shows. */
+/** Minimum time span of the store throughput chart. */
 const MIN_CHART_MS = 30_000;
 
-/** The first page: whether the store is the bottleneck, what Quarry saves, problems, and the progress of the hosts. */
+/**
+ * The Overview page shows whether the Glance store is the bottleneck, Quarry's savings, any problems, and the progress
+ * of each host.
+ */
 export function OverviewSection(): VNode {
   const query = useQuery<Overview>(summaryPaths.overview, EVERY_MS);
   return (
@@ -60,14 +63,14 @@ function Picture({ overview }: { overview: Overview }): VNode {
   );
 }
 
-/** During a storm, only its samples and a few before it. */
+/** During a storm, trims the samples to the storm's duration plus a short lead-in. */
 function recent(store: OriginTraffic, hosts: readonly HostProgress[]): OriginTraffic {
   if (!hosts.some(isRunning)) return store;
   const count = Math.ceil(Math.max(MIN_CHART_MS, ...hosts.map(({ elapsedMs }) => 1.1 * elapsedMs)) / store.everyMs);
   return { ...store, sentBytes: store.sentBytes.slice(-count), deliveredBytes: store.deliveredBytes.slice(-count) };
 }
 
-/** Problems of the cluster, and the findings of `quarry doctor` on this host. */
+/** Shows cluster-wide problems together with the `quarry doctor` findings for this host. */
 function Checks({ ofCluster }: { ofCluster: readonly Finding[] }): VNode {
   const { session } = usePage();
   const health = useQuery<HealthSummary>(summaryPaths.health, CHECKS_EVERY_MS);

@@ -1,4 +1,4 @@
-/** What all sections of the console use: the session, polled queries, changes, and tables. */
+/** Building blocks shared by all console sections: the session context, polled queries, change requests and tables. */
 import { createContext } from 'preact';
 import type { ComponentChildren, Provider, VNode } from 'preact';
 import { useContext, useEffect, useMemo, useRef, useState } from 'preact/hooks';
@@ -14,7 +14,7 @@ export interface PageContext {
   readonly client: ApiClient;
   readonly clock: PageClock;
   readonly session: SessionSummary | undefined;
-  /** An error that concerns the whole page: the token is not valid any more, or the daemon does not answer. */
+  /** Handles errors that affect the entire page, such as an invalid token or an unresponsive daemon. */
   readonly onError: (error: ApiError) => void;
 }
 
@@ -33,7 +33,7 @@ export interface Query<T> extends Polled<T> {
 
 const NOTHING: Polled<never> = { value: undefined, atMs: undefined, error: undefined, nextAtMs: undefined };
 
-/** Polls a query while the component is shown and the page is visible. Undefined: does not poll. */
+/** Polls `path` while the component is mounted and the page is visible. Does not poll if `path` is undefined. */
 export function useQuery<T>(path: string | undefined, everyMs: number): Query<T> {
   const { client, clock, onError } = usePage();
   const [polled, setPolled] = useState<Polled<T> & { readonly path?: string }>(NOTHING);
@@ -60,7 +60,7 @@ export function useQuery<T>(path: string | undefined, everyMs: number): Query<T>
   return { ...(polled.path === path ? polled : NOTHING), again: () => poller.current?.now() };
 }
 
-/** Shows a query in all its states: loading, failed, outdated or current. */
+/** Renders a query according to its state: loading, failed, stale or current. */
 export function QueryContent<T>(props: {
   query: Query<T>;
   what: string;
@@ -88,7 +88,8 @@ export function QueryContent<T>(props: {
 }
 
 /**
- * Sends a change, and shows its result in `outcome`. `isOff`: another one is running, or the caller may not make any.
+ * Sends a change request, and renders its result in `outcome`. `isDisabled` is true while a request is in flight, or if
+ * the caller is not allowed to make changes.
  */
 export interface Change {
   readonly isOff: boolean;
@@ -126,7 +127,7 @@ export function useChange(after: () => void = () => {}): Change {
   };
 }
 
-/** Explains why changes are not possible. */
+/** Shows a notice if the session is read-only. */
 export function ReadOnly(): VNode | null {
   const { session } = usePage();
   if (session === undefined || session.mayControl) return null;
@@ -140,20 +141,20 @@ export function ReadOnly(): VNode | null {
 export interface Column<Row> {
   readonly title: string;
   readonly show: (row: Row) => ComponentChildren;
-  /** Sorts by this value: texts ascend, numbers descend. Without it, the column cannot be sorted. */
+  /** The sort key. Strings sort ascending and numbers descending. A column without one is not sortable. */
   readonly by?: (row: Row) => string | number;
 }
 
-/** Maximum number of rows in the document. Users find the others with the search field. */
+/** Maximum number of rendered rows. Users can reach the others through the search field. */
 const MAX_ROWS = 100;
 
-/** A table with a search field. With `choose`, the first cell of a row is a button. */
+/** A searchable table. If `choose` is set, the first cell of each row is a button that selects the row. */
 export function Table<Row>(props: {
   label: string;
   rows: readonly Row[];
   columns: readonly Column<Row>[];
   keyOf: (row: Row) => string;
-  /** The text that the search field looks at. */
+  /** Returns the text that a search is matched against. */
   textOf: (row: Row) => string;
   chosen?: string | undefined;
   choose?: (row: Row | undefined) => void;

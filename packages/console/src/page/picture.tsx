@@ -1,4 +1,4 @@
-/** The cards without a chart, for the first page of the console and for the report of a storm. */
+/** The cards without charts that are shared by the console's Overview page and the load test report. */
 import type { ComponentChildren, VNode } from 'preact';
 import type { HostProgress, Savings } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
@@ -60,7 +60,7 @@ export function SavedTile({ title, savings }: { title: string; savings: Savings 
 
 const LEVELS = { error: '✕ Error', warning: '! Warning' } as const;
 
-/** Errors come first. `isComplete`: all checks have a result. `children` follow the problems. */
+/** Lists problems, errors first, followed by `children`. `isComplete` is true once every check has a result. */
 export function Attention(props: {
   problems: readonly Problem[];
   isComplete: boolean;

@@ -1,22 +1,22 @@
 import { ApiError } from './api-client.ts';
 import type { PageClock } from './browser-clock.ts';
 
-/** The state of a query. */
+/** The state of a polled query. */
 export interface Polled<T> {
-  /** The last value. It stays when a request fails. */
+  /** The most recent value, which is retained when a request fails. */
   readonly value: T | undefined;
-  /** Time of the last value. */
+  /** When the most recent value was received. */
   readonly atMs: number | undefined;
-  /** Why the last request failed. Undefined: it succeeded. */
+  /** Why the last request failed, or undefined if it succeeded. */
   readonly error: ApiError | undefined;
-  /** Time of the next request. Undefined while one is running, or if none will follow. */
+  /** When the next request is due. Undefined while a request is in flight, or if polling has stopped. */
   readonly nextAtMs: number | undefined;
 }
 
 export interface Poller {
-  /** Requests the query now. */
+  /** Polls immediately. */
   now(): void;
-  /** Stops polling while the page is hidden. */
+  /** Suspends polling while the page is hidden. */
   setVisible(isVisible: boolean): void;
   stop(): void;
 }
@@ -28,10 +28,10 @@ export interface PollOptions<T> {
 }
 
 const MAX_PAUSE_MS = 30_000;
-/** Minimum timeout of a request. Queries that are read rarely may take longer. */
+/** Minimum request timeout. A query with a longer polling interval uses that interval as its timeout. */
 const TIMEOUT_MS = 10_000;
 
-/** Polls a query. After errors it polls less and less often. Without a valid token it stops. */
+/** Polls a query, backing off exponentially after errors. Stops if the token is invalid. */
 export function createPoller<T>(clock: PageClock, options: PollOptions<T>): Poller {
   let isVisible = true;
   let isStopped = false;

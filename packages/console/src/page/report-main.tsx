@@ -1,4 +1,4 @@
-/** Shows the report of a storm. `buildReport` puts its data into the same file. */
+/** Entry point of the load test report. `buildReport` embeds the report's data in the same HTML file. */
 import { render } from 'preact';
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
@@ -19,7 +19,7 @@ function Report({ report }: { report: LoadTestReport }): VNode {
     notes: alone ? [`Glance alone: ${text(alone)}`, ratio] : ['Glance alone was not played'],
   });
   const without = alone ? stormVerdict({ ...store, sentBytes: alone.sentBytes }, []) : undefined;
-  // Times and sizes are comparable only if both did the same work.
+  // Times and sizes are comparable only if both runs did the same work.
   const other = alone && alone.finished === quarry.finished && quarry.finished > 0 ? alone : undefined;
   const time = other && ratioText(other.durationMs / quarry.durationMs, 'as fast', 'as long');
   const bytes = other && ratioText(other.storeBytes / quarry.storeBytes, 'less', 'as much');
@@ -76,7 +76,7 @@ function rightText({ finished, unshelves, wrongBytes }: StormOutcome): string {
   return wrongBytes > 0 ? `${formatBytes(wrongBytes)} wrong` : `${formatCount(finished)} of ${formatCount(unshelves)}`;
 }
 
-/** `ratio` is the figure of Glance alone, divided by that of Quarry. */
+/** `ratio` is the result without Quarry divided by the result with Quarry. */
 function ratioText(ratio: number, better: string, worse: string): string {
   const factor = Math.max(ratio, 1 / ratio);
   if (!Number.isFinite(factor)) return '';

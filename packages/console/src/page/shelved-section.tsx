@@ -1,4 +1,7 @@
-/** Whether the shelved instances could start without the store: over time, and with the reasons. */
+/**
+ * The Shelved page shows whether shelved instances could be unshelved without the Glance store: readiness over time,
+ * and the reasons why snapshots are not ready.
+ */
 import type { ChartConfiguration } from 'chart.js';
 import type { VNode } from 'preact';
 import { summaryPaths } from '@quarry/summaries';
@@ -31,7 +34,7 @@ export function ShelvedSection(): VNode {
   );
 }
 
-/** The first page shows this line, too. */
+/** A one-line readiness summary, which also appears on the Overview page. */
 export function ShelvedLine({ snapshots, readySnapshots, storeBytes, caveat, reasons }: ShelvedSummary): VNode {
   const tone = reasons.some(({ isWarning }) => isWarning) ? 'warning' : undefined;
   return (
@@ -92,7 +95,7 @@ function Reasons({ reasons, backgroundReads }: ShelvedSummary): VNode {
   );
 }
 
-/** Whole hours of the local time, and midnights in a chart of several days. */
+/** Places ticks on full hours in local time, or at midnight if the chart spans several days. */
 function ticksOf(startMs: number, endMs: number): { value: number }[] {
   const stepHours = [1, 2, 3, 6, 12].find((hours) => endMs - startMs <= MAX_TICKS * hours * HOUR_MS) ?? 24;
   const ticks = [];
@@ -101,7 +104,7 @@ function ticksOf(startMs: number, endMs: number): { value: number }[] {
   return ticks;
 }
 
-/** The date at midnight, and otherwise the time. */
+/** Labels midnight with the date, and any other tick with the time. */
 function tickText(atMs: number): string {
   const [date = '', time = ''] = formatDateTime(atMs).split(' ');
   return time.startsWith('00') ? date.slice('2027-'.length) : time.slice(0, '00:00'.length);
@@ -109,7 +112,7 @@ function tickText(atMs: number): string {
 
 function configure(samples: readonly ShelvedSample[], endMs: number, everyMs: number): ChartConfiguration<'line'> {
   const startMs = Math.min(samples[0]?.atMs ?? endMs, endMs - HOUR_MS);
-  // Ticks are round numbers only if the values are in the unit of their labels.
+  // Scale the values to the unit of the labels, so that the ticks fall on round numbers.
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, ...samples.map(({ storeBytes }) => storeBytes))) / 10);
   const color = colour('muted');
   const lineOf = ({ name, tone }: typeof READY, read: (sample: ShelvedSample) => number) => ({
@@ -119,7 +122,7 @@ function configure(samples: readonly ShelvedSample[], endMs: number, everyMs: nu
     backgroundColor: `${colour(tone)}77`,
     borderWidth: 1.5,
     pointRadius: samples.map((_, index) => (index === samples.length - 1 ? 3 : 0)),
-    // The line has a gap where the seeder was down.
+    // Leave a gap in the line for periods when the seeder was down.
     spanGaps: 2.5 * everyMs,
   });
   const axis = { min: 0, suggestedMax: 1, border: { display: false } };

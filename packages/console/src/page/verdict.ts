@@ -1,9 +1,9 @@
-/** Decides whether the store is the bottleneck. */
+/** Determines whether the Glance store is the bottleneck. */
 import type { HostProgress, OriginTraffic } from '@quarry/summaries';
 import { counted, formatCount, formatPercent, formatRate } from './format.ts';
 import { isRunning } from './host-progress.ts';
 
-/** One sentence: `headline: reason.` */
+/** Rendered as a single sentence: `headline: reason.` */
 export interface Verdict {
   readonly kind: 'idle' | 'free' | 'full' | 'unsure';
   readonly headline: string;
@@ -15,18 +15,21 @@ export interface Ceiling {
   readonly bytesPerSecond: number;
 }
 
-/** "Now" is the average of this time, because hosts report in bursts. */
+/** Current rates are averaged over this window, because hosts report in bursts. */
 const NOW_MS = 10_000;
-/** From this part of its ceiling the store counts as full. Headers and pauses between requests take the rest. */
+/**
+ * The store counts as saturated at this fraction of its ceiling. Headers and gaps between requests account for the
+ * rest.
+ */
 const FULL = 0.85;
-/** A limit that the store exceeds by this factor does not apply to its traffic. */
+/** If store throughput exceeds the limit by this factor, the limit evidently does not apply to that traffic. */
 const EXCEEDED = 1.25;
 
 function rateOf(bytes: readonly number[], everyMs: number): number {
   return (1000 * bytes.reduce((sum, each) => sum + each, 0)) / Math.max(1, bytes.length * everyMs);
 }
 
-/** The current rates in bytes per second. The time before a running storm does not count. */
+/** Returns the current rates in bytes per second, excluding any time before the running storm started. */
 export function ratesNow(origin: OriginTraffic, hosts: readonly HostProgress[]): { sent: number; delivered: number } {
   const stormMs = hosts.some(isRunning) ? Math.max(...hosts.map(({ elapsedMs }) => elapsedMs)) : NOW_MS;
   const count = Math.max(1, Math.floor(Math.min(NOW_MS, stormMs) / origin.everyMs));
@@ -36,38 +39,41 @@ export function ratesNow(origin: OriginTraffic, hosts: readonly HostProgress[]):
   };
 }
 
-/** The lower one of limit and link, for a store that sends at `rate`. Undefined: neither is known. */
+/**
+ * Returns the lower of the rate limit and the link speed for a store that sends at `rate`, or undefined if neither is
+ * known.
+ */
 export function ceilingOf(origin: OriginTraffic, rate: number): Ceiling | undefined {
   const { limitBytesPerSecond: limit, linkBytesPerSecond: link } = origin;
   if (limit && (!link || (limit <= link && rate <= EXCEEDED * limit))) return { name: 'limit', bytesPerSecond: limit };
   return link ? { name: 'link', bytesPerSecond: link } : undefined;
 }
 
-/** Such as `40 % of its link`. It can be more than 100 %. */
+/** Formats utilization, such as `40% of its link`. The value can exceed 100%. */
 export function useText(rate: number, { name, bytesPerSecond }: Ceiling, article: 'its' | 'the' = 'its'): string {
   const part = rate / bytesPerSecond;
   return `${part > 1 ? `${formatCount(100 * part)}\u00a0%` : formatPercent(part)} of ${article} ${name}`;
 }
 
-/** The verdict for this moment. A node knows only its own traffic, so its page cannot clear the store. */
+/** Returns the current verdict. A node sees only its own traffic, so it cannot rule out the store as the bottleneck. */
 export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgress[], isWholeCluster = true): Verdict {
   const running = hosts.filter(isRunning);
   if (!isWholeCluster) {
     const reason = 'one host cannot show whether the store is the bottleneck';
     return { kind: 'idle', headline: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
   }
-  // A seeder also reads Glance while no host downloads.
+  // Check the traffic too, because a seeder can read from Glance while no host is downloading.
   if (running.length === 0 && !origin.sentBytes.at(-1))
     return { kind: 'idle', headline: 'The store is not a bottleneck now', reason: 'no host is downloading' };
   const { sent, delivered } = ratesNow(origin, hosts);
   const verdict = verdictOf(origin, sent, running, false);
-  // A store that is paused or broken also has a free link.
+  // A paused or broken store also has an idle link, so zero traffic does not rule it out as the bottleneck.
   if (verdict.kind === 'free' && sent + delivered === 0)
     return { kind: 'unsure', headline: 'No data moves', reason: 'the store sends nothing, and hosts receive nothing' };
   return verdict;
 }
 
-/** The verdict for a storm that has ended. The samples of `origin` cover exactly this storm. */
+/** Returns the verdict for a finished load test. The samples in `origin` must cover exactly that test. */
 export function stormVerdict(origin: OriginTraffic, hosts: readonly HostProgress[]): Verdict {
   const { sentBytes, everyMs } = origin;
   if (sentBytes.length === 0) return { kind: 'unsure', headline: 'No verdict', reason: 'the store was not measured' };
@@ -88,7 +94,7 @@ function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProg
   const sent = `${sends} ${formatRate(rate)}${ceiling ? `, ${useText(rate, ceiling)}` : ''}`;
   if (ceiling && rate >= FULL * ceiling.bytesPerSecond)
     return { kind: 'full', headline: `The store ${is} the bottleneck`, reason: sent };
-  // Slow disks or a busy seeder can make hosts wait while the link has room.
+  // Slow disks or a busy seeder can make hosts wait for the store even though its link is not saturated.
   const waiting = hosts.filter(({ bottleneck }) => bottleneck === 'store').length;
   if (2 * waiting > hosts.length) {
     const reason = `${sent}, and downloads on ${waiting} of ${counted(hosts.length, 'host')} mostly ${wait} for it`;

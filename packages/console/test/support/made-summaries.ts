@@ -18,7 +18,7 @@ import type {
   WithHost,
 } from '@quarry/summaries';
 
-/** The summaries of an invented cluster, the same each time. */
+/** Deterministic sample summaries of a fictional cluster. */
 export const MADE_AT_MS: number = Date.UTC(2026, 10, 23, 9, 30);
 
 const GIB = 1024 ** 3;
@@ -34,7 +34,7 @@ function madeHost(index: number): string {
   return `10.20.${Math.floor(index / 250)}.${(index % 250) + 1}`;
 }
 
-/** As Glance names them. */
+/** Generates an image ID in Glance's UUID format. */
 function madeImage(random: Random): string {
   const hex = Buffer.from(random.bytes(16)).toString('hex');
   return [hex.slice(0, 8), hex.slice(8, 12), `4${hex.slice(13, 16)}`, `a${hex.slice(17, 20)}`, hex.slice(20)].join('-');
@@ -73,7 +73,7 @@ export function madeCluster(count: number, zones: number): ClusterSummary {
   return { self: members[0]?.peer ?? '', tracker: members[0]?.peer ?? null, members };
 }
 
-/** The last member waits for approval. */
+/** Builds a host list in which the last member is awaiting approval. */
 export function madeHostList({ members }: ClusterSummary): readonly ListedHost[] {
   return members.map(({ peer, host, role, zone, stats }, index): ListedHost => {
     const isWaiting = index === members.length - 1;
@@ -94,7 +94,10 @@ export function madeHostList({ members }: ClusterSummary): readonly ListedHost[]
   });
 }
 
-/** A storm that has run for a minute. The host `compute-0` is the slowest. Without hosts nothing has happened yet. */
+/**
+ * Builds a storm that has been running for a minute, in which `compute-0` is the slowest host. With a count of 0, the
+ * cluster has no activity yet.
+ */
 export function madeOverview(count: number): Overview {
   const random = createSeededRandom(3);
   const samples = (bytes: number): number[] =>

@@ -5,41 +5,47 @@ import type { Workload, WorkloadFault, WorkloadPack } from './workload.ts';
 import { demandOf, holdingsOf, originRateOf, ownBounds } from './demand.ts';
 import type { Demand } from './demand.ts';
 
-/** Times in milliseconds from the start. Infinity if no one has the data. */
+/**
+ * A lower bound on the completion time of a workload. Times are in milliseconds from the start, or Infinity if no
+ * source has the data.
+ */
 export interface Bound {
-  /** T*, the largest part. */
+  /** The bound T*, which is the maximum of `parts`. */
   readonly boundMs: number;
   readonly parts: BoundParts;
-  /** Data that the origin must send at least once: unshelved, and on no host at the time of the request. */
+  /** Data that the origin must send at least once, because no host has it when an unshelve requests it. */
   readonly uniqueBytes: number;
-  /** For each unshelve, the time from its arrival. See `ownBounds`. */
+  /** The reference duration of each unshelve, measured from its arrival. See `ownBounds`. */
   readonly ownMs: readonly number[];
 }
 
 export interface BoundParts {
-  /** Data that no host has or shelves, over the link of the origin. */
+  /** Time for the origin's link to carry the data that no host has at the start or shelves later. */
   readonly originMs: number;
-  /** The slowest host: the data that it needs, over its downlink. */
+  /** Time for the slowest host to receive the data it needs over its downlink. */
   readonly nodeMs: number;
-  /** The data that all hosts need, over the link of the origin and all uplinks together. */
+  /**
+   * Time to carry the data that all hosts need, using the combined bandwidth of the origin's link and all host uplinks.
+   */
   readonly swarmMs: number;
-  /** The busiest holder: the data that only it has and others need, over its uplink. */
+  /** Time for the busiest source host to upload the data that other hosts need and only it has. */
   readonly holderMs: number;
-  /** The busiest zone: the data that is needed inside and that no host inside has, over the zone's downlink. */
+  /** Time for the busiest zone's downlink to carry the data that the zone needs and none of its hosts has. */
   readonly zoneMs: number;
-  /** Time of the last arrival. */
+  /** Arrival time of the last unshelve. */
   readonly arrivalMs: number;
 }
 
 /**
- * Computes the bound T*: the minimum time until the last unshelve ends (see `awaitedUnshelves`).
+ * Computes T*, a lower bound on the time until the last unshelve finishes (`awaitedUnshelves` defines which ones
+ * count).
  *
- * Each part considers one link, or several together, and the data that must cross it at least once. There is no
- * latency, no verification and no fault, and data can cross a link as soon as it is requested. A byte is requested when
- * the first unshelve that needs it arrives. Shelved data counts as present all the time, which can only make a part
- * smaller. So each part is a lower bound. The only exception is `holderMs`, which assumes that peers deliver what a
- * peer has. The origin could help a busy holder, by sending data again. Holders with faults are excluded, because the
- * origin may have to help them.
+ * Each part of the bound models one link, or a group of links, and the data that must cross it at least once. The model
+ * ignores latency, verification and faults, and lets data cross a link as soon as it is requested, which is when the
+ * first unshelve that needs it arrives. Shelved data is treated as present from the start, which can only shorten a
+ * part. Every part is therefore a true lower bound, except `holderMs`: it assumes that data held by a peer is always
+ * served by a peer, although the origin could relieve a busy host by sending that data again. Hosts with injected
+ * faults are excluded from `holderMs`, because the origin may have to serve their data.
  */
 export function boundOf(workload: Workload): Bound {
   const demands = demandOf(workload);
@@ -102,9 +108,9 @@ function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
   };
 }
 
-/** A link that each chunk must cross at least once. */
+/** Models a link that each requested chunk must cross at least once. */
 interface Gate {
-  /** Returns the size of the chunks that were not requested before. */
+  /** Queues the chunks that have not been requested over this link before, and returns their size in bytes. */
   pass(atMs: number, chunks: PackSets): number;
   finishMs(): number;
 }
@@ -124,7 +130,7 @@ function createGate(bytesPerSecond: number, packs: readonly WorkloadPack[]): Gat
   };
 }
 
-/** For each host, what it has at the start or shelves at any time. */
+/** Returns, for each host, the chunks that it has at the start or shelves at any time. */
 function everCachedBy(workload: Workload): PackSets[] {
   const cached = holdingsOf(workload);
   for (const { host, image } of workload.shelves)
@@ -132,12 +138,12 @@ function everCachedBy(workload: Workload): PackSets[] {
   return cached;
 }
 
-/** A link that sends all requested data in order, without gaps and at its full rate. */
+/** An ideal link that sends all requested data in order, back to back and at its full rate. */
 interface FluidQueue {
   add(atMs: number, bytes: number): void;
   /**
-   * Time of the last byte: the maximum of t + (bytes requested at t or later) ÷ rate. No schedule is faster. 0 if
-   * nothing was requested.
+   * Returns when the last byte is sent: the maximum over all t of t + (bytes requested at or after t) / rate. No
+   * schedule can finish sooner. Returns 0 if nothing was requested.
    */
   finishMs(): number;
 }
@@ -158,7 +164,10 @@ interface SoleHolder {
   readonly sole: PackSets;
 }
 
-/** The hosts with data that no other host has. Excludes hosts with faults. `cached`: the data of each host. */
+/**
+ * Returns the hosts that hold data no other host has, excluding hosts with injected faults. `cached` lists each host's
+ * data.
+ */
 function soleHolders(workload: Workload, cached: readonly PackSets[]): SoleHolder[] {
   const once: PackSets = new Map();
   const twice: PackSets = new Map();
@@ -180,9 +189,9 @@ function hostsOf(fault: WorkloadFault): readonly number[] {
 }
 
 /**
- * For each unshelve, whether the bound includes it. Excludes hosts that lie, or that die after the arrival, even if
- * they restart. The program that runs the storm may or may not continue these unshelves, and the bound must hold in
- * both cases.
+ * Returns, for each unshelve, whether it counts toward the bound. An unshelve is excluded if its host is malicious, or
+ * is killed after the unshelve arrives, even if the host restarts. The test tool may or may not resume such unshelves,
+ * and the bound must hold either way.
  */
 export function awaitedUnshelves(workload: Workload): boolean[] {
   const liars = new Set<number>();
@@ -198,7 +207,7 @@ export function awaitedUnshelves(workload: Workload): boolean[] {
   });
 }
 
-/** The name of each part of the bound in the output. */
+/** Display names for the parts of the bound. */
 const partNames: Readonly<Record<keyof Bound['parts'], string>> = {
   originMs: 'the store’s link',
   nodeMs: 'the slowest host’s link',
@@ -208,7 +217,7 @@ const partNames: Readonly<Record<keyof Bound['parts'], string>> = {
   arrivalMs: 'the last arrival',
 };
 
-/** Returns the name of the part that determines the bound. */
+/** Returns the display name of the bottleneck, which is the part that determines the bound. */
 export function bindingPart(bound: Bound): string {
   const names = Object.keys(partNames) as (keyof Bound['parts'])[];
   return partNames[names.find((name) => bound.parts[name] === bound.boundMs) ?? 'nodeMs'];

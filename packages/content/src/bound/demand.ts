@@ -11,15 +11,16 @@ export interface Demand {
   readonly atMs: number;
   /** The chunks of the image that the host does not have when the unshelve arrives. */
   readonly missing: PackSets;
-  /** The part of `missing` that no earlier unshelve of this host requested. */
+  /** The subset of `missing` that no earlier unshelve on this host has requested. */
   readonly fresh: PackSets;
   /**
-   * The part of `missing` that the origin must send: no host has it at that time, and no earlier unshelve requested it.
+   * The subset of `missing` that the origin must send, because no host has it at that time and no earlier unshelve has
+   * requested it.
    */
   readonly unique: PackSets;
 }
 
-/** The demand of all unshelves whose host is alive, in the order of their arrival. */
+/** Returns the demand of each unshelve in arrival order, skipping unshelves whose host is down. */
 export function demandOf(workload: Workload): Demand[] {
   const images = workload.images.map((image) => packSetsOf(image.runs, workload.packs));
   const cached = holdingsOf(workload);
@@ -50,7 +51,7 @@ export function demandOf(workload: Workload): Demand[] {
   return demands;
 }
 
-/** For each host, what it has at the start. A host that is dead all the time has nothing. */
+/** Returns the chunks that each host has at the start. A host that is down for the entire run counts as empty. */
 export function holdingsOf(workload: Workload): PackSets[] {
   const cached: PackSets[] = workload.hosts.map(() => new Map());
   const lost = lostHosts(workload);
@@ -59,14 +60,14 @@ export function holdingsOf(workload: Workload): PackSets[] {
   return cached;
 }
 
-/** The hosts that die at the start and never restart. */
+/** Returns the hosts that are killed at the start and never restart. */
 function lostHosts({ faults }: Workload): ReadonlySet<number> {
   const lost = new Set(faults.flatMap((fault) => (fault.kind === 'kill' && fault.atMs === 0 ? [fault.host] : [])));
   for (const fault of faults) if (fault.kind === 'restart') lost.delete(fault.host);
   return lost;
 }
 
-/** Whether the host was killed and has not restarted. */
+/** Whether the host is down at `atMs`, having been killed and not yet restarted. */
 function isDead(workload: Workload, host: number, atMs: number): boolean {
   let last: { readonly kind: string; readonly atMs: number } | undefined;
   for (const fault of workload.faults) {
@@ -76,22 +77,26 @@ function isDead(workload: Workload, host: number, atMs: number): boolean {
   return last?.kind === 'kill';
 }
 
-/** The rate of the origin's link in bytes per second, limited by the budget. 0 if nothing can be read from it. */
+/**
+ * Returns the origin's bandwidth in bytes per second, capped by the origin budget, or 0 if neither seeders nor nodes
+ * can read from the origin.
+ */
 export function originRateOf({ origin }: Workload): number {
   if (origin.seeders === 0 && !origin.isReadable) return 0;
   return Math.min(origin.bytesPerSecond, origin.budgetBytesPerSecond);
 }
 
 /**
- * For each unshelve, a fair duration from its arrival in milliseconds. 0 if nothing is missing, or if the host is dead.
+ * Returns a fair-share duration for each unshelve, in milliseconds from its arrival. The duration is 0 if no chunks are
+ * missing or the host is down.
  *
- * The result is the longer time on two links. The downlink of the host carries each chunk once, for the unshelve that
- * requested it first, and is shared evenly by all open unshelves. The link of the origin carries what no host had, in
- * the order of the requests, and is shared evenly by those that arrive together. An unshelve ends when all its missing
- * chunks have arrived, including those that earlier ones requested.
+ * The result is the longer of the transfer times on two links. The host's downlink carries each chunk once, on behalf
+ * of the first unshelve that requested it, and is shared equally among all unshelves in progress. The origin's link
+ * carries the chunks that no host had, in request order, and is shared equally among unshelves that arrive together. An
+ * unshelve finishes when all of its missing chunks have arrived, including those requested by earlier unshelves.
  *
- * For a single unshelve this is a lower bound. With several it is only a comparison, because an unshelve that is served
- * early is faster, and another one slower. Uplinks, zones and holders are ignored.
+ * For a single unshelve this is a lower bound. For several it is only a reference value, because serving one unshelve
+ * first makes it faster and another slower. Uplinks, zones and sole holders of data are ignored.
  */
 export function ownBounds(workload: Workload, demands: readonly Demand[]): number[] {
   const ownMs = workload.unshelves.map(() => 0);
@@ -116,7 +121,10 @@ export function ownBounds(workload: Workload, demands: readonly Demand[]): numbe
   return ownMs;
 }
 
-/** Sends the new requests of each demand over a link, and reports when all its missing chunks have arrived. */
+/**
+ * Simulates sending each demand's newly requested chunks over a link, and reports through `raise` when all of the
+ * demand's missing chunks have arrived.
+ */
 function waitForAll(
   demands: readonly Demand[],
   requestsOf: (demand: Demand) => PackSets,
@@ -146,7 +154,7 @@ export interface LinkJob {
   readonly bytes: number;
 }
 
-/** Time at which the first `bytes` of a job have arrived. Infinity if the job has fewer bytes. */
+/** Returns the time at which the first `bytes` of a job have arrived, or Infinity if the job is smaller than that. */
 export type LinkTimes = (job: number, bytes: number) => number;
 
 interface Progress {
@@ -154,7 +162,7 @@ interface Progress {
   readonly bytes: number;
 }
 
-/** A link that is shared evenly by all open jobs. `jobs` must be ordered by `atMs`. */
+/** Models a link whose bandwidth is shared equally among all active jobs. `jobs` must be sorted by `atMs`. */
 export function sharedLink(jobs: readonly LinkJob[], bytesPerSecond: number): LinkTimes {
   if (bytesPerSecond === Infinity) return (job) => jobs[job]?.atMs ?? Infinity;
   const bytesPerMs = bytesPerSecond / 1000;
@@ -171,7 +179,7 @@ export function sharedLink(jobs: readonly LinkJob[], bytesPerSecond: number): Li
     for (const job of active) {
       const { bytes } = jobs[job] as LinkJob;
       const share = ((endMs - nowMs) * bytesPerMs) / active.length;
-      // Set the last job to exactly its size, because a rounding error would need another round.
+      // Set the finishing job to its exact size, because a rounding error would cost another iteration.
       const isLast = endMs === lastMs && bytes - done(job) <= least;
       curves[job]?.push({ ms: endMs, bytes: isLast ? bytes : Math.min(bytes, done(job) + share) });
     }
@@ -182,7 +190,7 @@ export function sharedLink(jobs: readonly LinkJob[], bytesPerSecond: number): Li
   return (job, bytes) => timeOn(curves[job] ?? [], bytes);
 }
 
-/** A link that serves one job after the other, in the order of `atMs`. Jobs with the same time share it. */
+/** Models a link that serves jobs one at a time in `atMs` order. Jobs that arrive at the same time share the link. */
 export function firstComeLink(jobs: readonly LinkJob[], bytesPerSecond: number): LinkTimes {
   const times: { readonly of: LinkTimes; readonly index: number }[] = [];
   let freeMs = 0;

@@ -1,6 +1,6 @@
 /**
- * The minimum time in which hosts can get their images over given links. Storms and simulations are compared with it.
- * Start at `bound-of.ts`.
+ * Computes a lower bound on the time that hosts need to download their images over a given network. Load test and
+ * simulation results are compared with this bound. Start reading at `bound-of.ts`.
  */
 export { awaitedUnshelves, bindingPart, boundOf } from './bound-of.ts';
 export type { Bound, BoundParts } from './bound-of.ts';

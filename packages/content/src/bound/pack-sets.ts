@@ -3,7 +3,7 @@ import type { ChunkSet } from '../chunk-set.ts';
 import { limits } from '../limits.ts';
 import type { WorkloadPack, WorkloadRun } from './workload.ts';
 
-/** A set of chunks for each pack. */
+/** Maps a pack index to a set of that pack's chunks. */
 export type PackSets = Map<number, ChunkSet>;
 
 export function addPackRun(sets: PackSets, run: WorkloadRun, packs: readonly WorkloadPack[]): void {
@@ -18,7 +18,7 @@ export function packSetsOf(runs: Iterable<WorkloadRun>, packs: readonly Workload
   return sets;
 }
 
-/** The chunks that are in both. */
+/** Returns the per-pack intersection of `sets` and `other`. */
 export function commonPackSets(sets: PackSets, other: PackSets): PackSets {
   const both: PackSets = new Map();
   for (const [pack, set] of sets) {
@@ -28,7 +28,7 @@ export function commonPackSets(sets: PackSets, other: PackSets): PackSets {
   return both;
 }
 
-/** Consecutive chunks as runs. */
+/** Yields the chunks as runs of consecutive chunks. */
 export function* runsOf(sets: PackSets): Generator<WorkloadRun> {
   for (const [pack, set] of sets) {
     for (let first = 0; first < set.chunkCount; first += 1) {
@@ -41,7 +41,7 @@ export function* runsOf(sets: PackSets): Generator<WorkloadRun> {
   }
 }
 
-/** The plain size, or with `packs` the size after compression. */
+/** Returns the uncompressed size of the chunks, or their compressed size if `packs` is given. */
 export function bytesOf(sets: PackSets, packs: readonly WorkloadPack[] = []): number {
   let chunks = 0;
   for (const [pack, set] of sets) chunks += countChunks(set) * (packs[pack]?.compressedShare ?? 1);

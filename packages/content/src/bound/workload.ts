@@ -1,19 +1,19 @@
 /**
- * Hosts, their links, and the images that they need. Times are in milliseconds from the start, rates in bytes per
- * second (Infinity: no limit). Hosts, zones, packs and images are indexes.
+ * Describes hosts, their links, and the images they need. Times are in milliseconds from the start, and rates are in
+ * bytes per second (Infinity means unlimited). Hosts, zones, packs and images are referenced by index.
  */
 export interface Workload {
   readonly hosts: readonly WorkloadHost[];
-  /** Traffic from other zones uses this link. */
+  /** Each zone's downlink, which carries the traffic from other zones. */
   readonly zones: readonly { readonly downBytesPerSecond: number }[];
   readonly origin: WorkloadOrigin;
   readonly packs: readonly WorkloadPack[];
-  /** Images that share data use the same chunks of the same packs. Zeros are omitted. */
+  /** Images that share data refer to the same chunks of the same packs. Runs of zeros are omitted. */
   readonly images: readonly { readonly runs: readonly WorkloadRun[] }[];
   readonly unshelves: readonly ImageOnHost[];
-  /** From this time on the host has the whole image. */
+  /** After a shelve at `atMs`, the host has the entire image. */
   readonly shelves: readonly ImageOnHost[];
-  /** Data on the hosts before the start. */
+  /** Data that hosts have already cached at the start. */
   readonly holdings: readonly { readonly host: number; readonly run: WorkloadRun }[];
   readonly faults: readonly WorkloadFault[];
 }
@@ -24,21 +24,23 @@ export interface WorkloadHost {
   readonly downBytesPerSecond: number;
 }
 
-/** The link of the image store, for data from seeders and for reads from Glance. It is outside of all zones. */
+/**
+ * The Glance store's link, which carries both data from seeders and direct reads from Glance. It belongs to no zone.
+ */
 export interface WorkloadOrigin {
   readonly bytesPerSecond: number;
   /** Number of seeders. */
   readonly seeders: number;
   /** Whether nodes can read images from Glance. */
   readonly isReadable: boolean;
-  /** The origin budget of the cluster. */
+  /** The cluster-wide limit on the read rate from the origin. */
   readonly budgetBytesPerSecond: number;
 }
 
-/** All chunks have 64 KiB. */
+/** A pack in which every chunk is 64 KiB. */
 export interface WorkloadPack {
   readonly chunks: number;
-  /** Part of its size that is left after compression. Default: 1. */
+  /** Compressed size as a fraction of the uncompressed size. Default: 1. */
   readonly compressedShare?: number;
 }
 
@@ -54,7 +56,7 @@ export interface ImageOnHost {
   readonly atMs: number;
 }
 
-/** The time of a fault, and the hosts that it hits. */
+/** An injected fault, with its time and the affected hosts. */
 export type WorkloadFault = { readonly atMs: number } & (
   | { readonly kind: 'kill'; readonly host: number }
   | { readonly kind: 'restart'; readonly host: number }

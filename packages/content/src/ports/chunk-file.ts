@@ -9,69 +9,76 @@ export interface ChunkRun {
   readonly count: number;
 }
 
-/** A run of whole pieces. */
+/** A run of chunks that is aligned to piece boundaries. */
 export type PieceRun = ChunkRun;
 
 /**
- * The open files with the chunks of a `PieceRun`. They can be sent to another thread. Chunks are counted from the
- * start of the run.
+ * The open files that hold the chunks of a `PieceRun`, in a form that can be sent to another thread. Chunk indexes are
+ * relative to the start of the run.
  */
 export interface ChunkFile {
-  /** The descriptor of each chunk's file. It is valid only for chunks that are written or wanted. */
+  /** The file descriptor for each chunk. Valid only for chunks that are written or wanted. */
   readonly fds: Int32Array;
-  /** The place of each chunk in its file. */
+  /** The byte offset of each chunk in its file. */
   readonly positions: Float64Array;
-  /** For each chunk: 1 if its bytes are in the file. */
+  /** One flag per chunk, which is 1 if the chunk's data is in the file. */
   readonly isWritten: Uint8Array;
 }
 
 /**
- * A file into which another thread writes verified chunks. It reports them in shared memory, with `Atomics`.
- * - After it has written a chunk, it sets `isWritten`.
- * - It increases `announcements` and notifies its waiters when the written chunks should become present.
+ * A file to which another thread writes verified chunks. That thread reports progress through shared memory, using
+ * `Atomics`:
+ * - It sets a chunk's `isWritten` flag after writing the chunk.
+ * - It increments `announcements` and notifies the waiters when the cache should mark the written chunks as present.
  */
 export interface WriteTarget extends ChunkFile {
-  /** For each chunk: 1 if it may be written. */
+  /** One flag per chunk, which is 1 if the thread is allowed to write the chunk. */
   readonly isWanted: Uint8Array;
-  /** One counter. Each change wakes the thread in which the cache runs. */
+  /** A single counter. Each change wakes the thread that runs the cache. */
   readonly announcements: Int32Array;
 }
 
 /**
- * Chunks of one pack, in files that are open only for reading. The descriptors can be sent to another process. They
- * stay valid until the disposal, whatever the cache does, and the cache never writes other bytes to these ranges.
+ * Chunks of one pack, in files opened read-only. The file descriptors can be passed to another process. They remain
+ * valid until this object is disposed, regardless of what the cache does, and the cache never overwrites these ranges
+ * with different data.
  */
 export interface OpenChunks extends AsyncDisposable {
-  /** For each run, the ranges that have its bytes, in order. They were not checked. */
+  /** For each run, the file ranges that hold its data, in order. The data has not been verified. */
   readonly ranges: readonly (readonly FileRange[])[];
   /**
-   * Resolves to the chunks that differ from their digests. It does not read chunks whose comparison is still valid, nor
-   * those that fail `isInDoubt`. Rejects with the errors of `digestRanges`.
+   * Resolves to the chunks that do not match their digests. Skips chunks whose last verification is still valid, and
+   * chunks for which `needsVerification` returns false. Rejects with any error from `digestRanges`.
    */
   findDamaged(digestRanges: DigestRanges, isInDoubt?: (chunk: number) => boolean): Promise<readonly number[]>;
   /**
-   * Whether the cache has lost none of the chunks since they were opened. A copy counts only if this holds after it.
+   * Whether the cache still has every chunk that was opened. Data copied from the ranges is valid only if this returns
+   * true after the copy has finished.
    */
   isIntact(): boolean;
 }
 
 /**
- * Lets another thread read and write the files of a cache. A file remains open, and its pack is not removed, until the
- * result of the callback has settled. The signal of the callback aborts when the cache needs the file back.
+ * Lets another thread read and write the cache's files. A file stays open, and its pack is not removed, until the
+ * callback's promise has settled. The signal passed to the callback is aborted when the cache needs to reclaim the
+ * file.
  */
 export interface ChunkFiles {
   /**
-   * Calls `use` with the open files of the present chunks of a run. Returns false without calling it if their file is
-   * missing or has changed. Rejects with CACHE_PACK_UNKNOWN.
+   * Calls `use` with the open files that hold the run's present chunks. Returns false without calling `use` if a file
+   * is missing or has changed. Rejects with CACHE_PACK_UNKNOWN if the pack is unknown.
    */
   read(pack: PackId, run: PieceRun, use: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
-  /** Opens runs in any order. Rejects as `PackCache.readChunks`, and works for the same packs. */
+  /**
+   * Opens the given runs, which can be in any order. Supports the same packs and rejects with the same errors as
+   * `PackCache.readChunks`.
+   */
   open(pack: PackId, runs: readonly ChunkRun[], options?: AbortOptions): Promise<OpenChunks>;
   /**
-   * Calls `write` with a target for the absent chunks of a run that are in `chunks`, unless there are none.
-   * The written chunks become present as by `writePiece`: at each announcement, and when `write` settles or rejects.
-   * `writePiece` does not wait for the end of `write`.
-   * An error of `write` becomes CACHE_DISK_FULL or CACHE_IO, depending on its `code`.
+   * Calls `write` with a target for the run's chunks that are absent and listed in `chunks`, or does nothing if there
+   * are none. Written chunks become present, as with `writePiece`, at each announcement and when `write` resolves or
+   * rejects. A concurrent `writePiece` does not wait for `write` to finish. An error from `write` is reported as
+   * CACHE_DISK_FULL or CACHE_IO, depending on its `code`.
    */
   fill(
     pack: PackId,

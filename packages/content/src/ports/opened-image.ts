@@ -1,14 +1,17 @@
-/** An image whose bytes are read in order while its missing chunks arrive. The gateway sends it to Nova. */
+/**
+ * An image that can be read sequentially while its missing chunks are still being fetched. The gateway streams it to
+ * Nova.
+ */
 export interface OpenedImage {
   /**
-   * Exactly the requested bytes, in order; otherwise it throws. They are verified, or come from the origin. Can be read
-   * once. Ending the iteration ends all work.
+   * Yields exactly the requested bytes in order, or throws. The data is either verified or read from the origin. It can
+   * be iterated only once, and ending the iteration cancels all outstanding work.
    */
   readonly bytes: AsyncIterable<Uint8Array>;
-  /** Whether the first bytes came from this host or the swarm, and not from the origin. */
+  /** Whether the first bytes came from this host or the swarm rather than from the origin. */
   readonly isFromCluster: boolean;
-  /** Whether the download began with a manifest that a seeder has signed. */
+  /** Whether the download started with a manifest signed by a seeder. */
   readonly isSigned: boolean;
-  /** Reuses a buffer that is not read any more. Ignores buffers of other sources. */
+  /** Returns a buffer for reuse once the caller has finished reading it. Buffers from other sources are ignored. */
   recycle(bytes: Uint8Array): void;
 }

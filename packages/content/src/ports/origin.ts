@@ -4,36 +4,39 @@ import type { ImageHash } from '../image-key.ts';
 
 export interface OriginImage {
   readonly ref: ImageRef;
-  /** The display name; the ref if there is no other name. */
+  /** The display name, which defaults to the ref. */
   readonly name: string;
   readonly imageBytes: number;
-  /** Glance's os_hash; undefined if the origin has none. */
+  /** Glance's os_hash, or undefined if the origin provides no hash. */
   readonly hash: ImageHash | undefined;
   /** Tags of the image, if the origin supports tags. */
   readonly tags?: readonly string[] | undefined;
-  /** Any user of the cloud may have chosen its name, tags and id, because it is not public in Glance. */
+  /**
+   * Whether the image is not public in Glance, in which case any user of the cloud may have chosen its name, tags and
+   * ID.
+   */
   readonly isOfUser?: boolean | undefined;
-  /** Id of the project that owns the image, also of a community image. Undefined if the origin states none. */
+  /** ID of the owning project, which is also set for community images. Undefined if the origin reports no owner. */
   readonly owner?: string | undefined;
-  /** The image from which a snapshot's instance was started (`base_image_ref`). A user can state any image. */
+  /** The image from which a snapshot's instance was created (`base_image_ref`). Users can set this to any image. */
   readonly baseImage?: ImageRef | undefined;
-  /** The domain of the image, if the origin states it. */
+  /** The image's dedup scope, if the origin reports one. */
   readonly dedupScope?: DedupScope | undefined;
-  /** `raw`, `qcow2` and so on, as the origin states it. Never used to choose the chunker. */
+  /** The format that the origin declares, such as `raw` or `qcow2`. Never used to choose the chunker. */
   readonly format: string | undefined;
   /**
-   * When the file was last written, in Unix milliseconds. Only for origins that do not state whether an image is
+   * The file's modification time in Unix milliseconds. Set only by origins that do not report whether an image is
    * complete.
    */
   readonly writtenAtMs?: number | undefined;
   /**
-   * Changes whenever the content may have changed (from the hash, or the modification time and size). Reads
-   * are valid for one version.
+   * Changes whenever the content may have changed. It is derived from the hash, or from the modification time and size.
+   * A read is valid only for one version.
    */
   readonly version: string;
 }
 
-/** Consecutive bytes of an image. */
+/** A contiguous range of bytes in an image. */
 export interface ByteRange {
   readonly offset: number;
   readonly length: number;
@@ -42,10 +45,10 @@ export interface ByteRange {
 /** A range whose bytes are all zero. */
 export type ZeroRun = ByteRange;
 
-/** An item that a listing found but that is not a usable image. */
+/** An entry found while listing the origin that is not a usable image. */
 export interface SkippedItem {
   readonly name: string;
-  /** For operators: what is wrong, and what to do. */
+  /** Tells the operator what is wrong and how to fix it. */
   readonly reason: string;
 }
 
@@ -54,22 +57,22 @@ export interface ListOptions extends AbortOptions {
 }
 
 /**
- * The source of images outside the swarm. Rules for every implementation:
- * - An unreadable item never ends a listing: it is passed to `onSkipped`. The listing rejects only if the origin itself
- *   cannot be read.
- * - `open` streams the bytes [offset, offset + length) of the described version in order. Each buffer has at most 8 MiB
- *   and belongs to the reader. The stream ends after exactly that many bytes, or rejects: with ORIGIN_CHANGED if the
- *   image has changed, and with ORIGIN_TRUNCATED or ORIGIN_STALLED if bytes are missing.
- * - If `canRange` returns false, `open` with an offset reads and discards the bytes before it. Above a limit of the
- *   implementation it rejects with ORIGIN_NO_RANGE, unless `canRange` was false before and the caller gives `onSkip`.
- *   A range outside of the image is a TypeError.
+ * A source of images outside the swarm, such as Glance. Every implementation must meet this contract:
+ * - An unreadable entry is passed to `onSkipped` and never aborts a listing. A listing rejects only if the origin
+ *   itself cannot be read.
+ * - `open` streams bytes [offset, offset + length) of the described version, in order. Each buffer is at most 8 MiB and
+ *   is owned by the reader. The stream either delivers exactly that many bytes, or rejects with ORIGIN_CHANGED if the
+ *   image has changed, or with ORIGIN_TRUNCATED or ORIGIN_STALLED if data is missing.
+ * - If `canRange` returns false, `open` reaches an offset by reading and discarding the preceding bytes. Beyond an
+ *   implementation-defined limit it rejects with ORIGIN_NO_RANGE, unless `canRange` was already false before the call
+ *   and the caller passes `onSkip`. A range outside the image throws a TypeError.
  * - Errors: ORIGIN_NOT_FOUND (404), ORIGIN_GONE (410), ORIGIN_UNAUTHORIZED (401), ORIGIN_FORBIDDEN (403),
- *   ORIGIN_NO_DATA (204), ORIGIN_UNAVAILABLE (5xx, refused or reset connections; can be retried), ORIGIN_BAD_RESPONSE
+ *   ORIGIN_NO_DATA (204), ORIGIN_UNAVAILABLE (5xx, or a refused or reset connection; retryable), ORIGIN_BAD_RESPONSE
  *   (anything else), ORIGIN_BAD_URL, ORIGIN_CLOSED.
- * - An origin does not retry. Retries and the budget are wrappers.
+ * - An origin does not retry. Retries and the origin budget are implemented by wrappers.
  */
 export interface Origin {
-  /** For messages, logs and reports: `directory` or `glance`. */
+  /** `directory` or `glance`, for use in messages, logs and reports. */
   readonly kind: string;
   describe(ref: ImageRef, abortOptions?: AbortOptions): Promise<OriginImage>;
   list(options?: ListOptions): AsyncIterable<OriginImage>;
@@ -79,22 +82,22 @@ export interface Origin {
       readonly offset?: number;
       readonly length?: number;
       /**
-       * Pool for the buffers of the stream. The reader returns each buffer after use. Each buffer of the pool is
-       * yielded whole and once.
+       * The pool from which the stream takes its buffers. The reader returns each buffer after use. Each pooled buffer
+       * is yielded once, in its entirety.
        */
       readonly pool?: BufferPool | undefined;
-      /** Called with the size of each part that is read and discarded. The read continues when it has resolved. */
+      /** Called with the size of each block that is read and discarded. Reading continues once the promise resolves. */
       readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
     },
   ): AsyncIterable<Uint8Array>;
   /**
-   * Whether `open` can start in the middle without reading the bytes before. Some origins find this out with the first
-   * request for a range.
+   * Whether `open` can start at an offset without reading the preceding bytes. Some origins only find this out with
+   * their first range request.
    */
   canRange(image: OriginImage): boolean;
-  /** Large holes of the image's file, in order. They contain only zeros and need not be read. */
+  /** Returns the large holes in the image's file, in order. They contain only zeros and do not need to be read. */
   holesOf?(image: OriginImage, abortOptions?: AbortOptions): Promise<readonly ZeroRun[]>;
-  /** The path of the image's file. Missing in origins without files on this host. */
+  /** Returns the path of the image's file. Implemented only by origins whose files are on this host. */
   pathOf?(image: OriginImage): string | undefined;
   close(): Promise<void>;
 }

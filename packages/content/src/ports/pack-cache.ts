@@ -6,40 +6,43 @@ import type { PackAccess, PackDescriptor } from '../pack-descriptor.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
 import type { ChunkFiles } from './chunk-file.ts';
 
-/** The place of a chunk: its pack and its number within the pack. */
+/** Locates a chunk by its pack and its index within that pack. */
 export interface ChunkLocation {
   readonly pack: PackId;
   readonly chunk: number;
 }
 
 /**
- * The packs on this host. Rules for every implementation:
- * - `addPack` is idempotent and caches no chunk. Afterwards `findChunks` finds the pack's digests.
- * - A chunk is present only if its bytes were verified (VerifiedPiece). After a crash it is present only if its data
- *   was durable before the chunk was marked. Anything written since the last `sync` may be absent then.
- * - `writePiece` does nothing for chunks that are present. The cache copies or writes the bytes before the call
- *   resolves, so the caller can use the buffer again.
+ * Stores packs on this host. Every implementation must meet this contract:
+ * - `addPack` is idempotent and stores no chunk data. Afterward, `findChunks` can look up the pack's digests.
+ * - A chunk is present only if its data was verified (`VerifiedPiece`). After a crash, a chunk is present only if its
+ *   data was durable before it was marked present, so anything written since the last `sync` may be absent.
+ * - `writePiece` skips chunks that are already present. The cache copies or writes the data before the call resolves,
+ *   so the caller can then reuse the buffer.
  * - Reads reject with CACHE_CHUNK_ABSENT if a chunk is absent, and with CACHE_PACK_UNKNOWN if the pack was never added.
- *   They do not check digests: the code that sends or writes the bytes does.
- * - A pack with an open reference or a pin is never evicted, unless all its pins are weak.
- * - After `close` every call rejects with CACHE_CLOSED. A full disk causes CACHE_DISK_FULL. Chunks that were present
- *   remain present.
+ *   They do not verify digests, which is left to the code that sends or writes the data.
+ * - A pack with an open reference or a pin is never evicted, unless all of its pins are weak.
+ * - After `close`, every call rejects with CACHE_CLOSED. A full disk causes CACHE_DISK_FULL, and chunks that were
+ *   already present remain present.
  */
 export interface PackCache {
   addPack(descriptor: PackDescriptor, abortOptions?: AbortOptions): Promise<void>;
   findPack(pack: PackId, abortOptions?: AbortOptions): Promise<PackDescriptor | undefined>;
-  /** Known packs and their present chunks, from memory, in no particular order. Most packs of a seeder are empty. */
+  /**
+   * Lists the known packs and their present chunks in no particular order, without disk I/O. On a seeder, most packs
+   * are empty.
+   */
   inventory(options?: { readonly skipsEmpty?: boolean }): Iterable<PackInventory>;
-  /** A copy of the set of present chunks; undefined for an unknown pack. From memory. */
+  /** Returns a copy of the set of present chunks, or undefined if the pack is unknown. Does no disk I/O. */
   present(pack: PackId): ChunkSet | undefined;
-  /** Like `present`, but also for a discarded pack that is still referenced. Only for the holder of a reference. */
+  /** Like `present`, but also works for a discarded pack that is still referenced. The caller must hold a reference. */
   readable(pack: PackId): ChunkSet | undefined;
-  /** Which nodes may read a known pack from this host; undefined for an unknown pack. From memory. */
+  /** Returns which nodes can read the pack from this host, or undefined if the pack is unknown. Does no disk I/O. */
   access(pack: PackId): PackAccess | undefined;
   /**
-   * Returns for each digest (32 bytes each, concatenated) a present chunk in one of `domains`. If there is none and
-   * `allowAbsent` is set, returns a known absent chunk. Otherwise returns undefined. `where` is called for each pack
-   * that has a chunk, until it accepts one.
+   * Looks up concatenated 32-byte digests. For each one, returns the location of a present chunk in one of `scopes`. If
+   * there is none, returns a known but absent chunk when `allowAbsent` is set, and otherwise undefined. `where` is
+   * called for each pack that contains the chunk until it accepts one.
    */
   findChunks(
     digests: Uint8Array,
@@ -52,105 +55,117 @@ export interface PackCache {
   ): Promise<readonly (ChunkLocation | undefined)[]>;
   writePiece(piece: VerifiedPiece, abortOptions?: AbortOptions): Promise<void>;
   /**
-   * Adds the packs of an image, and begins its file. From now on, absent chunks of the image are written at their places
-   * in it, unless their pack already has chunks in another image file. Present chunks stay where they are. Idempotent.
-   * These chunks count for no budget while their pack is referenced or pinned. Missing in caches without files.
+   * Adds an image's packs and creates its image file. From then on, the image's absent chunks are written at their
+   * offsets in that file, unless their pack already has chunks in another image file. Chunks that are already present
+   * are not moved. Chunks in the file do not count toward any budget while their pack is referenced or pinned.
+   * Idempotent, and implemented only by file-backed caches.
    */
   beginImage?(image: CachedImage, abortOptions?: AbortOptions): Promise<void>;
   /**
-   * Copies the chunks that lie elsewhere into the file of an image, syncs it, and returns a new name of it, which ends
-   * with `.taken`. The caller renames or removes that name within a minute. It may change the owner and the times of the
-   * file, but not its bytes. The cache never writes to the file again. While the file has another name, its chunks
-   * count for no budget, and are not evicted.
-   * Rejects with CACHE_CHUNK_ABSENT if a chunk is absent or damaged; that chunk is absent afterwards.
-   * Missing in caches without files.
+   * Completes an image file by copying in the chunks stored elsewhere, syncs it, and returns the path of a new hard
+   * link to it, ending in `.taken`. The caller must rename or remove that link within a minute. It can change the
+   * file's owner and timestamps, but not its content, and the cache never writes to the file again. As long as the file
+   * has another link, its chunks do not count toward any budget and are not evicted.
+   *
+   * Rejects with CACHE_CHUNK_ABSENT if a chunk is absent or corrupt, and marks a corrupt chunk as absent. Implemented
+   * only by file-backed caches.
    */
   linkImage?(image: CachedImage, abortOptions?: AbortOptions): Promise<string>;
-  /** Begins a pack whose descriptor is not known yet; see PackStage. Several stages may be open at the same time. */
+  /**
+   * Starts writing a pack whose descriptor is not known yet (see `PackStage`). Several stages can be open concurrently.
+   */
   stagePack(abortOptions?: AbortOptions): Promise<PackStage>;
-  /** Reads `count` consecutive chunks into `into`, which must have exactly their plain size, or into a new buffer. */
+  /**
+   * Reads `count` consecutive chunks into a new buffer, or into `into`, which must match their uncompressed size
+   * exactly.
+   */
   readChunks(
     pack: PackId,
     firstChunk: number,
     count: number,
     options?: AbortOptions & { readonly into?: Uint8Array },
   ): Promise<Uint8Array>;
-  /** For the thread that sends and receives segments. Missing in caches without files. */
+  /** Direct file access for the thread that sends and receives segments. Provided only by file-backed caches. */
   readonly chunkFiles?: ChunkFiles;
-  /** Makes all earlier writes durable. The cache also does this regularly. */
+  /** Makes all earlier writes durable. The cache also syncs periodically on its own. */
   sync(): Promise<void>;
   /**
-   * Prevents eviction of packs until the reference is released, including packs that are added later. References end
-   * with the process. Marks the packs as used.
-   * `keepsOnlyDescriptors`: a cache on a disk still evicts the chunks, but the packs stay known. That does not hold
-   * for a pack with a weak pin, or with chunks in an image file. Such a reference has no other effect.
-   * `mayUseReserve`: chunks of these packs may take the disk space that the cache leaves to other programs.
+   * Marks the packs as recently used and protects them from eviction until the reference is released, even if they are
+   * added later. References do not survive a process restart.
+   * - `keepsOnlyDescriptors`: an on-disk cache can still evict the chunks but keeps the descriptors, except for packs
+   *   with a weak pin or with chunks in an image file. Such a reference has no other effect.
+   * - `mayUseReserve`: chunks of these packs can use the disk space that the cache normally leaves free for other
+   *   programs.
    */
   reference(
     packs: Iterable<PackId>,
     options?: { readonly keepsOnlyDescriptors?: boolean; readonly mayUseReserve?: boolean },
   ): PackReference;
   /**
-   * Prevents eviction of packs, also after a restart. A pack with several reasons remains pinned until all reasons are
-   * removed. `isWeak`: `evict` removes the packs after all others, but not with `only`, and `discard` removes them.
+   * Protects packs from eviction, even across restarts. A pack pinned for several reasons stays pinned until all of
+   * them are removed. With `isWeak`, `evict` removes the packs only after all others (and never through its `only`
+   * option), and `discard` removes them as usual.
    */
   pin(packs: Iterable<PackId>, reason: string, options?: { readonly isWeak: boolean }): Promise<void>;
   unpin(reason: string): Promise<void>;
   pins(): Promise<ReadonlyMap<string, readonly PackId[]>>;
   /** Evicts the least recently used packs until at most `maxBytes` are cached. */
   evict(maxBytes: number, options?: AbortOptions & EvictionOptions): Promise<EvictionReport>;
-  /** The packs that `evict` would remove now. */
+  /** Returns the packs that `evict` would remove right now. */
   evictable(maxBytes: number): readonly PackId[];
-  /** Checks the digest of every present chunk, and marks bad chunks as absent. */
+  /** Verifies every present chunk against its digest, and marks corrupt chunks as absent. */
   verify(options?: AbortOptions & { readonly onProgress?: (progress: VerifyProgress) => void }): Promise<VerifyReport>;
   usage(): CacheUsage;
   /**
-   * Removes packs of deleted images. Unknown and pinned packs are ignored.
-   * A pack that is referenced, or being read or written, becomes unknown immediately. Its bytes are removed when the
-   * last reference is released. Until then `findPack`, `readable` and `readChunks` still work for its holders.
-   * The bytes of all other packs are removed before the call resolves.
-   * Durable when resolved. `addPack` makes a pack known again, with the chunks that it still has.
-   * The cache also gives up the image files with these packs, and those of the images with the names `images`. It
-   * keeps another pack of such a file if that is protected or weakly pinned, or if `isUsed` returns true.
+   * Removes the packs of deleted images, ignoring unknown and pinned packs. The change is durable when the call
+   * resolves.
+   *
+   * A pack that is referenced, or is being read or written, becomes unknown immediately, but its data is removed only
+   * when the last reference is released. Until then, `findPack`, `readable` and `readChunks` keep working for the
+   * reference holders. The data of all other packs is removed before the call resolves. `addPack` restores a discarded
+   * pack with whatever chunks it still has.
+   *
+   * The cache also releases the image files that contain these packs, and those of the images listed in `images`. Any
+   * other pack in such a file is kept if it is protected or weakly pinned, or if `isUsed` returns true for it.
    */
   discard(
     packs: Iterable<PackId>,
     options?: AbortOptions & { readonly images?: Iterable<string>; readonly isUsed?: (pack: PackId) => boolean },
   ): Promise<DiscardReport>;
   /**
-   * Marks chunks as absent that a reader found to be bad, so that they can be fetched again. Durable when resolved.
-   * Ignores chunks that are absent already.
+   * Marks chunks that a reader found to be corrupt as absent, so that they can be fetched again. Chunks that are
+   * already absent are ignored. The change is durable when the call resolves.
    */
   dropChunks(pack: PackId, chunks: ChunkSet, abortOptions?: AbortOptions): Promise<void>;
   /**
-   * Called after chunks became present, once per written piece. The listener must not throw. Returns a function that
-   * removes the listener.
+   * Calls the listener after chunks become present, once per written piece. The listener must not throw. Returns a
+   * function that removes the listener.
    */
   onPresent(listener: (pack: PackId, piece: number, mask: number) => void): () => void;
   /**
-   * Called after a pack was evicted or discarded, or some of its chunks were dropped. Returns a function that removes
-   * the listener.
+   * Calls the listener after a pack is evicted or discarded, or some of its chunks are dropped. Returns a function that
+   * removes the listener.
    */
   onAbsent(listener: (pack: PackId) => void): () => void;
   close(): Promise<void>;
 }
 
 /**
- * A pack whose id is not known yet, because it depends on all chunks, and they are too large to keep in memory. Only
- * for the ingest, which computes the digests of the bytes that it appends. Rules for every implementation:
- * - `append` adds the bytes after all earlier ones. Calls may overlap: their order determines the order of the bytes.
- *   The caller must not change the buffers before the call resolves. After one call has failed, all later ones and
- *   `finish` reject.
- * - `appendBy` lets the caller write the bytes into the file, at a given position and length, for example on another
- *   thread. `write` is called once. The file remains open until the result of `write` has settled. Missing in caches
- *   without files.
- * - `finish` waits for all appends, adds the pack and marks all its chunks as present, like `writePiece`. This also
- *   works if the pack is already known. Rejects with CACHE_STAGE_MISMATCH and discards the stage if the descriptor
- *   has another size.
- * - `discard` frees the disk space of the stage. It is idempotent, does nothing after `finish`, and never rejects. The
- *   stages of a killed process are removed at the next start.
- * - Staged bytes are not readable, and are not in `inventory` or `usage`. After CACHE_DISK_FULL the stage can only be
- *   discarded.
+ * A staging area for a pack whose ID is not known yet, because the ID depends on all of the chunks and they are too
+ * large to buffer in memory. Intended only for ingest, which computes the digests of the data it appends. Every
+ * implementation must meet this contract:
+ * - `append` adds data after all earlier data. Calls can overlap, and the data is stored in call order. The caller must
+ *   not modify the buffers until the call resolves. Once a call has failed, all later calls and `finish` reject.
+ * - `appendBy` lets the caller write the data to the file itself, at a given position and length, for example on
+ *   another thread. `write` is called once, and the file stays open until its promise has settled. Implemented only by
+ *   file-backed caches.
+ * - `finish` waits for all appends, adds the pack and marks all of its chunks as present, like `writePiece`. This also
+ *   works if the pack is already known. If the descriptor's size does not match the staged data, it discards the stage
+ *   and rejects with CACHE_STAGE_MISMATCH.
+ * - `discard` frees the stage's disk space. It is idempotent, does nothing after `finish`, and never rejects. Stages
+ *   left behind by a killed process are removed at the next startup.
+ * - Staged data is not readable and does not appear in `inventory` or `usage`. After CACHE_DISK_FULL, the stage can
+ *   only be discarded.
  */
 export interface PackStage {
   append(buffers: readonly Uint8Array[], abortOptions?: AbortOptions): Promise<void>;
@@ -166,20 +181,22 @@ export interface StageTarget {
   readonly position: number;
 }
 
-/** An image whose file the cache makes. */
+/** An image that the cache assembles into a file. */
 export interface CachedImage {
-  /** Part of a file name. Images with the same name have the same bytes. */
+  /** Used as part of a file name. Images with the same name have identical content. */
   readonly name: string;
   readonly imageBytes: number;
-  /** In the order of the image. All other bytes are zeros. */
+  /** The image's data, in image order. All other bytes are zeros. */
   readonly runs: readonly ImageRun[];
-  /** An absolute path on any file system. Default: a directory of the cache. */
+  /** An absolute path, which can be on any file system. Default: a directory inside the cache. */
   readonly directory?: string | undefined;
-  /** Checks the chunks that are copied into the file. Default: on the calling thread. */
+  /**
+   * Hashes the chunks that are copied into the file, to verify them. By default they are hashed on the calling thread.
+   */
   readonly digestRanges?: DigestRanges | undefined;
 }
 
-/** Consecutive chunks of a pack, which begin at the byte `offset` of an image. */
+/** Consecutive chunks of a pack, located at byte `offset` of an image. */
 export interface ImageRun {
   readonly descriptor: PackDescriptor;
   readonly first: number;
@@ -187,7 +204,7 @@ export interface ImageRun {
   readonly offset: number;
 }
 
-/** The position of a chunk that the file does not contain. */
+/** Sentinel position for a chunk that is not in the file. */
 export const NOWHERE = -1;
 
 export interface PackInventory {
@@ -202,26 +219,29 @@ export interface PackReference {
 export interface EvictionOptions {
   /** Evicts exactly these packs, regardless of `maxBytes`. */
   readonly only?: ReadonlySet<PackId> | undefined;
-  /** With `only`: on a seeder's disk, public packs lose their chunks but stay known. */
+  /** With `only`: in a seeder's on-disk cache, evicts the chunks of public packs but keeps their descriptors. */
   readonly keepsPublicDescriptors?: boolean | undefined;
-  /** With `only`: also evicts the packs in an image file that has another name. */
+  /** With `only`: also evicts packs stored in an image file that has another hard link. */
   readonly includesLinked?: boolean | undefined;
 }
 
 export interface EvictionReport {
   readonly evictedPacks: number;
   readonly evictedBytes: number;
-  /** Cached bytes after the eviction, and how many of them cannot be evicted because they are pinned or referenced. */
+  /**
+   * Bytes still cached after the eviction. `protectedBytes` is the portion that is pinned or referenced, and so cannot
+   * be evicted.
+   */
   readonly keptBytes: number;
   readonly protectedBytes: number;
 }
 
 export interface DiscardReport {
   readonly removedPacks: readonly PackId[];
-  /** Packs in use. They are unknown from now on, and removed with the last reference. */
+  /** Packs that are still in use. They are now unknown, and are removed when their last reference is released. */
   readonly referencedPacks: readonly PackId[];
   readonly pinnedPacks: readonly PackId[];
-  /** Disk space of the packs that are not pinned. */
+  /** Disk space used by the discarded packs, excluding pinned ones. */
   readonly bytes: number;
 }
 
@@ -241,9 +261,9 @@ export interface VerifyReport {
 
 export interface CacheUsage {
   readonly packs: number;
-  /** Size of the present chunks. */
+  /** Total size of the present chunks. */
   readonly presentBytes: number;
-  /** The part of `presentBytes` that `evict` counts: without linked image files. */
+  /** The portion of `presentBytes` that `evict` counts, which excludes hard-linked image files. */
   readonly cachedBytes: number;
   readonly pinnedPacks: number;
 }

@@ -8,28 +8,29 @@ import type { PackDescriptor } from '../pack-descriptor.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
 
 /**
- * The source of bytes, in the order in which a node prefers them. Bytes from `seeder` and `origin` use the link of the
- * image store.
+ * Where data comes from, in a node's order of preference. Data from `seeder` and `origin` crosses the Glance store's
+ * link.
  */
 export type SourceKind = 'local' | 'peer' | 'seeder' | 'origin';
 
-/** Numbers of bytes, by where they came from. */
+/** Byte counts by source. */
 export type BytesBySource = Readonly<Record<SourceKind, number>>;
 
 /**
- * The other hosts. Rules for every implementation:
- * - Data with a wrong digest or signature is never returned or cached. The peer that sent it is banned, and another
- *   peer is asked.
- * - `find…` resolves to undefined if no host that it asks has the data.
- * - All calls reject with the signal's reason when it aborts.
+ * The other hosts as a source of data. Every implementation must meet this contract:
+ * - Data with an invalid digest or signature is never returned or cached. The peer that sent it is banned, and the
+ *   request is retried with another peer.
+ * - The `find…` methods resolve to undefined if none of the queried hosts has the data.
+ * - When the signal is aborted, every call rejects with the signal's reason.
  */
 export interface Swarm {
   /**
-   * Returns records for `ref` with valid signatures, latest first. The tracker names the hosts to ask. The caller
-   * decides whether to trust them.
-   * With `imageBytes` and `hash`, private images are found too, if this host has their secret or a seeder sends it.
-   * Images for which a seeder has signed a tombstone are not found.
-   * With `domain`, only records of that domain are requested, so peers do not learn the reference of a private image.
+   * Returns the validly signed records for `ref`, newest first, from the hosts that the tracker suggests. The caller
+   * must decide whether to trust them. Images for which a seeder has signed a tombstone are not found.
+   *
+   * Given `imageBytes` and `hash`, this also finds private images, provided that this host has the image's secret or a
+   * seeder sends it. Given `dedupScope`, only records in that scope are requested, so that peers do not learn the
+   * reference of a private image.
    */
   findRecords(
     ref: ImageRef,
@@ -37,26 +38,28 @@ export interface Swarm {
       readonly imageBytes?: number | undefined;
       readonly hash?: ImageHash | undefined;
       readonly dedupScope?: DedupScope | undefined;
-      /** From a record of the image that a seeder has signed. */
+      /** The image's secret, taken from a record signed by a seeder. */
       readonly secret?: Uint8Array | undefined;
     },
   ): Promise<readonly ImageRecord[]>;
-  /** Finds a manifest only if `findRecords` has found a seeder's record of it within the last minute. */
+  /** Finds a manifest only if `findRecords` found a seeder-signed record for it within the last minute. */
   findManifest(id: ManifestId, abortOptions?: AbortOptions): Promise<Manifest | undefined>;
   /**
-   * A private pack needs its secret, which is in the manifest. Without the secret, peers answer that they do not know
-   * the pack.
+   * Finding a private pack requires its secret, which is in the manifest. Without the secret, peers respond as if they
+   * did not know the pack.
    */
   findDescriptor(
     id: PackId,
     options?: AbortOptions & { readonly secret?: Uint8Array | undefined },
   ): Promise<PackDescriptor | undefined>;
   /**
-   * Downloads the wanted chunks into the cache, from peers and seeders, or from `origin` if they do not have them.
-   * The tracker chooses one source for each segment, and another one if that stalls. Concurrent fetches of this node
-   * share segments: the most urgent one that lacks a chunk counts it with its source, and the others as `local`.
-   * Resolves when all chunks are present. Rejects with SWARM_NO_SOURCE, which lists the missing chunks, after
-   * `giveUpMs` without progress.
+   * Downloads the wanted chunks into the cache from peers and seeders, or from `origin` if none of them has the chunks.
+   * The tracker assigns one source to each segment, and replaces it if it stalls. Concurrent fetches on this node share
+   * segments: the most urgent fetch that is missing a chunk attributes it to its real source, and the others count it
+   * as `local`.
+   *
+   * Resolves when all chunks are present. After `giveUpMs` without progress, rejects with SWARM_NO_SOURCE, which lists
+   * the missing chunks.
    */
   fetch(
     wants: readonly PackWant[],
@@ -64,131 +67,144 @@ export interface Swarm {
       /** Default: `normal`. */
       readonly priority?: FetchPriority | undefined;
       /**
-       * With this callback, an urgent fetch does not use the cache. All its chunks arrive in memory and go to the
-       * callback. Their memory is shared, and is reused when the callback has returned and its promise has settled.
-       * Each want must then have its descriptor.
+       * Makes an urgent fetch bypass the cache: all of its chunks are received into memory and passed to this callback.
+       * The memory is shared, and is reused once the callback has returned and its promise has settled. Every entry of
+       * `wants` must then include its descriptor.
        */
       readonly onUncached?: ((piece: VerifiedPiece) => Promise<void> | void) | undefined;
       readonly origin?: OriginSource | undefined;
       readonly onProgress?: (progress: FetchProgress) => void;
       /**
-       * Called with the number of further bytes from other hosts. They may belong to incomplete segments: one can
-       * take seconds over a slow link.
+       * Called with the number of new bytes received from other hosts. This includes bytes of incomplete segments,
+       * because a segment can take seconds over a slow link.
        */
       readonly onBytes?: ((bytes: number) => void) | undefined;
-      /** Called when another node has received more of the wanted packs, even if this node has received nothing yet. */
+      /**
+       * Called when another node has received more of the wanted packs, even if this node has not received anything
+       * yet.
+       */
       readonly onSpread?: (() => void) | undefined;
-      /** Called four times a second while the fetch waits for the origin, or behind other fetches of this node. */
+      /**
+       * Called four times per second while the fetch is waiting for the origin or is queued behind other fetches on
+       * this node.
+       */
       readonly onQueued?: (() => void) | undefined;
-      /** Called four times a second while a segment that no host had has no source yet. Not with an origin. */
+      /**
+       * Called four times per second while a segment that no host had is still without a source. Never called if
+       * `origin` is set.
+       */
       readonly onNoSource?: (() => void) | undefined;
-      /** The image, for the log. */
+      /** Identifies the image in log messages. */
       readonly label?: string | undefined;
     },
   ): Promise<FetchReport>;
   /**
-   * Asks the seeders to read an image and sign its manifest, and waits while a seeder makes progress. Resolves when
-   * the record can be found. Rejects with SWARM_NOT_SIGNED, whose message has the reason of each seeder.
-   * Its `details.obstacle` is a `SeederObstacle`, if one is known.
+   * Requests that the seeders read an image and sign its manifest, and waits as long as a seeder is making progress.
+   * Resolves once the record can be found. Otherwise rejects with SWARM_NOT_SIGNED, whose message includes each
+   * seeder's reason, and whose `details.obstacle` is a `SeederObstacle` if the cause is known.
    */
   awaitSignature(image: ImageKey, options: SignatureWait): Promise<void>;
   /**
-   * Reports that no host has some chunks of a signed manifest. A seeder that has the same image with another manifest
-   * then serves both. May be called often. `isPrefetch`: no download waits, so a read of the store takes its turn.
+   * Reports that some chunks of a signed manifest are not available from any host. A seeder that has the same image
+   * under a different manifest then serves both. Safe to call frequently. `isPrefetch` means that no download is
+   * waiting, so any read from the Glance store is queued.
    */
   reportNoSource(record: ImageRecord, options?: { readonly isPrefetch: boolean }): void;
 }
 
-/** Why a host gets no signature or no raw image from a seeder. */
+/** The reason why a host cannot obtain a signature or a raw image from a seeder. */
 export type SeederObstacle =
-  /** No seeder is connected, or it does not answer or work. */
+  /** No seeder is connected, or the seeder is unresponsive or not making progress. */
   | 'silent'
-  /** The seeder works, but the client cannot wait for it. */
+  /** The seeder is making progress, but the client cannot wait for it to finish. */
   | 'busy'
-  /** Keystone or Glance refuses the account of the seeder. */
+  /** Keystone or Glance rejects the seeder's account. */
   | 'account'
-  /** Glance shows the image to that account, but refuses its data. */
+  /** The seeder's account can see the image in Glance, but is not allowed to download it. */
   | 'forbidden'
-  /** The seeder cannot ask Glance. */
+  /** The seeder cannot query Glance. */
   | 'origin'
-  /** The Glance of the seeder has no such image. */
+  /** The image does not exist in the Glance service that the seeder uses. */
   | 'unknown-image'
-  /** Raw images are turned off, or qemu-img is missing. */
+  /** Raw images are disabled, or qemu-img is not installed. */
   | 'no-raw-images'
-  /** No download waits, and the seeder has tried in vain to make room for the image. */
+  /** No download is waiting, and the seeder could not free enough space for the image. */
   | 'no-capacity'
-  /** No download waits, and the seeder has already read the image unasked. */
+  /** No download is waiting, and the seeder has already read the image once in the background. */
   | 'already-read'
-  /** The state or the content of this image is the reason. */
+  /** The image's own state or content is the cause. */
   | 'image';
 
-/** The report of a seeder that has signed an image. */
+/** What a seeder reports after signing an image. */
 export interface SignatureReport {
-  /** Whether the seeder has read the image from the store during this wait. */
+  /** Whether the seeder read the image from the Glance store during this wait. */
   readonly hasReadStore: boolean;
-  /** With `awaitsRawImage`: why the image has no raw image. Empty: the seeder knows no reason. */
+  /** With `awaitsRawImage`, the reason why the image has no raw image. Empty if the seeder knows of no reason. */
   readonly reason: string;
-  /** The `SeederObstacle` behind the reason. Another version may send an unknown one. */
+  /** The `SeederObstacle` that corresponds to `reason`. A seeder running another version may send an unknown value. */
   readonly obstacle?: string | undefined;
 }
 
 export interface SignatureWait extends AbortOptions {
-  /** How long a seeder may make no progress. */
+  /** How long to wait for a seeder that is making no progress. */
   readonly stallMs: number;
-  /** Also wait while the seeder makes the raw image. */
+  /** Also wait while the seeder generates the raw image. */
   readonly awaitsRawImage?: boolean;
-  /** Also wait while the seeder gets the chunks of a private image that it has evicted. */
+  /** Also wait while the seeder refetches the evicted chunks of a private image. */
   readonly needsChunks?: boolean;
-  /** No download waits. The seeder reads only one such image at a time. */
+  /** Set when no download is waiting for the image. The seeder reads only one such image at a time. */
   readonly isPrefetch?: boolean;
-  /** With a client, the wait also ends if the origin would be much quicker. */
+  /** If set, the wait is also abandoned when reading from the origin would be much faster. */
   readonly client?: DownloadClient | undefined;
-  /** The limit on reads from the origin. Default: none. */
+  /** The rate limit for reads from the origin. Default: unlimited. */
   readonly limitBytesPerSecond?: number | undefined;
   /** Called before the wait resolves. */
   readonly onSigned?: ((report: SignatureReport) => void) | undefined;
 }
 
-/** A client that waits for the signature of an image, and can get that image from the origin instead. */
+/** A client that is waiting for an image's signature, but could download the image from the origin instead. */
 export interface DownloadClient {
   /**
-   * Runs the wait, and aborts it with SWARM_NOT_SIGNED before the client's token expires. Rejects with that code at once
-   * if the same action of the client has given up before.
+   * Runs `work`, and aborts it with SWARM_NOT_SIGNED before the client's token expires. Rejects immediately with the
+   * same code if this client action has already given up on an earlier wait.
    */
   wait(work: (options: Abortable) => Promise<void>): Promise<void>;
-  /** Requests the first byte of the image, and resolves to whether the store answers. Never rejects. */
+  /** Requests the image's first byte, and resolves to whether the Glance store responded. Never rejects. */
   probeStore(options: Abortable): Promise<boolean>;
 }
 
-/** The limit on reads from the origin, which all hosts share. */
+/** Enforces the origin budget, which is the cluster-wide limit on reads from the origin. */
 export interface ImageReads {
   /**
-   * Resolves when the origin budget of the cluster allows this node one more read: immediately if there is no budget.
-   * Reads for different values of `caller` take turns. Rejects with the signal's reason.
+   * Resolves when the cluster's origin budget allows this node to start another read, or immediately if no budget is
+   * set. Reads with different `caller` values are served round-robin. Rejects with the signal's reason.
    */
   openOriginRead(options?: AbortOptions & { readonly caller?: string | undefined }): Promise<OriginRead>;
 }
 
-/** A read of the origin within the budget of the cluster. It counts until `release`, even if the origin stalls. */
+/**
+ * A read from the origin that counts against the cluster's budget until `release` is called, even if the origin stalls.
+ */
 export interface OriginRead {
-  /** Resolves when this many more bytes may be read. Rejects with the signal's reason. */
+  /** Resolves when the budget allows reading another `bytes` bytes. Rejects with the signal's reason. */
   take(bytes: number, abortOptions?: AbortOptions): Promise<void>;
   /**
-   * The read waits until its consumer has used these bytes. Call the result at the end of the wait. A consumer that is
-   * very slow loses its turn to another caller of this host, and `take` is slow until it has a new one.
+   * Signals that the read is waiting for its consumer to process these bytes. Call the returned function when the wait
+   * is over. A very slow consumer loses its slot to another caller on this host, and `take` is then slow until the read
+   * is given a new slot.
    */
   awaitConsumer?(bytes: number): () => void;
-  /** Ends the read. Further calls do nothing. */
+  /** Finishes the read. Idempotent. */
   release(): void;
 }
 
 /**
- * The order of the fetches of one host, on its link and at their sources.
- * - `urgent`: a reader waits for these few chunks. They come before all others.
- * - `normal`: a reader waits for a long range. Such a fetch never pauses.
- * - `readAhead`: a reader will probably want these chunks next. They follow urgent chunks of their segment in the same
- *   stream. In other segments they wait like background work, and come before it.
- * - `background`: no reader waits. Such a fetch pauses while an urgent or a normal one receives.
+ * Determines the order in which a host's fetches are served, both on its own link and at their sources.
+ * - `urgent`: a reader is blocked on these few chunks, so they take precedence over all others.
+ * - `normal`: a reader is waiting for a long range. Such a fetch is never paused.
+ * - `readAhead`: a reader will probably need these chunks next. If their segment has urgent chunks, they follow those
+ *   in the same stream. Otherwise they wait like background fetches, but are served first.
+ * - `background`: no reader is waiting. Such a fetch is paused while an urgent or normal fetch is receiving data.
  */
 export type FetchPriority = 'urgent' | 'normal' | 'readAhead' | 'background';
 
@@ -199,23 +215,23 @@ export interface PackWant {
   readonly descriptor?: PackDescriptor | undefined;
 }
 
-/** Chunks of one piece. The context identifies the pack. */
+/** Selects chunks of one piece. The pack is implied by the context. */
 export interface PieceWant {
   readonly piece: number;
   readonly mask: number;
 }
 
-/** The origin of one fetch. It has all chunks that the fetch wants. */
+/** The origin as a fallback source for one fetch. It can supply every chunk that the fetch needs. */
 export interface OriginSource {
   /**
-   * Resolves when these chunks are verified and in the cache. Other chunks of the fetch may arrive on the way. Rejects
-   * with the origin's errors, also after a stall, or with the signal's reason.
+   * Resolves when the chunks have been verified and cached. Other chunks of the same fetch may be cached along the way.
+   * Rejects with the origin's error (including after a stall) or with the signal's reason.
    */
   fill(
     pack: PackId,
     chunks: ChunkSet,
     options: Abortable & {
-      /** Called with the size of each buffer that arrives, including unwanted bytes between two chunks. */
+      /** Called with the size of each received buffer, including unneeded bytes between two chunks. */
       readonly onBytes?: ((bytes: number) => void) | undefined;
     },
   ): Promise<void>;
@@ -225,7 +241,10 @@ export interface FetchProgress {
   readonly wantedBytes: number;
   readonly fetchedBytes: number;
   readonly bytesBySource: BytesBySource;
-  /** Bytes that crossed a link for the fetched pieces. Smaller than the plain size if the source compressed them. */
+  /**
+   * Bytes transferred over the network for the fetched pieces. Less than their uncompressed size if the source
+   * compressed them.
+   */
   readonly wireBytes: number;
   readonly wireBytesBySource: BytesBySource;
 }

@@ -4,18 +4,21 @@ import type { PeerId } from '../ids.ts';
 import type { PackDescriptor } from '../pack-descriptor.ts';
 
 /**
- * Moves segments between hosts, and decides nothing. Rules for every implementation:
- * - A chunk is compared with its digest before it is written, and before it is passed on.
+ * Transfers segments between hosts, and makes no scheduling decisions. Every implementation must meet this contract:
+ * - A chunk is verified against its digest before it is written or forwarded.
  * - This host serves the chunks that are present in its cache, and those that `receive` has verified so far. A request
- *   for chunks that are still arriving waits for them, also if their stream is replaced by another one.
- * - A stream has no timeout. The tracker replaces slow sources.
- * - A chunk becomes present soon after it was written, and does not wait for the end of its stream.
- * - Chunks that arrived remain present when a stream fails or is aborted.
+ *   for chunks that are still in flight waits for them, even if their stream is replaced by another.
+ * - Streams have no timeout, because the tracker replaces slow sources.
+ * - A chunk becomes present shortly after it is written, without waiting for its stream to finish.
+ * - Chunks that have arrived remain present if their stream fails or is aborted.
  */
 export interface Transfer {
-  /** Where other hosts connect for data: `host:port`, or `:port` for the host of the libp2p addresses. May be empty. */
+  /**
+   * Returns the addresses for data connections from other hosts, as `host:port`, or as `:port` to reuse the host from
+   * the libp2p addresses. The list can be empty.
+   */
   addresses(): readonly string[];
-  /** Only one stream for each segment may run at a time. The pack must be in the cache, with a reference. */
+  /** Only one stream per segment may be active at a time. The pack must be known to the cache and referenced. */
   receive(request: SegmentRequest, options: Abortable): SegmentStream;
 }
 
@@ -23,37 +26,46 @@ export interface SegmentRequest {
   readonly source: SegmentSource;
   readonly descriptor: PackDescriptor;
   readonly segment: number;
-  /** A set of the whole pack. Chunks outside of the segment, and chunks that are present, are not requested. */
+  /**
+   * A chunk set that spans the entire pack. Chunks that are outside the segment or already present are not requested.
+   */
   readonly chunks: ChunkSet;
   /**
-   * Shared memory that receives the chunks one after another, instead of the cache. Such a stream does not use the
-   * cache at all, and may run beside other streams of its segment. The memory is valid if the outcome is `complete`.
+   * If set, the chunks are written back to back into this shared memory instead of the cache. Such a stream bypasses
+   * the cache entirely, and can run concurrently with other streams for the same segment. The contents are valid if the
+   * outcome is `complete`.
    */
   readonly into?: Uint8Array | undefined;
-  /** A reader waits for the first chunks. The stream comes first in the limits of both hosts, and in the quota. */
+  /**
+   * Set when a reader is blocked on the first chunks. The stream then has priority under both hosts' rate limits and in
+   * the send quota.
+   */
   readonly isUrgent?: boolean | undefined;
-  /** The source answers at once that it lacks a chunk. Otherwise it waits for a stream that may be about to begin. */
+  /**
+   * If set, the source reports a missing chunk immediately. Otherwise it waits in case a stream for that chunk is about
+   * to start.
+   */
   readonly skipsMissing?: boolean | undefined;
 }
 
 export interface SegmentSource {
   readonly peer: PeerId;
-  /** Multiaddrs of libp2p. They carry the data if no data address can be reached. */
+  /** The source's libp2p multiaddrs, which carry the data if no data address is reachable. */
   readonly addresses: readonly string[];
-  /** From `Transfer.addresses` of the source. */
+  /** The source's `Transfer.addresses`. */
   readonly dataAddresses: readonly string[];
 }
 
 export interface SegmentStream {
-  /** Plain bytes that were verified so far. Cheap: it reads shared memory. */
+  /** Returns the uncompressed bytes verified so far. This is cheap, because it only reads shared memory. */
   receivedBytes(): number;
-  /** The result if the stream were aborted now. */
+  /** Returns the result that the stream would have if it were aborted now. */
   soFar?(): SegmentResult;
-  /** Makes the running stream urgent. See `SegmentRequest.isUrgent`. */
+  /** Raises the priority of the running stream to urgent. See `SegmentRequest.isUrgent`. */
   prioritise?(): void;
   /**
-   * Resolves when the stream has ended and its chunks are present in the cache, also after an abort. Rejects only with
-   * errors of this host's cache, such as CACHE_DISK_FULL.
+   * Resolves once the stream has finished or been aborted, and the chunks it received are present in the cache. Rejects
+   * only with errors from this host's cache, such as CACHE_DISK_FULL.
    */
   readonly done: Promise<SegmentResult>;
 }
@@ -61,35 +73,35 @@ export interface SegmentStream {
 export interface SegmentResult {
   /**
    * - `complete`: all requested chunks are present.
-   * - `absent`: the source does not have some of the chunks, or refuses the proof. It has sent the others.
-   * - `failed`: the source cannot be reached, or the connection broke.
-   * - `corrupt`: the source sent wrong bytes although it was asked to check them, or broke the protocol.
+   * - `absent`: the source is missing some of the chunks and has sent the rest, or it rejected the proof.
+   * - `failed`: the source is unreachable, or the connection was lost.
+   * - `corrupt`: the source sent corrupt data despite being asked to verify it, or violated the protocol.
    */
   readonly outcome: 'complete' | 'absent' | 'failed' | 'corrupt' | 'aborted';
-  /** Plain size of the chunks that this stream has added to the cache. */
+  /** Uncompressed size of the chunks that this stream added to the cache. */
   readonly plainBytes: number;
-  /** Bytes that crossed the link. Fewer than `plainBytes` if the source compressed them. */
+  /** Bytes transferred over the network. Less than `plainBytes` if the source compressed the data. */
   readonly wireBytes: number;
-  /** Milliseconds from the request to the first byte. Undefined: nothing arrived. */
+  /** Time to first byte in milliseconds, or undefined if nothing was received. */
   readonly firstByteMs: number | undefined;
-  /** Milliseconds in which this host's own limit delayed the stream, and in which it hashed and wrote. */
+  /** Milliseconds that the stream spent throttled by this host's own rate limit, hashing, and writing, respectively. */
   readonly limitMs: number;
   readonly verifyMs: number;
   readonly writeMs: number;
 }
 
-/** The limit on the link of the image store, for the data that a seeder sends. */
+/** Applies the rate limit of the Glance store's link to the data that a seeder sends. */
 export interface SendQuota {
-  /** While this is false, the sender does not call `take`. */
+  /** While this returns false, the sender does not call `take`. */
   isLimited(): boolean;
   /**
-   * Resolves to the number of bytes that may be sent now, from 1 to `maxBytes`. Rejects with the signal's reason.
-   * Urgent callers come first, but starve no other caller. The callers with one `owner` share its turns.
+   * Resolves to the number of bytes that can be sent now, from 1 to `maxBytes`. Rejects with the signal's reason.
+   * Urgent callers have priority but cannot starve the others. Callers with the same `owner` share that owner's slots.
    */
   take(
     maxBytes: number,
     options: Abortable & { readonly isUrgent?: boolean; readonly owner?: PeerId },
   ): Promise<number>;
-  /** Calls the listener when `isLimited` has changed. Returns a function that removes it. */
+  /** Calls the listener when `isLimited` changes. Returns a function that removes the listener. */
   onChange(listener: () => void): () => void;
 }

@@ -12,7 +12,7 @@ export type Extent =
       readonly chunkCount: number;
     };
 
-/** The extents in image order, as one object each. */
+/** Yields the manifest's extents as objects, in image order. */
 export function* extentsOf(manifest: Manifest): Generator<Extent> {
   for (let i = 0; i < manifest.extents.count; i += 1) yield extentAt(manifest, i);
 }

@@ -9,7 +9,7 @@ import { sampleManifest, sampleRecord } from './sample-image.ts';
 export interface ImageCatalogSubject {
   readonly catalog: ImageCatalog;
   readonly close: () => Promise<void>;
-  /** Closes the catalog and opens it again with its data. Absent if the catalog keeps no data. */
+  /** Closes the catalog and reopens it with the same data. Omitted if the catalog is not persistent. */
   readonly reopen?: () => Promise<ImageCatalog>;
   /** Closes the catalog and removes its files. */
   dispose(): Promise<void>;
@@ -20,7 +20,7 @@ export interface ImageCatalogHarness {
   readonly capabilities: { readonly isDurable: boolean };
 }
 
-/** Tests the rules of the ImageCatalog port. */
+/** Conformance tests for the ImageCatalog contract. */
 export function imageCatalogSuite(name: string, harness: ImageCatalogHarness): void {
   describe(name, () => {
     const subjects: ImageCatalogSubject[] = [];
@@ -40,7 +40,7 @@ export function imageCatalogSuite(name: string, harness: ImageCatalogHarness): v
   });
 }
 
-/** Records and manifests that are found. */
+/** Tests for storing and looking up records and manifests. */
 function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
   test('a manifest is found by its id, unknown ones are undefined', async () => {
     const { catalog } = await subject();
@@ -116,7 +116,7 @@ function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
   });
 }
 
-/** Records and manifests that are removed or replaced. */
+/** Tests for removing and replacing records and manifests. */
 function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
   test('removing a ref removes its records, and the manifests that nobody names any more', async () => {
     const { catalog } = await subject();
@@ -173,7 +173,7 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 1000 }));
     expect(heard).toEqual([['a', [1000]]]);
     await catalog.putRecord(sampleRecord({ ref: 'a', publisher: 2, publishedAtMs: 2000 }));
-    await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 500 })); // older than the known record: no change
+    await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 500 })); // older than the stored record, so ignored
     await catalog.putManifest(sampleManifest(1));
     await catalog.removeRecords(imageRef('b'));
     await catalog.removeRecords(imageRef('a'));
@@ -211,7 +211,7 @@ function countingLaws(subject: () => Promise<ImageCatalogSubject>): void {
   });
 }
 
-/** Calls that end, and what a catalog keeps. */
+/** Tests for closing, aborting and persistence. */
 function closingLaws(
   subject: () => Promise<ImageCatalogSubject>,
   { isDurable }: ImageCatalogHarness['capabilities'],

@@ -1,4 +1,4 @@
-// Test suites for the ports. Every implementation must pass them. Also samples and helpers for other tests.
+// Conformance suites that every implementation of a port must pass, plus fixtures and helpers for other tests.
 export { extentsOf } from './extents-of.ts';
 export { imageCatalogSuite } from './image-catalog-suite.ts';
 export type { ImageCatalogHarness, ImageCatalogSubject } from './image-catalog-suite.ts';

@@ -6,13 +6,13 @@ import type { ImageRef } from '../../src/ids.ts';
 import type { Origin, OriginImage } from '../../src/ports/origin.ts';
 import { expectBytes, expectCode } from './pack-cache/subject.ts';
 
-/** An origin without images. */
+/** An initially empty origin under test. */
 export interface OriginSubject {
   readonly origin: Origin;
-  /** Adds an image from outside, like the owner of the origin. */
+  /** Adds an image out of band, as the origin's owner would. */
   readonly put: (bytes: Uint8Array) => Promise<ImageRef>;
   readonly remove: (ref: ImageRef) => Promise<void>;
-  /** Changes the content of the image. Absent if images never change. */
+  /** Replaces the image's content. Omitted if images are immutable. */
   readonly replace?: (ref: ImageRef, bytes: Uint8Array) => Promise<void>;
   /** Closes the origin and removes its files. */
   dispose(): Promise<void>;
@@ -26,7 +26,7 @@ export interface OriginHarness {
     /** Whether `replace` works for the images of this origin. */
     readonly isReplaceable: boolean;
   };
-  /** Number of random ranges to read. Each one is a request. */
+  /** Number of random ranges to read, at one request each. */
   readonly rangeRuns?: number;
 }
 
@@ -35,7 +35,7 @@ const SIZES = [1, 65_535, 65_536, 3 * 2 ** 20 + 7];
 
 type WithImage = (size: number) => Promise<OriginSubject & { readonly bytes: Uint8Array; readonly image: OriginImage }>;
 
-/** Tests the rules of the Origin port. */
+/** Conformance tests for the Origin contract. */
 export function originSuite(name: string, harness: OriginHarness): void {
   describe(name, () => {
     const subjects: OriginSubject[] = [];
@@ -60,7 +60,7 @@ export function originSuite(name: string, harness: OriginHarness): void {
   });
 }
 
-/** Descriptions and content of images. */
+/** Tests for describing and reading images. */
 function readingLaws(
   subject: () => Promise<OriginSubject>,
   withImage: WithImage,
@@ -117,7 +117,7 @@ function readingLaws(
     for await (const buffer of origin.open(image, { offset: 1, length: 399_998, pool })) {
       kept.push(Uint8Array.from(buffer));
       new Uint8Array(buffer.buffer, buffer.byteOffset, buffer.byteLength).fill(0xee);
-      pool.give(buffer); // immediately: the next read may use the buffer again
+      pool.give(buffer); // returned immediately, so the next read can reuse it
     }
     expectBytes(Buffer.concat(kept), bytes.subarray(1, 399_999));
   });
@@ -166,7 +166,7 @@ function readingLaws(
   });
 }
 
-/** Images that are removed or replaced, and lists. */
+/** Tests for removed and replaced images, and for listing. */
 function changingLaws(
   subject: () => Promise<OriginSubject>,
   withImage: WithImage,
@@ -203,7 +203,7 @@ function changingLaws(
       } catch (error) {
         failure = error;
       }
-      // A reader may finish the old version. Otherwise the origin must report the change.
+      // The read may complete with the old version. Otherwise the origin must report the change.
       if (failure === undefined) expectBytes(Buffer.concat(buffers), bytes);
       else expect(failure).toMatchObject({ code: 'ORIGIN_CHANGED' });
     });
@@ -219,7 +219,7 @@ function changingLaws(
   });
 }
 
-/** Calls that are cancelled or end with the origin. */
+/** Tests for aborting calls and closing the origin. */
 function endingLaws(withImage: WithImage): void {
   test('rejects with the reason of a signal that has aborted', async () => {
     const { origin, image } = await withImage(1000);
@@ -268,7 +268,8 @@ function endingLaws(withImage: WithImage): void {
 const samples = new Map<string, Uint8Array>();
 
 /**
- * Bytes in which each place differs from its neighbours and from the same place with another seed. Do not modify them.
+ * Returns cached sample data in which each position differs from its neighbors, and from the same position with another
+ * seed. Callers must not modify the result.
  */
 function sampleBytes(size: number, seed: number = 1): Uint8Array {
   const name = `${size} ${seed}`;

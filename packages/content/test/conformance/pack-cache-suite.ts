@@ -12,7 +12,7 @@ import { lawsOf } from './pack-cache/subject.ts';
 import type { PackCacheHarness } from './pack-cache/subject.ts';
 import { writingLaws, listeningLaws } from './pack-cache/writing-laws.ts';
 
-/** Tests the rules of the PackCache port. */
+/** Conformance tests for the PackCache contract. */
 export function packCacheSuite(name: string, harness: PackCacheHarness): void {
   describe(name, () => {
     const laws = lawsOf(harness);

@@ -6,7 +6,7 @@ import { createManifestBuilder } from '../../src/manifest-builder.ts';
 import type { Manifest } from '../../src/manifest.ts';
 import { samplePack } from './sample-pack.ts';
 
-/** A small manifest with zeros and chunks. The same seed returns the same manifest. */
+/** Returns a small manifest that contains both zeros and chunks. The result is deterministic for a given seed. */
 export function sampleManifest(seed: number): Manifest {
   const { descriptor } = samplePack({ seed, chunkCount: 3 });
   const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
@@ -17,16 +17,16 @@ export function sampleManifest(seed: number): Manifest {
 }
 
 export interface SampleRecordOptions {
-  /** Default `image`. */
+  /** Default: `image`. */
   readonly ref?: string;
-  /** Number of the publisher. Default: 1. */
+  /** A number that identifies the publisher. Default: 1. */
   readonly publisher?: number;
-  /** Seed of the sample manifest in the record. Default: 1. */
+  /** Seed of the sample manifest that the record refers to. Default: 1. */
   readonly manifest?: number;
   readonly publishedAtMs?: number;
 }
 
-/** A record with an invalid signature, for code that does not check signatures. */
+/** Returns a record with a dummy signature, for testing code that does not verify signatures. */
 export function sampleRecord(options: SampleRecordOptions): ImageRecord {
   const manifest = sampleManifest(options.manifest ?? 1);
   return {

@@ -10,27 +10,27 @@ import { verifyPiece } from '../../src/verified-piece.ts';
 import type { VerifiedPiece } from '../../src/verified-piece.ts';
 
 export interface SamplePackOptions {
-  /** The same seed returns the same chunks. */
+  /** The same seed always produces the same chunks. */
   readonly seed: number;
-  /** Default: 11, which makes two whole pieces and a short one. */
+  /** Default: 11, which gives two full pieces and one short piece. */
   readonly chunkCount?: number;
   readonly dedupScope?: DedupScope;
-  /** Size of a chunk in plain bytes, by its number. Default: a few hundred bytes, with different sizes. */
+  /** Returns the uncompressed size of the chunk with this index. Default: a few hundred bytes, varying by chunk. */
   readonly chunkBytes?: (chunk: number) => number;
   /** If true, zstd compresses a chunk to half its size. Default: false. */
   readonly isCompressible?: boolean;
-  /** The first chunks of the pack. `chunkCount` further chunks follow. */
+  /** Chunks to place at the start of the pack, ahead of the `chunkCount` generated chunks. */
   readonly shared?: readonly Uint8Array[];
 }
 
-/** A pack with all its bytes, and functions that return pieces of it. */
+/** A pack with all of its data, and accessors for its chunks and pieces. */
 export interface SamplePack {
   readonly descriptor: PackDescriptor;
   readonly bytes: Uint8Array;
   chunk(chunk: number): Uint8Array;
-  /** The plain bytes of consecutive chunks. */
+  /** Returns the uncompressed data of consecutive chunks. */
   run(firstChunk: number, count: number): Uint8Array;
-  /** The masked chunks of a piece in a new buffer; all chunks if there is no mask. */
+  /** Returns the piece's chunks that `mask` selects (by default all of them) in a new buffer. */
   piece(piece: number, mask?: number): VerifiedPiece;
   pieces(): VerifiedPiece[];
 }
@@ -74,7 +74,7 @@ export function samplePack(options: SamplePackOptions): SamplePack {
   };
 }
 
-/** The digests of some chunks, concatenated as `findChunks` expects them. */
+/** Returns the digests of the given chunks, concatenated as `findChunks` expects. */
 export function digestsOf(pack: SamplePack, chunks: readonly number[]): Uint8Array {
   const { digests } = pack.descriptor;
   return Buffer.concat(chunks.map((i) => digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes)));

@@ -1,4 +1,4 @@
-// Implementations of the ports in memory, for tests.
+// In-memory implementations of the ports, for tests.
 export { createMemoryImageCatalog } from './memory-image-catalog.ts';
 export type { MemoryImageCatalog } from './memory-image-catalog.ts';
 export { createMemoryOrigin, MemoryOriginError } from './memory-origin.ts';

@@ -1,6 +1,6 @@
 import { CodedError } from '@quarry/runtime';
 
-/** The error codes of the ports that can occur in memory. */
+/** The port error codes that the in-memory implementations can produce. */
 export type MemoryCacheErrorCode =
   | 'CACHE_CLOSED'
   | 'CACHE_PACK_UNKNOWN'

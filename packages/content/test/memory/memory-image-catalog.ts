@@ -8,7 +8,7 @@ export interface MemoryImageCatalog extends ImageCatalog {
   close(): Promise<void>;
 }
 
-/** An ImageCatalog in memory, for tests. */
+/** Creates an in-memory ImageCatalog for tests. */
 export function createMemoryImageCatalog(): MemoryImageCatalog {
   const manifests = new Map<ManifestId, Manifest>();
   /** The latest record of each publisher, by ref. */

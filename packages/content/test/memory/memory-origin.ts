@@ -10,11 +10,11 @@ export interface MemoryOrigin extends Origin {
 }
 
 export interface MemoryOriginOptions {
-  /** Whether `open` can start in the middle. Otherwise it reads the bytes before. Default: true. */
+  /** Whether `open` can start at an offset without reading the preceding bytes. Default: true. */
   readonly hasRanges?: boolean;
   /** Whether images have a SHA-512 hash, like Glance's. Default: true. */
   readonly hasHashes?: boolean;
-  /** At most 8 MiB. Default: 64 KiB. */
+  /** Size of each yielded buffer, at most 8 MiB. Default: 64 KiB. */
   readonly bufferBytes?: number;
 }
 
@@ -82,9 +82,9 @@ export function createMemoryOrigin(options: MemoryOriginOptions = {}): MemoryOri
 }
 
 export type MemoryOriginErrorCode =
-  /** There is no image with this name. */
+  /** No image has this name. */
   | 'ORIGIN_NOT_FOUND'
-  /** The image was replaced after it was described. Describe it again. */
+  /** The image was replaced after `describe` returned it. Call `describe` again. */
   | 'ORIGIN_CHANGED'
   /** The origin was closed. */
   | 'ORIGIN_CLOSED';

@@ -5,13 +5,13 @@ import type { ChunkLocation, PackCache, VerifyReport } from '../../src/ports/pac
 import { createMemoryPackStage } from './memory-pack-stage.ts';
 import { MemoryPacks, sum } from './memory-packs.ts';
 
-/** A PackCache in memory: for tests, and for nodes without a disk. */
+/** Creates an in-memory PackCache, for tests and for diskless nodes. */
 export function createMemoryPackCache(): PackCache {
   const packs = new MemoryPacks();
   return { ...findCalls(packs), ...readCalls(packs), ...keepCalls(packs), ...checkCalls(packs) };
 }
 
-/** The calls that add, find and write packs. */
+/** Methods that add, look up and write packs. */
 function findCalls(
   state: MemoryPacks,
 ): Pick<
@@ -68,7 +68,7 @@ function findCalls(
   };
 }
 
-/** The calls that read chunks. */
+/** Methods that read chunks. */
 function readCalls(state: MemoryPacks): Pick<PackCache, 'readable' | 'readChunks'> {
   return {
     readable(pack) {
@@ -92,7 +92,7 @@ function readCalls(state: MemoryPacks): Pick<PackCache, 'readable' | 'readChunks
   };
 }
 
-/** The calls that keep and remove packs. */
+/** Methods that protect and remove packs. */
 function keepCalls(
   state: MemoryPacks,
 ): Pick<PackCache, 'sync' | 'reference' | 'pin' | 'unpin' | 'pins' | 'evict' | 'evictable' | 'discard'> {
@@ -169,7 +169,7 @@ function keepCalls(
   };
 }
 
-/** The calls that check packs, and the events of the cache. */
+/** Methods for verification, usage and events. */
 function checkCalls(
   state: MemoryPacks,
 ): Pick<PackCache, 'verify' | 'dropChunks' | 'usage' | 'onPresent' | 'onAbsent' | 'close'> {

@@ -4,9 +4,9 @@ import type { PackStage } from '../../src/ports/pack-cache.ts';
 import { MemoryCacheError } from './memory-cache-error.ts';
 
 export interface MemoryPackStageDeps {
-  /** Throws if the cache is closed or the signal has aborted. */
+  /** Throws if the cache is closed or the signal is aborted. */
   readonly enter: (signal?: AbortSignal) => void;
-  /** Receives all pieces of the pack. */
+  /** Stores the pieces of the finished pack. */
   readonly keep: (descriptor: PackDescriptor, pieces: readonly Uint8Array[]) => void;
 }
 
@@ -19,7 +19,7 @@ export function createMemoryPackStage(deps: MemoryPackStageDeps): PackStage {
   const clear = (): void => {
     buffers.length = 0;
   };
-  /** After one failed call all later ones fail, because the stage no longer has the appended bytes. */
+  /** Runs one operation on the stage. A failure drops the staged data, so all later operations fail too. */
   const attempt = (signal: AbortSignal | undefined, work: () => void): void => {
     if (failure !== undefined) throw failure;
     if (isDone) throw new TypeError('this stage was finished or discarded: begin another');

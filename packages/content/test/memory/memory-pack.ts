@@ -6,23 +6,23 @@ import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import type { VerifiedPiece } from '../../src/verified-piece.ts';
 import { MemoryCacheError } from './memory-cache-error.ts';
 
-/** One pack of a memory cache. */
+/** One pack in the in-memory cache. */
 export interface MemoryPack {
   readonly descriptor: PackDescriptor;
   readonly present: ChunkSet;
   readonly presentBytes: number;
-  /** Position in the order of use. The pack with the smallest number is evicted first. */
+  /** Position in LRU order. The pack with the lowest value is evicted first. */
   usedAt: number;
-  /** Returns the chunks that became present. */
+  /** Returns the mask of the chunks that became present. */
   write(piece: Pick<VerifiedPiece, 'piece' | 'mask' | 'bytes'>): number;
   /**
-   * Copies the chunks one after another into `into`.
+   * Copies the chunks back to back into `into`.
    * @throws MemoryCacheError CACHE_CHUNK_ABSENT
    */
   read(chunks: readonly number[], into: Uint8Array): void;
   /** Returns the number of removed chunks. */
   drop(chunks: Iterable<number>): number;
-  /** Present chunks with a wrong digest. */
+  /** Returns the present chunks that do not match their digests. */
   badChunks(): number[];
 }
 

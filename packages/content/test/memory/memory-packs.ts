@@ -7,10 +7,10 @@ import { createMemoryPack } from './memory-pack.ts';
 import type { MemoryPack } from './memory-pack.ts';
 import { MemoryCacheError } from './memory-cache-error.ts';
 
-/** The packs of a memory cache, and the references and pins that keep them. */
+/** The state of the in-memory cache: its packs, and the references and pins that protect them. */
 export class MemoryPacks {
   readonly packs: Map<PackId, MemoryPack> = new Map();
-  /** Packs that were discarded while they were referenced. */
+  /** Packs that have been discarded but are still referenced. */
   readonly hidden: Map<PackId, MemoryPack> = new Map();
   readonly locations: Map<string, ChunkLocation[]> = new Map();
   readonly pins: Map<string, Set<PackId>> = new Map();
@@ -21,7 +21,7 @@ export class MemoryPacks {
   isClosed = false;
   #uses = 0;
 
-  /** Counts the uses of packs. The pack with the lowest number is evicted first. */
+  /** Returns the next LRU sequence number. The pack with the lowest number is evicted first. */
   nextUse(): number {
     this.#uses += 1;
     return this.#uses;
@@ -40,7 +40,7 @@ export class MemoryPacks {
     });
   }
 
-  /** Also finds discarded packs, for the holders of references. */
+  /** Like `getPack`, but also returns a discarded pack that is still referenced. */
   getAny(id: PackId): MemoryPack {
     return this.hidden.get(id) ?? this.getPack(id);
   }

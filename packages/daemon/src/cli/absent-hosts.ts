@@ -7,7 +7,7 @@ export type AbsentHost = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
 
 const showCluster = query<ClusterSummary>(summaryPaths.cluster);
 
-/** The hosts that belong to the cluster but are not connected. Only a seeder knows them. */
+/** Lists the cluster members that are currently disconnected. Only a seeder tracks them. */
 export async function findAbsentHosts(send: SendCall): Promise<readonly AbsentHost[]> {
   const { members } = await send(showCluster);
   return members.flatMap(({ state, peer, host, zone, role }) => (state === 'silent' ? { peer, host, zone, role } : []));

@@ -1,4 +1,4 @@
-/** The options with which `prefetch` chooses images and hosts. */
+/** The options that select images and hosts for `quarry prefetch`. */
 import { InvalidArgumentError } from 'commander';
 import type { Command } from 'commander';
 import { listShelved } from '../control/control-api.ts';
@@ -29,15 +29,15 @@ export function addBatchOptions(command: Command): Command {
     .option('--all-zones', 'Use all hosts');
 }
 
-/** `args`: the arguments of the command. */
+/** Returns the images selected by the flags and by `args`, the command's positional arguments. */
 export async function chosenImages(send: SendCall, flags: BatchFlags, args: readonly string[]): Promise<string[]> {
   return [...args, ...(flags.images ?? []), ...(flags.shelved ? await send(listShelved) : [])];
 }
 
 /**
- * Returns the named hosts as they were typed, and the peer ids of the others. A number selects from the zones in turn,
- * the same hosts each time. Pure.
- * @throws CliError CLI_BAD_ARGUMENT for a zone without hosts, or too few hosts
+ * Returns explicitly named hosts as they were typed, and all other selected hosts by peer ID. If `--hosts` is a number,
+ * hosts are picked round-robin across zones, and the choice is deterministic.
+ * @throws CliError CLI_BAD_ARGUMENT if a zone has no hosts, or too few hosts are available
  */
 export function chosenHosts(
   { hosts = [], zone: zones = [], allZones }: BatchFlags,
@@ -62,19 +62,22 @@ export function chosenHosts(
     .map(({ peer }) => peer);
 }
 
-/** The hosts that the operator has named, as they were typed. Only these get the private images of another group. */
+/**
+ * Returns the hosts that the operator named explicitly, as they were typed. Only these hosts can receive private images
+ * that belong to another host group.
+ */
 export function namedHosts({ hosts = [] }: BatchFlags): readonly string[] {
   return hostCountOf(hosts) === undefined ? hosts : [];
 }
 
-/** Undefined if `--hosts` has names. */
+/** Returns the host count given with `--hosts`, or undefined if the option lists host names. */
 export function hostCountOf(hosts: readonly string[]): number | undefined {
   return /^\d{1,5}$/.test(hosts.join()) ? Number(hosts[0]) : undefined;
 }
 
 function list(value: string, earlier: readonly string[] = []): readonly string[] {
   const names = value.split(',').flatMap((one) => one.trim() || []);
-  // For a prefetch, no host means all hosts.
+  // Reject an empty list, because a prefetch would interpret it as "all hosts".
   if (names.length === 0) throw new InvalidArgumentError('It must not be empty.');
   return [...earlier, ...names];
 }

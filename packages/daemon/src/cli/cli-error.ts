@@ -2,46 +2,46 @@ import { CodedError, parseDuration } from '@quarry/runtime';
 import { rate } from '../config/value-kind.ts';
 
 type CliErrorCode =
-  /** An argument or option is wrong. */
+  /** An argument or option is invalid. */
   | 'CLI_BAD_ARGUMENT'
-  /** Only a part of the work was done. The message lists the rest. */
+  /** The command completed only part of its work. The message lists what remains. */
   | 'CLI_INCOMPLETE'
-  /** Instances or other hosts still need Quarry on this host. The message names them. */
+  /** Instances or other hosts still depend on Quarry on this host. The message lists them. */
   | 'CLI_IN_USE'
-  /** This host did not join because it cannot connect to a seeder. */
+  /** This host could not join the cluster because no seeder is reachable. */
   | 'CLI_NOT_CONNECTED'
   /** A write to standard output failed, so the output is incomplete. */
   | 'CLI_OUTPUT_LOST';
 
 export class CliError extends CodedError<CliErrorCode> {}
 
-/** The error for a wrong value of an option. */
+/** Creates the error for an invalid option value. */
 export function badOption(flag: string, value: unknown, expected: string): CliError {
   return new CliError('CLI_BAD_ARGUMENT', `${flag} is ${JSON.stringify(value)}, but must be ${expected}`);
 }
 
-/** Parses the value of an option as a whole number from 1 to `max`. */
+/** Parses an option value as an integer from 1 to `max`. */
 export function countOption(flag: string, text: string, max = Infinity): number {
   const value = Number(text);
   if (Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
   throw badOption(flag, text, max === Infinity ? 'a whole number from 1' : `1 to ${max}`);
 }
 
-/** Parses the value of an option as bytes per second. */
+/** Parses an option value as a rate in bytes per second. */
 export function rateOption(flag: string, text: string): number {
   const value = rate.parse(text);
   if (value !== undefined && value >= 1) return value;
   throw badOption(flag, text, rate.description);
 }
 
-/** Parses the value of an option such as `90s` or `7d` as milliseconds. */
+/** Parses an option value such as `90s` or `7d` into milliseconds. */
 export function durationOption(flag: string, text: string): number {
   const ms = parseDuration(text);
   if (ms !== undefined && ms >= 1 && ms <= Number.MAX_SAFE_INTEGER) return Math.round(ms);
   throw badOption(flag, text, 'a duration such as 30m or 7d');
 }
 
-/** Parses the value of an option such as `10` or `10%`. */
+/** Parses an option value such as `10` or `10%` as a percentage. */
 export function percentOption(flag: string, text: string): number {
   const value = Number(text.replace(/%\s*$/, ''));
   if (value > 0 && value <= 100) return value;

@@ -1,6 +1,6 @@
 import type { Command, HelpConfiguration } from 'commander';
 
-/** All commands that `quarry --help` lists, in its order. The second of a pair is listed with the first. */
+/** The commands listed by `quarry --help`, in display order. The two commands in each of `pairs` share one line. */
 const groups: Readonly<Record<string, readonly string[]>> = {
   'Run:': ['seed', 'node', 'join', 'hosts', 'key'],
   'Images:': ['images', 'fetch', 'prefetch', 'pin', 'purge', 'gc', 'watch', 'compact'],
@@ -21,10 +21,10 @@ const groups: Readonly<Record<string, readonly string[]>> = {
 };
 const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain' };
 
-/** The node and the standby both have `--hide-disks`. */
+/** Help text for `--hide-disks`, shared by the node and the standby. */
 export const HIDE_DISKS_HELP = 'Give up the right to read the disks of instances, as the service does';
 
-/** Lists commands by name only, so that each fits on a line. Descriptions begin with a capital letter. */
+/** Lists commands by name only, so that each fits on one line, and capitalizes descriptions. */
 export const helpFormat: HelpConfiguration = {
   styleDescriptionText: (text) => text.charAt(0).toUpperCase() + text.slice(1),
   subcommandTerm: (command) => [command.name(), pairs[command.name()] ?? []].flat().join(', '),
@@ -33,7 +33,7 @@ export const helpFormat: HelpConfiguration = {
     commands.filter((command) => parent !== null || !Object.values(pairs).includes(command.name())),
 };
 
-/** Sorts the commands of `program` into their groups. */
+/** Assigns each command to its help group and sorts the commands into display order. */
 export function groupCommands({ commands }: Command): void {
   for (const [title, names] of Object.entries(groups))
     for (const command of commands) if (names.includes(command.name())) command.helpGroup(title);
@@ -42,17 +42,17 @@ export function groupCommands({ commands }: Command): void {
   (commands as Command[]).sort((a, b) => placeOf(a) - placeOf(b));
 }
 
-/** The end of a help text. */
+/** Formats the "Examples" section at the end of a help text. */
 export function examples(...commands: readonly string[]): string {
   return `\nExamples:\n${commands.map((command) => `  ${command}`).join('\n')}`;
 }
 
-/** Parses an option that can be repeated. */
+/** Collects the values of a repeatable option. */
 export function collect(value: string, earlier: readonly string[] = []): readonly string[] {
   return [...earlier, value];
 }
 
-/** Everything that `--help` prints, wrapped at 100 columns. */
+/** Returns the complete `--help` output of a command, wrapped at 100 columns. */
 export function helpText(command: Command): string {
   const usual = command.configureOutput();
   let text = '';
@@ -62,12 +62,12 @@ export function helpText(command: Command): string {
   return text;
 }
 
-/** For example `quarry config show`. */
+/** Returns the command's name including its parents, for example `quarry config show`. */
 export function fullName(command: Command): string {
   return command.parent ? `${fullName(command.parent)} ${command.name()}` : command.name();
 }
 
-/** The command and everything below it. */
+/** Returns the command and all of its subcommands, recursively. */
 export function allCommands(command: Command): readonly Command[] {
   return [command, ...command.commands.flatMap(allCommands)];
 }

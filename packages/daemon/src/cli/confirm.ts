@@ -12,14 +12,14 @@ export interface ConfirmFlags {
   readonly yes?: boolean;
 }
 
-/** Adds the options that `confirm` reads. */
+/** Adds the `--dry-run` and `--yes` options used by `confirm`. */
 export function addConfirmFlags(command: Command): Command {
   return command.option('--dry-run', 'Only show what would change').option('-y, --yes', 'Do not ask for confirmation');
 }
 
 /**
- * Returns whether the command may go on. On a terminal, it shows the images that would change and asks.
- * Without a terminal it does not ask, so that scripts work. With `--dry-run` it only shows the images.
+ * Returns whether the command should proceed. On a terminal, lists the affected images and prompts for confirmation.
+ * Without a terminal there is no prompt, so that scripts work. With `--dry-run`, lists the images and returns false.
  */
 export async function confirm(
   session: Session,
@@ -35,12 +35,12 @@ export async function confirm(
   return false;
 }
 
-/** Whether a person can answer a question, and has not said yes already. */
+/** Whether the command should prompt: it runs on a terminal, without `--yes` or `--json`. */
 export function isInteractive({ terminal }: Session, { yes }: ConfirmFlags): boolean {
   return !yes && !terminal.isJson && process.stdin.isTTY && process.stderr.isTTY;
 }
 
-/** Shows the text, and asks. The end of the input means no, which sets the exit code. */
+/** Prints `text` and prompts for confirmation. End of input counts as "no", and declining sets the exit code. */
 export async function promptToContinue({ terminal, signal }: Session, text: string): Promise<boolean> {
   terminal.note(...text.split('\n'));
   if (await promptYesNo('Continue? [y/N] ', { input: process.stdin, output: process.stderr, signal })) return true;
@@ -64,7 +64,7 @@ export async function promptYesNo(
 
 const MAX_LINES = 20;
 
-/** For example `2 images, 1.2 GiB`, and a line for each image. */
+/** Formats a summary such as `2 images, 1.2 GiB`, followed by one line per image. */
 function affectedText({ images, bytes }: AffectedImages): string {
   const lines = images.slice(0, MAX_LINES).map(({ name, bytes: own }) => `  ${name}  ${formatBytes(own)}`);
   const more = images.length - lines.length;

@@ -3,8 +3,8 @@ import { resolve } from 'node:path';
 import { CliError } from './cli-error.ts';
 
 /**
- * Resolves the paths.
- * @throws CliError for a missing path or an empty directory
+ * Resolves the paths to absolute paths.
+ * @throws CliError if a path does not exist or is an empty directory
  */
 export async function existingPaths(what: readonly string[]): Promise<string[]> {
   const paths = what.map((path) => resolve(path));

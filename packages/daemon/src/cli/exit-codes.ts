@@ -1,6 +1,6 @@
 import { codesOf } from '@quarry/runtime';
 
-/** Exit codes of the commands. docs/reference/errors.md is generated from this table. */
+/** The CLI's exit codes. docs/reference/errors.md is generated from this table. */
 export const exitCodes = {
   ok: { code: 0, doc: 'done' },
   internal: { code: 1, doc: 'a bug in Quarry: please report it with the log' },
@@ -42,11 +42,14 @@ const patterns: readonly (readonly [RegExp, ExitName])[] = [
   ],
 ];
 
-/** Uses the first known code of the error or its causes, because a general error often wraps a specific one. */
+/**
+ * Picks the exit code from the first recognized error code in the cause chain, because a generic error often wraps a
+ * specific one.
+ */
 export function exitCodeFor(error: unknown): number {
   if (isAbort(error)) return exitCodes.interrupted.code;
   const codes = codesOf(error);
-  // if no host has the image because its holder refused or did not answer, the user must see that reason
+  // If an image was not found because the host that holds it refused or did not respond, report that cause instead.
   for (const code of codes[0] === 'IMAGE_NOT_FOUND' ? [...codes.slice(1), codes[0]] : codes) {
     const found = patterns.find(([pattern]) => pattern.test(code));
     if (found) return exitCodes[found[1]].code;
@@ -54,7 +57,7 @@ export function exitCodeFor(error: unknown): number {
   return exitCodes.internal.code;
 }
 
-/** The reason our own signal handling aborts with. */
+/** The abort reason used by Quarry's own signal handlers. */
 export class Interrupted extends Error {
   override readonly name = 'Interrupted';
 }

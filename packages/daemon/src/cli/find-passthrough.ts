@@ -1,4 +1,6 @@
-/** Explains a host whose node cannot answer a command, with what its standby knows. */
+/**
+ * The standby's explanation of why this host is in passthrough mode, for use when the node cannot respond to a command.
+ */
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import { messageOf } from '@quarry/runtime';
@@ -9,7 +11,7 @@ import type { Session } from './feature-cli.ts';
 
 export interface Passthrough {
   readonly finding: Finding;
-  /** False if a call to the node would hang, or if the settings do not say where the node is. */
+  /** False if a call to the node would hang, or if its socket cannot be determined from the settings. */
   readonly mayAskNode: boolean;
 }
 
@@ -22,7 +24,9 @@ const TEXTS: Readonly<Record<PassthroughReason, readonly [why: string, advice: s
   unstable: ['its node has crashed repeatedly', `${LOG} shows why.`],
 };
 
-/** Undefined if no standby passes requests on, or if the command means another daemon of this host. */
+/**
+ * Returns undefined if no standby is forwarding requests, or if the command targets a different daemon on this host.
+ */
 export async function findPassthrough({
   clock,
   config,

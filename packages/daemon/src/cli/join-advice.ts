@@ -1,6 +1,6 @@
 import type { JoinTokenSummary } from '../control/control-api.ts';
 
-/** Tells a person how to use the token without making it the argument of a command. */
+/** Formats instructions for using a join token without passing it as a command-line argument. */
 export function joinAdvice({ token, expiresMs, role }: JoinTokenSummary): string {
   const until = `${new Date(expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
   const command =

@@ -3,7 +3,7 @@ import type { LazyReaders } from '@quarry/files/protocol';
 import { counted } from '@quarry/runtime';
 import { progressBar } from './terminal.ts';
 
-/** Describes incomplete lazy files, for `status` and `drain`. */
+/** Describes incomplete lazy files for `quarry status` and `quarry drain`. */
 export function lazyFileLines(files: readonly LazyFileSummary[]): string[] {
   return files.flatMap(({ name, doneBytes, totalBytes, instances, problem }) => [
     `${name} ${progressBar(doneBytes, totalBytes, 20)}`,
@@ -14,7 +14,7 @@ export function lazyFileLines(files: readonly LazyFileSummary[]): string[] {
   ]);
 }
 
-/** Names the guests and programs that read through `quarry fuse`. */
+/** Lists the guests and processes that are reading through the FUSE server. */
 export function lazyReaderLines({ open }: LazyReaders): string[] {
   return open.map((reader) => `${reader} reads through Quarry until it is stopped or migrated`);
 }

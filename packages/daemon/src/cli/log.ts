@@ -10,14 +10,14 @@ type Level = Config['log']['level'];
 
 const LEVELS: readonly Level[] = ['debug', 'info', 'warn', 'error'];
 
-/** A logger whose level can change, also for the loggers that were made from it. */
+/** A logger whose level can be changed at run time. The change also applies to its child loggers. */
 export interface DaemonLog extends Logger {
   setLevel(level: Level): void;
 }
 
 /**
- * Logs go to standard error, so that standard output carries results alone. From this call on, the process never
- * waits for the reader of either stream: it drops lines instead, and counts them.
+ * Creates a logger that writes to standard error, so that standard output carries only results. After this call, the
+ * process never blocks on a slow reader of either stream. It drops lines instead, and counts them.
  */
 export function createLog(options: Config['log']): DaemonLog {
   let least = LEVELS.indexOf(options.level);
@@ -29,7 +29,7 @@ export function createLog(options: Config['log']): DaemonLog {
     write(line: string): void {
       const text = `${printable(isText ? asText(line) : line.trimEnd())}\n`;
       if (isJournal) process.stderr.write(withPriority((JSON.parse(line) as { level: Level }).level, text));
-      // On a terminal, the line replaces the progress bar, which is drawn again below it.
+      // On a terminal, the log line overwrites the progress bar, which is then redrawn below it.
       else process.stderr.write(isTTY ? `\r\u001b[K${text}` : text);
     },
   };
@@ -45,7 +45,7 @@ export function createLog(options: Config['log']): DaemonLog {
   unblockOutput((lines) => log.warn({ lines }, 'log lines were dropped, because the reader of the log was too slow'));
   process.on('uncaughtExceptionMonitor', (error) => {
     if (process.listenerCount('uncaughtException') > 0) return;
-    // Node.js would print the error itself, and wait for the reader.
+    // Log and exit here, because Node.js would otherwise print the error itself and block on a slow reader.
     log.error(fieldsOf({ error }), 'this process ends because of an unexpected error');
     process.exit(1);
   });
@@ -53,7 +53,7 @@ export function createLog(options: Config['log']): DaemonLog {
 }
 
 function wrap(log: PinoLogger, isOn: (level: Level) => boolean): Logger {
-  // Fields are only read if the line is logged: a busy node has thousands of debug lines per second.
+  // Process the fields only if the level is enabled, because a busy node produces thousands of debug lines per second.
   const write =
     (level: Level) =>
     (message: string, fields?: LogFields): void =>
@@ -67,7 +67,9 @@ function wrap(log: PinoLogger, isOn: (level: Level) => boolean): Logger {
   };
 }
 
-/** An Error has no enumerable fields and would be logged as {}. */
+/**
+ * Serializes errors and redacts secrets. An Error has no enumerable properties, so it would otherwise be logged as {}.
+ */
 function fieldsOf(fields: LogFields = {}): Record<string, unknown> {
   const displayed = Object.entries(fields).map(([key, value]) => [
     key,
@@ -88,21 +90,24 @@ function asText(line: string): string {
   return `${String(time).slice(11, 23)} ${String(level).padEnd(5)} ${[msg, ...rest].join(' ')}`;
 }
 
-/** Matches names of log fields that contain secrets. */
+/** Matches the names of log fields that contain secrets. */
 const SECRET =
   /(^|[-_.])(token|authorization|password|secret|cookie|clusterkey|privatekey|cluster[-_]key|private[-_]key|api[-_]?key)$|(Token|Password|Secret)$/i;
-/** A URL with a user in it, and a bearer's token in a header. Clients choose some texts, so each takes linear time. */
+/**
+ * Patterns for secrets embedded in text, such as credentials in a URL or a bearer token in a header. Some logged text
+ * is client-controlled, so every pattern must match in linear time.
+ */
 const IN_TEXT: readonly (readonly [RegExp, string])[] = [
   [/:\/\/[^\s/@:]+:[^\s/@]+@/g, '://[redacted]@'],
   [/\b(Bearer|Basic) [\w.~+/=-]{8,}/gi, '$1 [redacted]'],
   [/\b(quarry-(?:cluster|host)-key-v1:)[\w-]+/g, '$1[redacted]'],
   [/\bqjoin1_[\w-]+/g, 'qjoin1_[redacted]'],
-  // Keystone's Fernet tokens
+  // Keystone Fernet tokens
   [/\bgAAAA[\w=-]{8,}/g, '[redacted]'],
 ];
 const MAX_DEPTH = 6;
 
-/** Redacts secrets in a log field, by the names of fields and by known formats. Numbers and booleans stay. */
+/** Redacts secrets in a log value, based on field names and known secret formats. Numbers and booleans are kept. */
 export function withoutSecrets(value: unknown, depth = 0): unknown {
   if (typeof value === 'string') return IN_TEXT.reduce((text, [pattern, by]) => text.replace(pattern, by), value);
   if (typeof value !== 'object' || value === null) return value;

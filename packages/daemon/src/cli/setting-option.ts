@@ -2,7 +2,10 @@ import { Option } from 'commander';
 import type { ConfigKey } from '../config/config.ts';
 import { flag as trueOrFalse, textList, type Setting } from '../config/value-kind.ts';
 
-/** The flag of a setting. An ordinary option can have the same name, such as `--listen` of the writer. */
+/**
+ * A command-line option that overrides a setting. The class distinguishes it from an ordinary option of the same name,
+ * such as the disk writer's `--listen`.
+ */
 export class SettingOption extends Option {
   readonly key: ConfigKey;
   readonly isList: boolean;

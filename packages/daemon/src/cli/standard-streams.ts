@@ -1,6 +1,6 @@
 /**
- * The standard output and error of this process. A command delivers all its output, or fails and says why. A failed
- * write does not end the command, because its work would be left half done.
+ * Error handling for standard output and standard error. A command either delivers all of its output or fails with an
+ * explanation. A failed write does not abort the command, because that would leave its work half done.
  */
 import { writeFileSync } from 'node:fs';
 import { Socket } from 'node:net';
@@ -11,20 +11,20 @@ import { CliError } from './cli-error.ts';
 const failure = new AbortController();
 let isOutputChecked = true;
 
-/** Aborts when a write to standard output fails. Its reason is the error of that write. */
+/** Aborts when a write to standard output fails, with the write error as the reason. */
 export const outputFailed: AbortSignal = failure.signal;
 
-/** Call it once, before the first write. */
+/** Installs the stream error handlers. Must be called once, before the first write. */
 export function prepareStandardStreams(): void {
   process.stdout.on('error', (error) => failure.abort(error));
-  // Nothing can report an error of this stream, and the exit code still gives the result.
+  // There is nowhere to report a failure of standard error, and the exit code still conveys the result.
   process.stderr.on('error', () => {});
   for (const stream of [process.stdout, process.stderr]) repairFileStream(stream);
 }
 
 /**
- * Node.js uses `Socket` for terminals and pipes. Its other streams ignore a short write to a file, and drop all output
- * to a block device. Replacing their `_write` repairs that for all writers, also for those in libraries.
+ * Node.js uses a `Socket` for terminals and pipes. Its other stream types ignore short writes to a file and discard all
+ * output to a block device. Replacing `_write` fixes both problems for every caller, including libraries.
  */
 function repairFileStream(stream: Writable & { readonly fd: number }): void {
   if (stream instanceof Socket) return;
@@ -38,13 +38,13 @@ function repairFileStream(stream: Writable & { readonly fd: number }): void {
   };
 }
 
-/** Turns `checkOutput` off: for a daemon, whose output is only a log, or a command that checks its own writes. */
+/** Disables `checkOutput`. Used by daemons, whose output is only a log, and by commands that check their own writes. */
 export function skipOutputCheck(): void {
   isOutputChecked = false;
 }
 
 /**
- * Waits until all standard output is written. A reader that has left (`quarry images | head`) is no error.
+ * Waits until standard output is flushed. A reader that has closed the pipe (`quarry images | head`) is not an error.
  * @throws CliError CLI_OUTPUT_LOST
  */
 export async function checkOutput(): Promise<void> {
@@ -55,7 +55,7 @@ export async function checkOutput(): Promise<void> {
   throw new CliError('CLI_OUTPUT_LOST', `cannot write the output: ${messageOf(cause)}`, { cause });
 }
 
-/** Resolves when all earlier writes have ended, with or without an error. */
+/** Resolves when all earlier writes have completed or failed. */
 export function waitForWrites(stream: Writable): Promise<void> {
   return new Promise((resolve) => stream.write('', () => resolve()));
 }

@@ -3,22 +3,25 @@ import type { Clock } from '@quarry/runtime';
 import type { Progress } from '../common/call-types.ts';
 
 /**
- * Output of a command: results on standard output, everything else on standard error. Control characters are shown as
- * escapes, so that a name cannot control the terminal or add a line.
+ * A command's output. Results are written to standard output and everything else to standard error. Control characters
+ * are escaped, so that a name cannot manipulate the terminal or inject a line.
  */
 export interface Terminal {
   readonly isJson: boolean;
-  /** Whether standard output is a terminal, so that `redraw` works. */
+  /** Whether standard output is a terminal, which `redraw` requires. */
   readonly canRedraw: boolean;
-  /** Writes a result: as JSON with `--json`, otherwise the lines that `toText` makes of its printable copy. */
+  /**
+   * Writes a result as JSON with `--json`, and otherwise as text. `toText` receives a copy of the value in which
+   * control characters are escaped.
+   */
   result<T>(value: T, toText: (value: T) => string): void;
-  /** Replaces the text of the last `redraw`. Lines and columns that do not fit on the screen are cut off. */
+  /** Replaces the text written by the previous `redraw`, truncating lines and columns that do not fit on the screen. */
   redraw(text: string): void;
-  /** Writes lines for people to standard error. With `--json` it writes nothing. */
+  /** Writes human-readable lines to standard error. Does nothing with `--json`. */
   note(...lines: readonly string[]): void;
   /**
-   * Shows a progress bar on a terminal. If standard error is a file or a pipe, writes a line instead, at most every 10
-   * s and every 10 %.
+   * Shows a progress bar on a terminal. If standard error is a file or a pipe, writes a line instead, but only after at
+   * least 10 seconds and 10% of progress since the previous line.
    */
   progress(progress: Progress): void;
 }
@@ -55,12 +58,12 @@ export function createTerminal(
   let step: string | undefined;
   let started: Mark | undefined;
   let displayed: Mark | undefined;
-  /** Removes the progress bar, so that other lines can follow. */
+  /** Clears the progress bar so that other output can follow. */
   const endProgress = (): void => {
     if (isDrawn) err.write('\r\u001b[K');
     isDrawn = false;
   };
-  /** Whether to show the progress now. A terminal shows it at once, a log only after a while. */
+  /** Whether a progress update is due. A terminal shows the first update immediately, a log only after a delay. */
   const isDue = ({ doneBytes, totalBytes }: Progress, last: Mark, nowMs: number): boolean => {
     if (err.isTTY) return nowMs - last.atMs >= REDRAW_MS || !isDrawn;
     return nowMs - last.atMs >= LINE_MS && doneBytes - last.doneBytes >= LINE_PART * (totalBytes ?? 0);
@@ -107,15 +110,15 @@ export function printableLines(lines: readonly string[]): string {
   return lines.map((line) => `${printable(line)}\n`).join('');
 }
 
-/** Maps the daemon's names of steps to the terms of the documentation. */
+/** Maps the daemon's step names to the terms used in the documentation. */
 const STEPS: Readonly<Record<string, string>> = {
   fetching: 'downloading',
   ingesting: 'reading',
 };
 
 /**
- * `downloading vm-01.qcow2 [#####-----]  52 % of 23.3 MiB, 11.0 MiB/s`, cut to the width of the terminal. Without
- * `columns` the line has no bar.
+ * Formats a line such as `downloading vm-01.qcow2 [#####-----] 52% of 23.3 MiB, 11.0 MiB/s`, truncated to the terminal
+ * width. The bar is omitted if `columns` is undefined.
  */
 export function progressLine(progress: Progress, bytesPerSecond: number, columns?: number): string {
   const { image, doneBytes, totalBytes } = progress;
@@ -127,7 +130,10 @@ export function progressLine(progress: Progress, bytesPerSecond: number, columns
   return columns === undefined ? line : line.slice(0, columns - 1);
 }
 
-/** `[#####-----]  52 % of 23.3 MiB`. Without a total only the amount. A bar under 5 characters is left out. */
+/**
+ * Formats a bar such as `[#####-----] 52% of 23.3 MiB`, or only the byte count if the total is unknown. The bar is
+ * omitted if it would be narrower than 5 characters.
+ */
 export function progressBar(doneBytes: number, totalBytes: number | null | undefined, width: number): string {
   if (totalBytes === undefined || totalBytes === null) return formatBytes(doneBytes);
   const share = totalBytes === 0 ? 1 : Math.min(1, doneBytes / totalBytes);
@@ -135,7 +141,7 @@ export function progressBar(doneBytes: number, totalBytes: number | null | undef
   return `${bar}${String(Math.floor(share * 100)).padStart(width < 5 ? 0 : 3)} % of ${formatBytes(totalBytes)}`;
 }
 
-/** Rows under headings, with padded columns. Numbers are aligned to the right. Columns without content are omitted. */
+/** Formats a table with headings and padded columns. Numbers are right-aligned, and empty columns are omitted. */
 export function textTable(headings: readonly string[], rows: readonly (readonly string[])[]): string {
   const columns = headings
     .map((heading, column) => ({
@@ -157,15 +163,15 @@ export function textTable(headings: readonly string[], rows: readonly (readonly 
   return [line(headings, true), ...rows.map((row) => line(row, false))].join('\n');
 }
 
-/** The first characters of an image's id, which commands accept. Empty if the name is the id. */
+/** Returns a prefix of the image ID, which commands accept in place of the ID. Empty if the image's name is its ID. */
 export function shortId({ image, name }: { readonly image: string; readonly name: string }): string {
   return image === name ? '' : image.slice(0, 8);
 }
 
-/** The space between a number and its unit. */
+/** Matches the space between a number and its unit, where a line must not be broken. */
 const UNIT_SPACE = /(?<=\d) (?=[KMGT]?i?B\b|m?s\b|min\b|h\b|%)/g;
 
-/** Breaks a text at spaces. Words that are longer than a line stay whole, so that they can be copied. */
+/** Wraps text at spaces. Words longer than a line are not split, so that they can still be copied and pasted. */
 export function wrap(text: string, width: number): string[] {
   const indent = /^ */.exec(text)?.[0] ?? '';
   const lines: string[] = [];

@@ -11,8 +11,8 @@ const refused: SegmentResult = {
 };
 
 /**
- * Reads only from hosts that this one admits: the tracker does not know the bans of each host. Also counts the streams
- * that the cache could not write.
+ * Wraps `transfer` so that it downloads only from peers that this host admits, because the tracker does not know about
+ * each host's local bans. Also counts the streams that could not be written to the cache.
  */
 export function admittedTransfer(
   transfer: Transfer,

@@ -1,4 +1,4 @@
-/** Exchanges a block with a few hosts now and then, to find out whether data moves. */
+/** Periodically exchanges a test block with a few peers to verify that data transfers work. */
 import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
@@ -12,7 +12,7 @@ import { hostNames } from './member-names.ts';
 import { probeAnswer } from './peer-call-messages.ts';
 
 export interface DataProbes {
-  /** The result of the last round. Undefined: it found no problem, or there is no other host. */
+  /** The problem found by the last probe round. Undefined if it found none, or if there are no other hosts. */
   finding(): DataFinding | undefined;
   start(): void;
   close(): void;
@@ -24,11 +24,11 @@ export interface DataProbesDeps {
     stats(): Pick<TransferStats, 'receivedPlainBytes' | 'receivedStreams' | 'fallbacks'>;
   };
   readonly self: Pick<Member, 'peer' | 'host' | 'zone'>;
-  /** The other hosts with which this one may exchange data. It runs for each incoming probe. */
+  /** Returns the peers that this host is allowed to exchange data with. Called for every incoming probe. */
   readonly hosts: () => readonly Member[];
-  /** Whether this daemon lacks CPU time. Its probes would then time out, which says nothing about the network. */
+  /** Whether this daemon is starved of CPU, in which case a probe timeout would not indicate a network problem. */
   readonly isBusy: () => boolean;
-  /** Called after each round. */
+  /** Called after each probe round. */
   readonly onFinding: (finding: DataFinding | undefined) => void;
   readonly clock: Clock;
   readonly random: Random;
@@ -36,13 +36,13 @@ export interface DataProbesDeps {
 }
 
 const TICK_MS = 1000;
-/** Mean pause after a round in which data moved in both directions. */
+/** Mean delay after a probe round in which transfers succeeded in both directions. */
 const PAUSE_MS = 60_000;
-/** The pause after other rounds doubles from `firstMs` to `maxMs`. */
+/** After an unsuccessful probe round, the delay doubles from `firstMs` up to `maxMs`. */
 const RETRY = { firstMs: 2000, maxMs: 30_000 };
-/** Minimum pause before a round that begins early, because streams bring nothing or avoid the data port. */
+/** Minimum delay before an early probe round, which is triggered when streams stall or fall back from the data port. */
 const EARLY_MS = 5000;
-/** Enough for a probe that waits for the data port in vain, and then uses libp2p. */
+/** Long enough for a probe to time out on the data port and then fall back to libp2p. */
 const CALL_MS = 8000;
 
 export function createDataProbes(deps: DataProbesDeps): DataProbes {
@@ -51,10 +51,10 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   const { signal } = closing;
   let finding: DataFinding | undefined;
   let lastGood: PeerId | undefined;
-  /** A busy host skips its probes, unless it has a problem: only a probe can show the repair. */
+  /** A busy host skips probing unless it has a known problem, because only a probe can detect that it is fixed. */
   const isPaused = (): boolean => !finding && deps.isBusy();
 
-  /** Resolves to whether data moved in both directions. */
+  /** Resolves to true if transfers succeeded in both directions. */
   const runRound = async (): Promise<boolean> => {
     const exchanges: Exchange[] = [];
     const passes = (side: 'received' | 'sent'): boolean => exchanges.some((each) => each[side] === 'ok');
@@ -63,14 +63,14 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     for (const group of probeGroups(hosts, { zone: self.zone, lastGood }, random)) {
       if (passes('received') && passes('sent')) break;
       if (isPaused()) return false;
-      // The data port is closed, but data moves over the control port. Later groups would load the link of a seeder.
+      // The data port is closed but the control port works. Stop here, because later groups would load a seeder's link.
       if (exchanges.filter(usesControlPort).length > 2) break;
       exchanges.push(...(await Promise.all(group.map((member) => exchange(deps, member, { signal })))));
     }
     signal.throwIfAborted();
     lastGood = exchanges.find(({ received }) => received === 'ok')?.member.peer ?? lastGood;
     finding = evaluateProbes(exchanges, () => hostNames([{ ...self, addresses: [] }, ...hosts]));
-    // A full link can lose a probe. Chunks that arrive are the better evidence.
+    // A probe can be lost on a saturated link, so ignore the failure if chunks were received in the meantime.
     if (finding?.problem === 'receives-nothing' && transfer.stats().receivedPlainBytes > before) finding = undefined;
     deps.onFinding(finding);
     return passes('received') && passes('sent');
@@ -105,13 +105,13 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     finding: () => finding,
     start() {
       serveProbes(deps);
-      run().catch(() => {}); // rejects only when it closes
+      run().catch(() => {}); // rejects only on close
     },
     close: () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')),
   };
 }
 
-/** The other host's claim about this host's port counts only if its own block has arrived. */
+/** A peer's report that this host's data port is closed counts only if the peer's own test block was received. */
 function usesControlPort({ received, sent }: Exchange): boolean {
   return received === 'fallback' || (received === 'ok' && sent === 'fallback');
 }
@@ -125,13 +125,13 @@ async function exchange(deps: DataProbesDeps, member: Member, { signal }: Aborta
   };
   const [received, sent] = await Promise.all([
     transfer.probe(member, { signal }),
-    // A member that does not answer has not tested this direction.
+    // If the peer does not respond, the outgoing direction remains untested.
     within(clock, CALL_MS, signal, requestProbe).catch(() => 'unknown' as const),
   ]);
   return { member, received, sent };
 }
 
-/** The call `probe` makes this host request a block from the caller. */
+/** Handles the `probe` call, which asks this host to request a test block from the caller. */
 function serveProbes({ network, transfer, hosts, clock }: DataProbesDeps): void {
   const admits = createRequestLimit(clock, { burst: 4, perSecond: 1 });
   network.handle('probe', { maxRequestBytes: 64 }, async ({ peer, signal }) => {

@@ -1,32 +1,32 @@
-/** Decides which hosts to probe, and what the results say about this host. */
+/** Selects the peers to probe, and diagnoses this host's network problems from the results. */
 import type { PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type { DataProblem, Member } from '@quarry/tracker';
 import type { ProbeResult } from '@quarry/transfer';
 
-/** The probes between this host and one other. */
+/** The results of probing one peer in both directions. */
 export interface Exchange {
   readonly member: Pick<Member, 'peer' | 'role' | 'zone'>;
-  /** The block that this host has requested. */
+  /** The result for the test block that this host requested from the peer. */
   readonly received: ProbeResult;
-  /** The block that the other host has requested, as that host reports it. */
+  /** The result for the test block that the peer requested from this host, as reported by the peer. */
   readonly sent: ProbeResult;
 }
 
-/** A problem of this host, and the hosts with which it appeared. */
+/** A data transfer problem on this host, and the peers with which it was observed. */
 export interface DataFinding {
   readonly problem: DataProblem;
   readonly hosts: readonly string[];
 }
 
-/** Number of hosts that give a second opinion. */
+/** The number of additional peers that are probed to confirm a problem. */
 const WITNESSES = 3;
 
 /**
- * The groups of hosts to probe, one after the other. A node of this zone comes first, because a fault between zones is
- * not this host's. Seeders come last, because all hosts share their link. A seeder and the last good host are always
- * included, so broken or hostile hosts cannot make this host look broken.
+ * Returns the groups of peers to probe, in order. A node in the same zone comes first, because a fault between zones is
+ * not a problem of this host. Seeders come last, because all hosts share their links. A seeder and the last peer that
+ * worked are always included, so that faulty or malicious peers cannot make this host appear faulty.
  */
 export function probeGroups<T extends Exchange['member']>(
   members: readonly T[],
@@ -46,9 +46,10 @@ export function probeGroups<T extends Exchange['member']>(
 }
 
 /**
- * The worst problem that the probes of one direction show. A single good host proves that this host works. Hosts that
- * are down or busy prove nothing, so three hosts must show the problem, or all but one, or a seeder. A seeder is not
- * enough for `receives-nothing`: its link may be full, and all hosts would then read from Glance.
+ * Returns the most severe problem found by the probes in either direction. One successful probe proves that this host
+ * works. A peer that is down or busy proves nothing, so a problem must be observed with three peers, with all but one,
+ * or with a seeder. A seeder is not sufficient for `receives-nothing`, because its link may be saturated, and every
+ * host would then fall back to Glance.
  */
 export function evaluateProbes(
   exchanges: readonly Exchange[],
@@ -76,7 +77,7 @@ export function evaluateProbes(
 const MTU = 'Compare the MTU of the hosts and of the switches between them ("ping -M do -s 8972 HOST" tests 9000).';
 const PORT = 'Open TCP 4748 (network.bulkListen) between all hosts, in both directions.';
 
-/** For each problem: a sentence without its subject, and the next step for the operator. */
+/** For each problem, the message (without its subject, the host) and the advice for the operator. */
 const dataProblemTexts: Readonly<Record<DataProblem, readonly [message: string, advice: string]>> = {
   'receives-nothing': [
     'gets no data from other hosts: small packets arrive, but large packets are lost',
@@ -99,7 +100,7 @@ export function explainDataFinding({ problem, hosts }: DataFinding): { message: 
 
 const MAX_NAMED = 5;
 
-/** One sentence for each problem that other hosts report about themselves. */
+/** Returns one line for each data transfer problem that other hosts report about themselves. */
 export function brokenHostLines(
   members: readonly (Pick<Member, 'dataProblem'> & { peer: string; host?: string })[],
 ): string[] {

@@ -5,12 +5,13 @@ import type { Abortable, Clock } from '@quarry/runtime';
 
 interface ConnectionProblem {
   readonly message: string;
-  /** The next step for the operator. */
+  /** What the operator should do next. */
   readonly advice: string;
 }
 
 /**
- * Explains why this host could not connect to a seeder. `address` is the multiaddr, `error` what the network reported.
+ * Explains why this host could not connect to a seeder, given the seeder's multiaddr and the error from the network
+ * layer.
  */
 export function explainConnection(address: string, error: unknown): ConnectionProblem {
   const { host, port } = tcpOf(address) ?? { host: address, port: 4747 };
@@ -64,7 +65,7 @@ export interface TcpAddress {
   readonly port: number;
 }
 
-/** Returns host and port of a multiaddr such as /ip4/10.0.0.5/tcp/4747/p2p/…, or undefined if it has none. */
+/** Returns the host and port of a multiaddr such as /ip4/10.0.0.5/tcp/4747/p2p/…, or undefined if it has none. */
 export function tcpOf(multiaddr: string): TcpAddress | undefined {
   const [, host, port] = /^\/(?:ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/(\d{1,5})(?:\/|$)/.exec(multiaddr) ?? [];
   return host === undefined ? undefined : { host, port: Number(port) };
@@ -76,7 +77,10 @@ export function showTcp({ host, port }: TcpAddress): string {
 
 const WITHIN_MS = 3000;
 
-/** Connects and disconnects. Resolves to undefined on success, else to the problem (`ECONNREFUSED`, `no answer`). */
+/**
+ * Tests whether a TCP port accepts connections. Resolves to undefined on success, or else to a short description of the
+ * failure (`ECONNREFUSED`, `no response`).
+ */
 export async function probePort(
   { host, port }: TcpAddress,
   { clock, signal }: Abortable & { readonly clock: Clock },

@@ -1,6 +1,7 @@
 /**
- * The list of hosts: what seeders have signed, together with the certificates that connected hosts show. A join token
- * admits a host. Only an operator lets it keep the private images of other hosts, by approving it into a group.
+ * The host list, which combines the entries signed by seeders with the certificates presented by connected hosts. A
+ * join token admits a host to the cluster, but the host can store other hosts' private images only after an operator
+ * has approved it into a group.
  */
 import type { ListedHost } from '@quarry/summaries';
 import type { PeerId } from '@quarry/content';
@@ -11,12 +12,12 @@ import type { HostEntry, Member } from '@quarry/tracker';
 import type { HostTable } from './host-table.ts';
 
 export interface KnownHost extends HostEntry, Pick<ListedHost, 'state' | 'group' | 'isConnected'> {
-  /** Unix time of its last approval by an operator. */
+  /** When an operator last approved this host, in Unix milliseconds. */
   readonly approvedAtMs?: number | undefined;
 }
 
 export interface HostList extends HostGroups {
-  /** All certificates, also those that have ended. */
+  /** One entry per host certificate, including revoked ones. */
   all(): readonly KnownHost[];
   find(peer: string): KnownHost | undefined;
 }
@@ -26,7 +27,7 @@ export interface HostListDeps {
   readonly self: Pick<Member, 'peer' | 'host' | 'zone' | 'version'>;
   /** The other hosts that are connected to the tracker. */
   readonly members: () => ReadonlyMap<string, HostListDeps['self']>;
-  /** The saved member list. It can have a host that left before a seeder had signed its entry. */
+  /** The persisted member list. It can include a host that left before a seeder signed its entry. */
   readonly roster: () => ReadonlyMap<string, Pick<Member, 'peer' | 'host' | 'zone' | 'version' | 'role'>>;
   /** See `Network.certificateOf`. */
   readonly certificateOf: (peer: PeerId) => CertifiedFacts | undefined;
@@ -53,7 +54,7 @@ export function createHostList({ table, self, members, roster, certificateOf, is
     if (!entry) return undefined;
     const { peer, role, hasClusterKey, address } = entry;
     const member = peer === self.peer ? self : members().get(peer);
-    // A renamed host can still show its earlier certificate.
+    // A renamed host may still present its previous certificate.
     const { host: name, zone, version } = member ?? { ...entry, host: entry.name };
     const state = stateOf(entry, name);
     const { group = hasClusterKey ? DEFAULT_GROUP : null, issuedAtMs: approvedAtMs } = table.approvals.get(peer) ?? {};

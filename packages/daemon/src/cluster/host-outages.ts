@@ -1,4 +1,7 @@
-/** The hosts on which Quarry does not help Nova. The status, the doctor, the console and the metrics all name them. */
+/**
+ * Finds and describes the hosts on which Quarry is not helping Nova. `quarry status`, `quarry doctor`, the console and
+ * the metrics all report these outages.
+ */
 import type { Finding } from '@quarry/summaries';
 import type { Member } from '@quarry/tracker';
 import type { HostOutage } from '../common/call-types.ts';
@@ -6,14 +9,14 @@ import type { HostOutage } from '../common/call-types.ts';
 const MAX_NAMES = 10;
 
 interface OutageFacts {
-  /** Including this host. */
+  /** The connected hosts, including this one. */
   readonly connected: readonly Pick<Member, 'peer' | 'host' | 'passthroughReason'>[];
   readonly absent: readonly Pick<Member, 'peer' | 'host' | 'role'>[];
-  /** The hosts that wait for approval, connected or not. */
+  /** The hosts that are awaiting approval, whether or not they are connected. */
   readonly waiting: readonly Pick<Member, 'peer' | 'host'>[];
 }
 
-/** The result is sorted by name. */
+/** Returns the outages, sorted by host name. */
 export function findOutages({ connected, absent, waiting }: OutageFacts): HostOutage[] {
   const all = new Map([...connected, ...absent, ...waiting].map((one) => [one.peer, one]));
   const byName = Map.groupBy(all.values(), ({ host }) => host);
@@ -33,7 +36,7 @@ export function findOutages({ connected, absent, waiting }: OutageFacts): HostOu
 interface OutageText {
   readonly kind: HostOutage['kind'];
   readonly check: string;
-  /** The words after the number of hosts. */
+  /** The text that follows the host count in the message. */
   readonly singular: string;
   readonly plural: string;
   readonly advice: string;
@@ -87,7 +90,7 @@ const TEXTS: readonly OutageText[] = [
 
 export const outageChecks: readonly string[] = TEXTS.map(({ check }) => check);
 
-/** One warning for each kind of outage. Unless `isVerbose`, it names only the first hosts. */
+/** Returns one warning per kind of outage. The list of host names is truncated unless `isVerbose` is set. */
 export function outageFindings(outages: readonly HostOutage[], { isVerbose = false } = {}): Finding[] {
   return TEXTS.flatMap(({ kind, check, singular, plural, advice }) => {
     const hosts = outages.filter((outage) => outage.kind === kind);

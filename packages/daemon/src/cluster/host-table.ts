@@ -6,13 +6,13 @@ interface Approved extends Pick<ClusterSetting, 'issuedAtMs'> {
   readonly group: string;
 }
 
-/** The signed statements of seeders about hosts, by peer id. */
+/** The host entries, approvals and removals that seeders have signed, indexed by peer ID. */
 export interface HostTable {
   readonly entries: ReadonlyMap<string, HostEntry & Pick<ClusterSetting, 'issuedAtMs'>>;
   readonly approvals: ReadonlyMap<string, Approved>;
   readonly removed: ReadonlySet<string>;
   readonly settings: () => readonly ClusterSetting[];
-  /** Takes a verified setting that is later than the known one on its subject. */
+  /** Stores a setting. It must already be verified, and be newer than the stored setting on the same subject. */
   keep(setting: ClusterSetting): void;
 }
 

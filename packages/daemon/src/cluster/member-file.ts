@@ -11,16 +11,16 @@ import type { Config } from '../config/config.ts';
 const savedList = v.object({ cluster: v.string(), members: v.array(v.unknown()) });
 
 /**
- * The members of the last run, among which a host looks for a tracker while no seeder answers. The tracker sends the
- * list again, so a damaged file counts as empty, and a failed write is only logged. The list of another cluster
- * counts as empty, too.
+ * Persists the member list across restarts, so that a host can look for a tracker among the members while no seeder
+ * responds. The tracker resends the list, so a corrupt file is treated as empty and a write failure is only logged. A
+ * list from a different cluster is also treated as empty.
  */
 export async function openMemberFile(
   { config, cluster: key, logger }: { readonly config: Config; readonly cluster: Uint8Array; readonly logger: Logger },
   lifecycle: Lifecycle,
 ): Promise<Pick<TrackerDeps, 'savedMembers' | 'saveMembers'>> {
   const path = join(config.node.dataDirectory, 'members.json');
-  // Without the list, the host finds the members through the seeders.
+  // If the file is unreadable, the host discovers the members through the seeders.
   const saved = tryJson(savedList, await readFile(path, 'utf8').catch(() => ''));
   const cluster = Buffer.from(key).toString('hex');
   let writing = Promise.resolve();
@@ -35,11 +35,11 @@ export async function openMemberFile(
   };
 }
 
-/** Applies the checks that a member from the network gets. */
+/** Validates a saved member in the same way as one received from the network. */
 function checked(value: unknown): Member[] {
   try {
     return [memberMessage.decode(memberMessage.encode(value as Member))];
   } catch {
-    return []; // a damaged entry
+    return []; // skip a corrupt entry
   }
 }

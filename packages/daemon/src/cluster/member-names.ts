@@ -4,25 +4,26 @@ import { DaemonError } from '../common/daemon-error.ts';
 
 interface NamedMember {
   readonly peer: string;
-  /** Name of the host. Undefined or empty: unknown. */
+  /** The host name. Undefined or empty if unknown. */
   readonly host?: string | undefined;
   readonly addresses: readonly string[];
 }
 
 interface KnownMember extends NamedMember {
   readonly zone?: string;
-  /** A name with several certificates means the one with the lowest rank. Default: 0. */
+  /** If several certificates have the same host name, the name resolves to the lowest rank. Defaults to 0. */
   readonly rank?: number | undefined;
-  /** Helps an operator to choose among hosts with the same name. */
+  /** Helps the operator tell apart hosts that have the same name. */
   readonly description?: string;
 }
 
-/** Minimum length of a shortened peer id. All peer ids begin alike. */
+/** Minimum length of an abbreviated peer ID. All peer IDs start with the same characters. */
 const LEAST_LETTERS = 6;
 
 /**
- * Finds the hosts that an operator can mean: by name, name and port, address, peer id or a part of it, or zone. All
- * names of `hostNames` fit, also if `members` are only some of the hosts.
+ * Finds the hosts that match an operator's input, which can be a name, a name and port, an address, a full or
+ * abbreviated peer ID, or a zone. Every name returned by `hostNames` matches, even if `members` is a subset of the
+ * hosts.
  */
 function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const exact = members.filter(({ peer }) => peer === text);
@@ -37,11 +38,11 @@ function matchMembers<Member extends KnownMember>(text: string, members: readonl
   ];
   const byId =
     text.length < LEAST_LETTERS ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));
-  // A host chooses its name and its zone, so neither may hide the id of another host.
+  // A host chooses its own name and zone, so neither must be able to shadow another host's peer ID.
   return [...new Set([...(ways.find((way) => way.length > 0) ?? []), ...byId])];
 }
 
-/** Host names ignore case, as in DNS. A name without a domain equals that name with any domain. */
+/** Compares host names case-insensitively, as DNS does. An unqualified name matches the same name in any domain. */
 export function isSameHostName(one: string, other: string): boolean {
   const first = one.toLowerCase();
   const second = other.toLowerCase();
@@ -54,15 +55,15 @@ function bestOfEachName<Member extends KnownMember>(members: readonly Member[]):
   return members.filter((member) => !members.some((other) => isBefore(other, member)));
 }
 
-/** A name means the connected host. If that does not decide, it means the approved one. */
+/** Ranks hosts that share a name, so that the name resolves to the connected host or, in a tie, to the approved one. */
 export function rankOfHost({ isConnected, state }: Pick<ListedHost, 'isConnected' | 'state'>): number {
   const order = ['approved', 'waiting', 'banned', 'removed'];
   return order.indexOf(state) + (isConnected ? 0 : order.length);
 }
 
 /**
- * Returns the peer id of the one host that fits.
- * @throws DaemonError DAEMON_BAD_REQUEST if no host fits, or several
+ * Returns the peer ID of the single host that matches `text`.
+ * @throws DaemonError DAEMON_BAD_REQUEST if no host or more than one host matches
  */
 export function findMember<Member extends KnownMember>(text: string, members: readonly Member[]): Member['peer'] {
   const found = matchMembers(text, members);
@@ -79,15 +80,18 @@ export function findMember<Member extends KnownMember>(text: string, members: re
   );
 }
 
-/** Removes the IP addresses of a host, because it can claim any. Use it before a name gives the host a secret. */
+/**
+ * Strips a host's IP addresses, which are self-reported and can be forged. Use this before resolving a name to a host
+ * that will then receive a secret.
+ */
 export function withoutIpAddresses<Member extends NamedMember>(member: Member): Member {
   return { ...member, addresses: member.addresses.map((address) => `///tcp/${portOf(address)}`) };
 }
 
 /**
- * Names of hosts for people, by peer id: the host name. Hosts with the same name (copies of one virtual machine) or
- * without a name have their address instead, and several daemons on one host have the name with their port. Empty if
- * everything is unknown.
+ * Returns a display name for each host, indexed by peer ID. This is normally the host name. Hosts with a duplicate name
+ * (cloned VMs) or no name are shown by address, and multiple daemons on one host by name and port. The display name is
+ * empty if none of these is known.
  */
 export function hostNames(members: readonly NamedMember[]): ReadonlyMap<string, string> {
   const count = new Map<string, number>();
@@ -103,12 +107,12 @@ export function hostNames(members: readonly NamedMember[]): ReadonlyMap<string, 
   );
 }
 
-/** `/ip4/10.0.0.7/tcp/4747/p2p/…` → `10.0.0.7`. Empty if the text is not such an address. */
+/** Extracts the host from a multiaddr: `/ip4/10.0.0.7/tcp/4747/p2p/…` → `10.0.0.7`. Empty for any other text. */
 export function hostOfAddress(multiaddr: string): string {
   return multiaddr.split('/')[2] ?? '';
 }
 
-/** An IP address, and a name with a port, stay as they are. */
+/** Strips the DNS domain from a host name. IP addresses and names with a port are returned unchanged. */
 function withoutScope(name: string): string {
   return /^[\d.]+$|:/.test(name) ? name : name.replace(/[.].*/, '');
 }
@@ -117,7 +121,7 @@ function portOf(multiaddr: string): string | undefined {
   return multiaddr.split('/')[4];
 }
 
-/** The first address that is not a loopback address. Empty if there is none. */
+/** Returns the first non-loopback address, or an empty string if there is none. */
 function displayHost(addresses: readonly string[]): string {
   return addresses.map(hostOfAddress).find((host) => !/^(127\..*|::1|)$/.test(host)) ?? '';
 }

@@ -8,7 +8,7 @@ import { version } from '../version.ts';
 import type { SwarmCounters, SwarmStats } from '../common/swarm-stats.ts';
 import type { RateRing } from './transfer-rates.ts';
 
-/** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
+/** The reports that a member serves to authorized peers. These names are part of the protocol and must not change. */
 type MemberReportName =
   | 'audit'
   | 'console'
@@ -23,22 +23,25 @@ type MemberReportName =
   | 'prepares-disks'
   | 'view';
 
-/** Returns a report as JSON, or undefined if it does not exist. `query` comes from a peer and is not checked. */
+/** Returns a report as a JSON value, or undefined if it does not exist. `query` is unvalidated input from a peer. */
 type ReadMemberReport = (query: unknown, options: Abortable & { readonly peer: PeerId }) => unknown;
 
-/** Limit on the requests of one peer, because some reports are large. */
+/** Per-peer request rate limit, because some reports are large. */
 const REQUEST_LIMIT = { burst: 64, perSecond: 20 };
 
 export type MemberReports = ReturnType<typeof createMemberReports>;
 
-/** Reports that parts of the daemon provide to peers. Only trusted peers receive reports that name private images. */
+/**
+ * Creates the registry of reports that the daemon's components serve to peers. Reports that identify private images are
+ * served only to trusted peers.
+ */
 export function createMemberReports(deps: { readonly clock: Clock; readonly trusts: (peer: string) => boolean }) {
   const reports = new Map<string, { readonly read: ReadMemberReport; readonly isForAll: boolean }>();
   const admits = createRequestLimit(deps.clock, REQUEST_LIMIT);
   return {
     /**
-     * `isForAll`: also answers members that are not trusted.
-     * @throws TypeError if a report with this name exists
+     * Registers a report. With `isForAll`, it is also served to untrusted members.
+     * @throws TypeError if a report with this name is already registered
      */
     provide(
       name: MemberReportName,
@@ -48,7 +51,7 @@ export function createMemberReports(deps: { readonly clock: Clock; readonly trus
       if (reports.has(name)) throw new TypeError(`the report ${name} exists already`);
       reports.set(name, { read, isForAll });
     },
-    /** Answers a request of a peer. Undefined: the request is refused. */
+    /** Handles a peer's request for a report. Resolves to undefined if the request is refused. */
     async answer(
       name: string,
       query: unknown,
@@ -61,7 +64,7 @@ export function createMemberReports(deps: { readonly clock: Clock; readonly trus
   };
 }
 
-/** A few numbers about this node, for the console here and on other nodes. */
+/** Returns a function that reads this node's summary statistics, which the console shows here and on other nodes. */
 export function createMemberStats({
   clock,
   cache,
@@ -81,7 +84,7 @@ export function createMemberStats({
   return () => {
     const { leaving } = swarm.stats();
     const { isPaused, isDraining } = deps.operator();
-    // a seeder that stops drains, too: it waits until other nodes have the chunks that only it has
+    // A stopping seeder also counts as draining, because it waits for nodes to fetch the chunks that only it holds.
     const unpausedState = isDraining || leaving !== undefined ? 'draining' : 'ok';
     const state: OwnState = isPaused ? 'paused' : unpausedState;
     return {

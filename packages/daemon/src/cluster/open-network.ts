@@ -1,4 +1,4 @@
-/** Opens libp2p, and reads the keys that it needs. Part of the composition root. */
+/** Starts libp2p and loads the keys that it needs. This module is part of the composition root. */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { exists, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
@@ -26,7 +26,7 @@ import type { Config } from '../config/config.ts';
 export interface OpenNetworkDeps extends Credentials, Pick<NetworkDeps, 'onClone'> {
   readonly clusterKey: ClusterKey | undefined;
   readonly banned: readonly { readonly peer: string }[];
-  /** Whether a peer that is not banned may connect. */
+  /** Whether a peer that is not banned is allowed to connect. */
   readonly admits: (peer: string) => boolean;
   readonly clock: Clock;
   readonly random: Random;
@@ -35,7 +35,10 @@ export interface OpenNetworkDeps extends Credentials, Pick<NetworkDeps, 'onClone
 
 const GUEST_MS = 60_000;
 
-/** Opens the network. The lifecycle closes it, also after an error. Rejects with a coded error if it cannot listen. */
+/**
+ * Opens the network and registers it with `lifecycle`, which closes it even if startup fails. Rejects with a coded
+ * error if it cannot listen.
+ */
 export async function openNetwork(
   config: Config,
   { clusterKey, banned, ...deps }: OpenNetworkDeps,
@@ -49,7 +52,8 @@ export async function openNetwork(
     banned: banned.map(({ peer }) => parsePeerId(peer)),
   });
   lifecycle.onClose('the network', () => network.close());
-  // A host does not dial its own peer id, so a clone of its bootstrap peer would stay alone. A guest connects to both.
+  // A host never dials its own peer ID, so a clone of its bootstrap peer would remain isolated and go undetected. A
+  // temporary guest peer therefore connects to both.
   const own = network.addresses();
   const namesakes = bootstrap.filter((address) => address.endsWith(`/p2p/${network.peerId}`) && !own.includes(address));
   if (clusterKey && own.length > 0 && namesakes.length > 0) {
@@ -67,7 +71,7 @@ export async function openNetwork(
   return network;
 }
 
-/** Credentials for one short visit. A guest opens no session with the tracker, so it never counts as a host. */
+/** Creates credentials for a short-lived guest peer. A guest opens no tracker session, so it never counts as a host. */
 async function certifyGuest(clusterKey: ClusterKey): Promise<Credentials> {
   return await certify(await createIdentity(systemRandom), { role: 'node', name: 'guest', zone: '' }, clusterKey);
 }
@@ -75,23 +79,23 @@ async function certifyGuest(clusterKey: ClusterKey): Promise<Credentials> {
 export { createIdentity, createJoinTickets, encodeHostKey, parseJoinToken, roleOfTicket } from '@quarry/network';
 export type { JoinToken } from '@quarry/network';
 
-/** The token with which other hosts join the cluster of this seeder. */
+/** Creates the token that other hosts use to join this seeder's cluster. */
 export async function createJoinToken(config: Config, { addresses, ...token }: JoinToken): Promise<string> {
-  // Compute hosts reach Glance, so its network is likely theirs.
+  // Compute hosts can reach Glance, so prefer addresses on the same network as Glance.
   const neighbours = [URL.parse(config.origin.url)?.hostname.replace(/^\[|\]$/g, '') ?? []].flat();
   const chosen = await addressesForNewHosts(addresses, { neighbours, clock: systemClock });
   return encodeJoinToken({ ...token, addresses: chosen });
 }
 
-/** A connection attempt that takes longer than this has failed. */
+/** Timeout for a connection attempt. */
 const CONNECT_WITHIN_MS = 4000;
 
-/** What a seeder gives for a join token. */
+/** What a seeder returns in exchange for a join token. */
 export type Admission =
   | (Credentials & { readonly isWaiting: boolean })
   | { readonly cluster: Uint8Array; readonly clusterKey: string };
 
-/** Rejects like a dial, or with SWARM_BAD_IDENTITY if the seeder refuses. */
+/** Redeems a join token. Rejects with the same errors as a dial, or with SWARM_BAD_IDENTITY if the seeder refuses. */
 export async function fetchAdmission(
   token: JoinToken,
   host: { readonly identity: Identity; readonly name: string; readonly zone: string },
@@ -105,7 +109,7 @@ export async function fetchAdmission(
   return { identity: host.identity, certificate, cluster, isWaiting: answer.isWaiting === true };
 }
 
-/** The keys that a daemon would use: either `joined` or `clusterKey`, from the file `path`. */
+/** The keys that a daemon would use: either `joined` or `clusterKey`, loaded from the file at `path`. */
 export interface FoundKeys {
   readonly path: string;
   readonly cluster: Uint8Array;
@@ -113,7 +117,10 @@ export interface FoundKeys {
   readonly clusterKey?: ClusterKey;
 }
 
-/** Undefined if the host has joined no cluster. Rejects with SWARM_BAD_IDENTITY if a daemon would refuse the file. */
+/**
+ * Loads this host's keys. Resolves to undefined if the host has not joined a cluster, and rejects with
+ * SWARM_BAD_IDENTITY if a daemon would reject the key file.
+ */
 export async function findKeys(config: Config, role: Role | undefined): Promise<FoundKeys | undefined> {
   const joined = role === 'seeder' ? undefined : await loadHostKey(hostKeyFileOf(config));
   if (joined) return { path: hostKeyFileOf(config), cluster: joined.cluster, joined };
@@ -121,14 +128,17 @@ export async function findKeys(config: Config, role: Role | undefined): Promise<
   return clusterKey && { path: config.network.clusterKeyFile, cluster: clusterKey.publicKey, clusterKey };
 }
 
-/** Checks keys like a daemon does, for `quarry doctor`. Never returns secrets. */
+/** Lets `quarry doctor` validate keys in the same way as the daemon. Never returns secrets. */
 export interface KeyReader {
-  /** Undefined if the host has joined no cluster. Rejects if a daemon would refuse the file. */
+  /** Resolves to undefined if the host has not joined a cluster. Rejects if a daemon would reject the key file. */
   readonly describe: (
     config: Config,
     role: Role | undefined,
   ) => Promise<{ readonly path: string; readonly fingerprint: string; readonly hasClusterKey: boolean } | undefined>;
-  /** Connects to one of the multiaddrs of a peer, and disconnects. Rejects if it cannot. Only while no daemon runs. */
+  /**
+   * Tests the connection to a peer through one of its multiaddrs, and rejects if it fails. Use this only while no
+   * daemon is running.
+   */
   readonly connect: (
     addresses: string[],
     config: Config,
@@ -158,15 +168,15 @@ export const keyReader: KeyReader = {
   },
 };
 
-/** Creates a cluster key. Never replaces an existing file. */
+/** Generates and saves a cluster key. Never overwrites an existing file. */
 export async function writeClusterKey(path: string): Promise<void> {
   await saveClusterKey(path, generateClusterKey(systemRandom));
 }
 
 /**
- * The speed in bytes per second of the interface of the default route, from Linux (`/proc/net/route`,
- * `/sys/class/net/<interface>/speed` in Mbit/s). Undefined without such a route, or if the interface does not know its
- * speed, as virtual ones.
+ * Returns the link speed of the default route's interface in bytes per second, read from `/proc/net/route` and
+ * `/sys/class/net/<interface>/speed` (in Mbit/s) on Linux. Returns undefined if there is no default route, or if the
+ * interface does not report a speed, as with virtual interfaces.
  * @param root directory that contains `proc` and `sys`
  */
 export async function findLinkSpeed(root: string = '/'): Promise<number | undefined> {
@@ -176,7 +186,7 @@ export async function findLinkSpeed(root: string = '/'): Promise<number | undefi
   return mbits > 0 ? (mbits * 1e6) / 8 : undefined;
 }
 
-/** The default route with the lowest metric, IPv4 before IPv6. */
+/** Returns the interface of the default route with the lowest metric, preferring IPv4 to IPv6. */
 async function defaultInterface(root: string): Promise<string | undefined> {
   const v4 = (await rowsOf(join(root, 'proc/net/route')))
     .filter(([, destination, , , , , , mask]) => destination === '00000000' && mask === '00000000')
@@ -200,6 +210,6 @@ async function textOf(path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8');
   } catch {
-    return undefined; // not Linux, or an interface that has no speed: reading it fails with EINVAL
+    return undefined; // not Linux, or EINVAL from an interface that reports no speed
   }
 }

@@ -1,4 +1,4 @@
-/** Connects the parts that work with other hosts: the tracker, its client, the transfer and the calls. */
+/** Wires up the peer-to-peer components: the tracker, the tracker client, the transfer service and peer calls. */
 import type { ImageCatalog, PackCache, PeerId, Signer } from '@quarry/content';
 import { createClusterImages, type Trust } from '@quarry/download';
 import { hostsByAddress, SwarmError } from '@quarry/network';
@@ -38,25 +38,25 @@ export interface SwarmDeps extends Credentials {
   readonly self: Pick<Member, 'peer' | 'role' | 'host' | 'zone'>;
   readonly network: Libp2pNetwork;
   readonly signer: Signer;
-  /** Undefined on a node. */
+  /** Set only on a seeder. */
   readonly clusterKey: ClusterKey | undefined;
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
-  /** The limits at the start. */
+  /** The initial rate limits. */
   readonly rates: SwarmRates;
-  /** Speed of this host's link, if it is known. */
+  /** This host's link speed, if known. */
   readonly linkBytesPerSecond?: number | undefined;
-  /** False for a banned or removed peer, and for all peers if this host is a clone. */
+  /** Returns false for a banned or removed peer, and for every peer if this host is a clone. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isBanned: (peer: PeerId) => boolean;
   readonly trust: Trust;
-  /** By peer id. It changes while the daemon runs. */
+  /** The host list, indexed by peer ID. The map is updated while the daemon runs. */
   readonly listedHosts: ReadonlyMap<string, HostEntry>;
-  /** Whether the whole cluster has banned or removed the peer. */
+  /** Whether the peer has been banned or removed cluster-wide. */
   readonly isExpelled: (peer: PeerId) => boolean;
   readonly savedSettings: readonly ClusterSetting[];
   readonly observe: (stream: StreamEvent) => void;
-  /** Whether this daemon has lacked CPU time in the last seconds. */
+  /** Whether this daemon has been starved of CPU in the last few seconds. */
   readonly isBusy: () => boolean;
   readonly warnings: Warnings;
   readonly clock: Clock;
@@ -65,7 +65,10 @@ export interface SwarmDeps extends Credentials {
 }
 
 const UNSIGNED_WARNING_MS = 3_600_000;
-/** A user can keep a seeder busy, and can delete or deactivate her image. That must not raise a warning. */
+/**
+ * Reasons for a missing signature that a user can cause, by keeping a seeder busy or by deleting or deactivating their
+ * image. These must not raise a warning.
+ */
 const OBSTACLES_OF_USERS: readonly unknown[] = ['busy', 'unknown-image', 'image'];
 
 type OwnHandlers = Omit<SwarmHandlers, keyof PeerHandlers>;
@@ -86,7 +89,10 @@ const noHandlers: OwnHandlers = {
   onBanned() {},
 };
 
-/** The lifecycle closes all parts, also after an error. Rejects with a coded error if the data port is in use. */
+/**
+ * Opens the swarm components and registers them with `lifecycle`, which closes them even if startup fails. Rejects with
+ * a coded error if the data port is in use.
+ */
 export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<QuarrySwarm> {
   const { self, network, clock } = deps;
   const handlers = { ...noHandlers };
@@ -139,7 +145,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     absentMembers: () =>
       [...client.roster().values()]
         .filter(({ peer }) => !client.members().has(peer) && !deps.isExpelled(peer))
-        // A host can join under another name while its node is stopped.
+        // Prefer the listed name, because a host can rejoin under a new name while its node is stopped.
         .map((member) => ({ ...member, host: deps.listedHosts.get(member.peer)?.name ?? member.host })),
     tracker: () => client.current(),
     clockAheadMs: () => parts.opened.clockAheadMs(),
@@ -187,7 +193,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
   };
 }
 
-/** Shows in `quarry status` why the last image that needed a signature got none. */
+/** Raises a warning in `quarry status` if the most recent image that needed a signature was not signed. */
 async function explainUnsigned(warnings: Warnings, signing: Promise<void>): Promise<void> {
   try {
     await signing;
@@ -201,7 +207,7 @@ async function explainUnsigned(warnings: Warnings, signing: Promise<void>): Prom
   }
 }
 
-/** Every host runs a tracker with all services, and the client of each service. */
+/** Every host runs a tracker with all of its services, plus a client for each service. */
 async function openParts(
   deps: SwarmDeps,
   handlers: OwnHandlers,
@@ -307,7 +313,8 @@ function startProbes(
     ...deps,
     transfer,
     hosts() {
-      // A long member list needs large packets too. Without it, a host must still find out what is wrong.
+      // A long member list also needs large packets and may never arrive. Probe the known seeders in that case, so that
+      // the host can still diagnose the problem.
       const known = members();
       return (known.length > 0 ? known : opened.knownSeeders()).filter(({ peer }) => deps.admits(peer));
     },
@@ -322,7 +329,7 @@ function startProbes(
 }
 
 function transferOptions(network: Config['network']): TransferOptions {
-  // If a relay or NAT changes the first port, only the operator knows the second.
+  // If a relay or NAT remaps the control port, the external data port is unknown unless the operator configures it.
   const ports = network.listen.map((address) => tcpOf(address)?.port);
   const keepsPorts = network.announce.every((address) => ports.includes(tcpOf(address)?.port));
   const isAnnounced = keepsPorts || network.bulkAnnounce.length > 0;

@@ -1,4 +1,4 @@
-/** The requests and answers of the calls between daemons. */
+/** Request and response messages for calls between daemons. */
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import type { ProbeResult } from '@quarry/transfer';
@@ -7,7 +7,7 @@ export const MAX_REPORT_NAME_BYTES = 32;
 export const MAX_QUERY_BYTES = 4096;
 export const MAX_REPORT_BYTES: number = 1024 * 1024;
 
-/** The call `report`. The query and the answer are JSON. */
+/** The request of the `report` call. Both the query and the response are JSON. */
 interface ReportRequest {
   readonly report: string;
   readonly query: Uint8Array;
@@ -18,7 +18,7 @@ export const reportRequest: Message<ReportRequest> = pb.message<ReportRequest>('
   query: [2, pb.bytes(MAX_QUERY_BYTES)],
 });
 
-/** The answer to the call `probe`, whose request is empty. */
+/** The response to the `probe` call, whose request is empty. */
 interface ProbeAnswer {
   readonly result: ProbeResult;
 }

@@ -1,4 +1,7 @@
-/** The calls between daemons. Each one connects to the member if necessary, and rejects like `Network.call`. */
+/**
+ * Calls between daemons. Each call connects to the member if necessary, and rejects with the same errors as
+ * `Network.call`.
+ */
 import type { PeerId } from '@quarry/content';
 import type { CallHandler, Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
@@ -7,24 +10,24 @@ import type { TrackerClient } from '@quarry/tracker';
 import { MAX_QUERY_BYTES, MAX_REPORT_BYTES, MAX_REPORT_NAME_BYTES, reportRequest } from './peer-call-messages.ts';
 
 export interface PeerCalls {
-  /** Sets or replaces handlers. Until then this host refuses the calls. */
+  /** Sets or replaces handlers. This host refuses a call until its handler is set. */
   handle(handlers: Partial<PeerHandlers>): void;
   /**
-   * Asks a member for information about itself: unverified JSON of at most 1 MiB. Rejects with SWARM_REFUSED if the
-   * member does not trust this host or has no such report, and with SWARM_BAD_MESSAGE for invalid JSON.
+   * Requests a report from a member. The result is unvalidated JSON of at most 1 MiB. Rejects with SWARM_REFUSED if the
+   * member does not trust this host or has no such report, and with SWARM_BAD_MESSAGE if the JSON is invalid.
    */
   requestReport(peer: PeerId, report: string, query: unknown, abortOptions?: AbortOptions): Promise<unknown>;
-  /** Sends an operator's request to the daemon of a member. */
+  /** Forwards an operator's request to a member's daemon. */
   callMember(peer: PeerId, bytes: Uint8Array, abortOptions?: AbortOptions): Promise<Uint8Array>;
 }
 
 export interface PeerHandlers {
   /**
-   * Answers a request for information about this host with JSON. Undefined: there is no such report, or the peer may
-   * not see it. If it rejects, the peer does not learn the reason.
+   * Returns a report about this host as a JSON value, or undefined if there is no such report or the peer is not
+   * allowed to see it. If the handler rejects, the reason is not disclosed to the peer.
    */
   readonly onReport: (report: string, query: unknown, from: { readonly peer: PeerId } & Abortable) => Promise<unknown>;
-  /** Checks and answers an operator's request. If it rejects, the peer receives SWARM_UNREACHABLE. */
+  /** Validates and handles an operator's request. If the handler rejects, the peer receives SWARM_UNREACHABLE. */
   readonly onMemberRequest: CallHandler;
 }
 
@@ -34,9 +37,9 @@ export interface PeerCallsDeps {
   readonly clock: Clock;
 }
 
-/** Maximum size of an operator's request, and of its answer. */
+/** Maximum size of an operator's request or its response. */
 const MAX_CONTROL_BYTES = 65_536;
-/** Limit on requests of the operator of one peer. It is more than a person can type. */
+/** Per-peer rate limit for operator requests, set higher than a person can type. */
 const CONTROL_LIMIT = { burst: 32, perSecond: 4 };
 
 const noHandlers: PeerHandlers = {

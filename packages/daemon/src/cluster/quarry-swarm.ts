@@ -15,7 +15,7 @@ import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
 import type { LeaveStatus, SwarmCounters, SwarmStats, SwarmRates } from '../common/swarm-stats.ts';
 
-/** The rest of the cluster, as the daemon uses it. Each user picks the methods that it needs. */
+/** The daemon's interface to the rest of the cluster. Each consumer picks only the methods that it needs. */
 export interface QuarrySwarm
   extends Swarm,
     ImageReads,
@@ -23,17 +23,17 @@ export interface QuarrySwarm
     Pick<ClusterImages, 'listRecords' | 'publishTombstone' | 'hasTombstone' | 'noteCaller'>,
     Omit<SeederCalls, keyof Swarm>,
     Pick<Fetcher, 'runningStreams'> {
-  /** Registers what this host does when another one calls it or reports something. Only before `start`. */
+  /** Registers handlers for calls and notifications from other hosts. Must be called before `start`. */
   handle(handlers: Partial<SwarmHandlers>): void;
-  /** Joins the cluster and serves requests. */
+  /** Joins the cluster and starts serving requests. */
   start(): Promise<void>;
-  /** The other hosts, without banned and removed ones. */
+  /** The other hosts, excluding those that are banned or removed. */
   members(): readonly Member[];
-  /** The hosts that belong to the cluster but are not connected. Each keeps its share of the limit. */
+  /** The cluster's hosts that are currently offline. Each retains its share of the origin read limit. */
   absentMembers(): readonly Member[];
-  /** Undefined for a few seconds at the start, and after a tracker was lost. */
+  /** The current tracker. Undefined for a few seconds after startup or after losing the tracker. */
   tracker(): CurrentTracker | undefined;
-  /** `Member.clockAheadMs` of this host. */
+  /** This host's `Member.clockAheadMs`. */
   clockAheadMs(): number;
   /** See `Transfer.addresses`. */
   dataAddresses(): readonly string[];
@@ -45,8 +45,8 @@ export interface QuarrySwarm
     abortOptions: AbortOptions,
   ) => ReturnType<Fetcher['holdings']>;
   /**
-   * Prepares a seeder to stop. Resolves when three nodes have each segment that is still needed, or after the timeout.
-   * On a node it resolves at once, because its chunks are also in the origin.
+   * Prepares a seeder to stop. Resolves once every segment that is still needed is held by three nodes, or after the
+   * timeout. On a node it resolves immediately, because the node's chunks are also available from the origin.
    */
   drain(options: DrainOptions): Promise<LeaveStatus>;
   readonly issueSetting: SettingsClient['issue'];
@@ -55,30 +55,30 @@ export interface QuarrySwarm
   setRates(rates: Partial<SwarmRates>): void;
   /** See `QuotaClient.setSignedLimit`. */
   setSignedLimit(limit: OriginLimit): void;
-  /** Pauses reads from the origin. A seeder also stops sending, and nodes wait for it. */
+  /** Pauses or resumes reads from the origin. A paused seeder also stops sending, and nodes wait for it. */
   setPaused(isPaused: boolean): void;
-  /** The limit on reads from the origin for the whole cluster, in bytes per second. */
+  /** The cluster-wide origin read limit, in bytes per second. */
   originLimit(): number;
   /** See `QuotaClient.originWaitMs`. */
   originWaitMs(): number;
-  /** Saves the ban, disconnects the peer, and refuses it on both ports until `unban`. */
+  /** Persists the ban, disconnects the peer, and refuses its connections on both ports until `unban` is called. */
   ban(peer: PeerId, reason: string): void;
-  /** Closes the connections with a peer on both ports. */
+  /** Closes all connections to a peer on both ports. */
   disconnect(peer: PeerId): void;
-  /** The caller removes the saved ban. */
+  /** Allows the peer to connect again. The caller is responsible for removing the persisted ban. */
   unban(peer: PeerId): void;
   stats(): SwarmStats;
-  /** The three figures that are sampled every second. */
+  /** The three traffic counters that are sampled every second. */
   counters(): SwarmCounters;
-  /** Bytes since the start: those read from the origin, and those sent to other hosts. */
+  /** Bytes read from the origin and bytes sent to other hosts since startup. */
   plainCounters(): Readonly<Record<'originBytes' | 'sentBytes' | 'sentPlainBytes', number>>;
-  /** For a feature that adds both halves of a service. Only before `start`. */
+  /** Lets a feature add its own tracker service, both the server and the client side. Use only before `start`. */
   readonly services: Pick<OpenedTracker, 'tracker' | 'client' | 'knownSeeders'>;
 }
 
 export interface SwarmHandlers extends PeerHandlers, ImageHandlers {
-  /** Saves a cluster setting and follows it. */
+  /** Persists and applies a cluster setting. */
   readonly onSetting: (setting: ClusterSetting) => Promise<void>;
-  /** Called before a peer is disconnected, so that the ban can survive a restart. */
+  /** Called before a banned peer is disconnected, so that the ban can be persisted across restarts. */
   readonly onBanned: (peer: PeerId, reason: string) => void;
 }

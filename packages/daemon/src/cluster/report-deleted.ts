@@ -2,7 +2,10 @@ import type { ImageKey } from '@quarry/content';
 import type { SeederCalls } from '@quarry/download';
 import type { Logger } from '@quarry/runtime';
 
-/** Each seeder then asks Glance, and has all hosts delete the image. One that misses this finds it in its next list. */
+/**
+ * Notifies the seeders that an image was deleted. Each seeder confirms this with Glance and then tells all hosts to
+ * delete the image. A seeder that misses the notification detects the deletion on its next poll of the image list.
+ */
 export function reportDeleted(
   { swarm, logger }: { readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>; readonly logger: Logger },
   key: ImageKey,

@@ -1,11 +1,11 @@
 /**
- * Sends a list of any length as a report. A page begins after a key and not at a position, so that a change of the list
- * between two pages hides no other entry.
+ * Paginates a list of any length so that it can be sent as a report. Pages start after a key rather than at an offset,
+ * so no other entry is skipped if the list changes between two pages.
  */
 import * as v from 'valibot';
 import { MAX_REPORT_BYTES } from './peer-call-messages.ts';
 
-/** Leaves room for the other fields of a report. */
+/** Leaves space for the report's other fields. */
 const MAX_PAGE_BYTES = MAX_REPORT_BYTES - 16_384;
 
 const laterPage = v.object({ after: v.string() });
@@ -14,7 +14,7 @@ function isLaterPage(query: unknown): query is { readonly after: string } {
   return v.is(laterPage, query);
 }
 
-/** Returns the page that a peer's `query` requests. `next` is missing on the last page. */
+/** Returns the page requested by a peer's `query`. `next` is omitted on the last page. */
 export function pageOf<Entry>(entries: ReadonlyMap<string, Entry>, query: unknown): { images: Entry[]; next?: string } {
   const after = isLaterPage(query) ? query.after : '';
   const images: Entry[] = [];
@@ -29,7 +29,7 @@ export function pageOf<Entry>(entries: ReadonlyMap<string, Entry>, query: unknow
   return { images };
 }
 
-/** Requests all pages. `request` needs a time limit, because the peer decides their number. */
+/** Requests all pages. `request` must enforce a deadline, because the peer controls the number of pages. */
 export async function* readPages<Page extends { readonly next?: string | undefined }>(
   schema: v.GenericSchema<unknown, Page>,
   request: (query: object) => Promise<unknown> | undefined,

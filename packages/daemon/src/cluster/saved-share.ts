@@ -6,11 +6,12 @@ import * as v from 'valibot';
 import type { Config } from '../config/config.ts';
 
 /**
- * This host's share of the limit on reads from Glance, in bytes per second, for a gateway whose node does not start.
- * It uses the signed limit and the list of hosts that the node has saved. A damaged file counts as absent.
+ * Returns this host's share of the Glance read limit in bytes per second, for a gateway whose node fails to start. The
+ * share is computed from the signed limit and the member list that the node last saved. A corrupt file is treated as
+ * missing.
  */
 export async function readSavedShare({ node, limits }: Config): Promise<number> {
-  // A host that has never reached a seeder has neither file.
+  // Neither file exists on a host that has never reached a seeder.
   const read = (name: string): Promise<string> => readFile(join(node.dataDirectory, name), 'utf8').catch(() => '');
   const settings = tryJson(v.array(v.string()), await read('orders.json')) ?? [];
   const { members = [] } = tryJson(v.object({ members: v.array(v.unknown()) }), await read('members.json')) ?? {};
@@ -23,6 +24,6 @@ function rateIn(setting: string): number[] {
     const { change } = decodeSetting(Buffer.from(setting, 'base64'));
     return change.kind === 'seederBudget' ? [change.budget.bytesPerSecond] : [];
   } catch {
-    return []; // a damaged entry
+    return []; // skip a corrupt entry
   }
 }

@@ -3,28 +3,28 @@ import type { Fetcher } from '@quarry/tracker';
 import type { LeaveStatus } from '../common/swarm-stats.ts';
 
 export interface DrainOptions {
-  /** After this time the drain resolves with `mayLeave` false. */
+  /** After this timeout, the drain resolves with `mayLeave` set to false. */
   readonly timeoutMs: number;
-  /** Called after each round. Must not throw. */
+  /** Called after each progress check. Must not throw. */
   readonly onProgress?: ((status: LeaveStatus) => void) | undefined;
 }
 
-/** A seeder may stop when this number of other hosts have each segment that is still needed. */
+/** A seeder can stop once every segment that is still needed is held by this many other hosts. */
 const MIN_HOLDERS = 3;
 const ROUND_MS = 250;
 
-/** Lets a seeder wait until nodes no longer need it. The seeder keeps serving meanwhile. */
+/** Delays a seeder's shutdown until no node depends on it. The seeder continues to serve in the meantime. */
 export function createSeederDrain({ clock, atRisk }: { readonly clock: Clock; readonly atRisk: Fetcher['atRisk'] }) {
   let status: LeaveStatus | undefined;
   return {
-    /** Undefined unless the seeder waits. */
+    /** The drain's progress, or undefined if the seeder is not draining. */
     status: (): LeaveStatus | undefined => status,
-    /** Rejects only with the signal's reason. */
+    /** Rejects only if the signal is aborted, with the signal's reason. */
     async run({ timeoutMs, onProgress, signal }: DrainOptions & Abortable): Promise<LeaveStatus> {
       const startedMs = clock.now();
       try {
         for (;;) {
-          // Without an answer of the tracker the seeder does not know who needs it, so it stays.
+          // If the tracker does not respond, the seeder cannot tell which nodes depend on it, so it keeps waiting.
           const risk = await atRisk(MIN_HOLDERS, { signal }).catch(() => undefined);
           signal.throwIfAborted();
           status = {

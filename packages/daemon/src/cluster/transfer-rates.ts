@@ -1,12 +1,12 @@
-/** Current rates of the traffic of this node. */
+/** Measures this node's current transfer rates. */
 import type { Clock } from '@quarry/runtime';
 
-/** Counters that only grow. */
+/** Monotonically increasing counters. */
 type Counters<Name extends string> = Readonly<Record<Name, number>>;
 
-/** The increase of counters in each of the last seconds. */
+/** A ring buffer of recent per-second counter increments. */
 export interface RateRing<Name extends string> {
-  /** Mean of the last `seconds`, per second. */
+  /** The mean rate per second over the last `seconds`. */
   rate(name: Name, seconds?: number): number;
   stop(): void;
 }
@@ -14,8 +14,8 @@ export interface RateRing<Name extends string> {
 const SAMPLE_MS = 1000;
 
 /**
- * Takes a sample once a second. If it comes late, its bytes are spread over the missed seconds, so the ring follows the
- * clock.
+ * Samples the counters once per second. If a sample is delayed, its increment is spread over the missed seconds, so
+ * that the ring stays aligned with the clock.
  */
 export function createRateRing<Name extends string>(
   clock: Clock,

@@ -3,8 +3,9 @@ import { explainDataFinding } from './data-problems.ts';
 import type { QuarrySwarm } from './quarry-swarm.ts';
 
 /**
- * The cluster for downloads that Nova waits for. While this host is known to get no data from other hosts, all that
- * needs them rejects at once with SWARM_PARTITIONED. The download then reads the origin, within the limit.
+ * Wraps the swarm for downloads that Nova is waiting on. While this host is known to receive no data from peers, every
+ * operation that depends on them fails fast with SWARM_PARTITIONED. The download then falls back to the origin, subject
+ * to the origin read limit.
  */
 export function unlessPartitioned(swarm: QuarrySwarm): { readonly swarm: QuarrySwarm; readonly reads: QuarrySwarm } {
   const guard = async <T>(work: () => Promise<T>): Promise<T> => {

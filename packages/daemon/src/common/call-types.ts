@@ -1,4 +1,4 @@
-/** What control calls of the core send and return. */
+/** Request and response types of the core control calls. */
 import type { Limits, RunningSummary, ShelvedSummary } from '@quarry/summaries';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
 import type { TotalsOfToday } from '@quarry/download/records';
@@ -10,7 +10,7 @@ import type { VersionGroup } from './host-versions.ts';
 import type { Warning } from './warnings.ts';
 
 export interface PurgeRequest {
-  /** An image id, `project:<id>`, or `all`. */
+  /** An image ID, `project:<id>`, or `all`. */
   readonly what: string;
   readonly isClusterWide: boolean;
 }
@@ -20,18 +20,18 @@ export interface PurgeReport {
   readonly packs: number;
   /** Uncompressed size of the chunks. */
   readonly bytes: number;
-  /** Number of images that all nodes were asked to delete. Images without a hash can only be purged host by host. */
+  /** The number of images that all nodes were asked to delete. Images without a hash must be purged on each host. */
   readonly told: number;
 }
 
-/** Images that a command would change, with the bytes of theirs that it concerns. */
+/** The images that a command would affect, with the number of affected bytes in each. */
 export interface AffectedImages {
   readonly images: readonly { readonly image: string; readonly name: string; readonly bytes: number }[];
-  /** Images can share chunks, so this can be less than their sum. */
+  /** The total, which can be less than the sum over the images because images can share chunks. */
   readonly bytes: number;
 }
 
-/** Names of images by image id, and of hosts by peer id. Unnamed images and hosts are left out. */
+/** Image names by image ID and host names by peer ID. Images and hosts without a name are omitted. */
 export interface NamesSummary {
   readonly images: Readonly<Record<string, string>>;
   readonly hosts: Readonly<Record<string, string>>;
@@ -41,9 +41,9 @@ export interface Progressing {
   readonly onProgress?: ((progress: Progress) => void) | undefined;
 }
 
-/** Progress of a call, for a progress bar or a line of JSON. */
+/** The progress of a call, shown as a progress bar or printed as a line of JSON. */
 export interface Progress {
-  /** `finding`, `fetching`, `writing`, `ingesting`, `verifying`. */
+  /** One of `finding`, `fetching`, `writing`, `ingesting` or `verifying`. */
   readonly step: string;
   readonly image?: string;
   readonly doneBytes: number;
@@ -54,44 +54,44 @@ export interface Progress {
 
 export interface ImageSize {
   readonly imageBytes: number;
-  /** Size of the image on a disk, without runs of zeros. */
+  /** The image's size on disk, excluding runs of zeros. */
   readonly dataBytes: number;
 }
 
-/** An image whose ranges can be read now. */
+/** An image whose byte ranges can now be read. */
 export interface ReadyImage {
   readonly image: string;
   readonly imageBytes: number;
-  /** In ascending order, and not empty. All other bytes are zeros. */
+  /** Non-empty ranges in ascending order. All bytes outside these ranges are zero. */
   readonly dataRanges: readonly ByteRange[];
-  /** The hash that the seeder or the origin states. */
+  /** The hash reported by the seeder or the origin. */
   readonly hash?: ImageHash | undefined;
-  /** Whether the daemon verifies each chunk with a signed manifest. If not, the caller must compare the hash. */
+  /** Whether the daemon verifies each chunk against a signed manifest. If not, the caller must verify the hash. */
   readonly isSigned: boolean;
 }
 
-/** Callbacks of a caller that writes the image itself. */
+/** Callbacks for a caller that writes the image itself. */
 export interface ImageReceiver {
-  /** Called as soon as the size is known, and again if another version of the image takes the place of that one. */
+  /** Called as soon as the size is known, and again if the download switches to a different version of the image. */
   readonly onFound?: ((size: ImageSize) => void | Promise<void>) | undefined;
   /** Called once, after `onFound` has resolved. */
   readonly onReady?: ((image: ReadyImage) => void) | undefined;
 }
 
-/** Limits that are missing do not change. */
+/** Limits that are omitted remain unchanged. */
 export type LimitsChange = { readonly [Name in keyof Limits]?: Limits[Name] | undefined };
 
 export interface ServedImage {
-  /** Plain, without the zeros of a signed image. */
+  /** Uncompressed bytes, excluding the zero ranges of a signed image. */
   readonly bytesBySource: BytesBySource;
-  /** Bytes that crossed a link, after compression. */
+  /** Bytes transferred over the network, after compression. */
   readonly wireBytesBySource: BytesBySource;
   readonly image: string;
   readonly name: string;
-  /** How many other seeders publish a different image of this name. The latest was fetched. */
+  /** The number of other seeders that publish a different image under this name. The newest image was fetched. */
   readonly rivals?: number | undefined;
   readonly imageBytes: number;
-  /** As in `ReadyImage`. */
+  /** See `ReadyImage.isSigned`. */
   readonly isSigned: boolean;
   readonly fetchMs: number;
 }
@@ -105,94 +105,96 @@ interface SeededImage {
   readonly image: ImageRef;
   readonly name: string;
   readonly imageBytes: number;
-  /** Bytes that the cache did not have before. */
+  /** Bytes that were not already in the cache. */
   readonly newBytes: number;
   readonly durationMs: number;
 }
 
 export interface DaemonStatus {
   readonly version: string;
-  /** The versions in the cluster, the latest first. */
+  /** The Quarry versions running in the cluster, newest first. */
   readonly versions: readonly VersionGroup[];
-  /** Name of the host. */
+  /** The host name. */
   readonly host: string;
   readonly nodeId: string;
   readonly role: Role;
   readonly zone: string;
   readonly uptimeMs: number;
-  /** What the daemon does now. */
+  /** The daemon's current transfers. */
   readonly activity: ActivitySummary;
-  /** The incomplete ones. */
+  /** The lazy files that are still incomplete. */
   readonly lazyFiles: readonly LazyFileSummary[];
   readonly lazyReaders: LazyReaders;
-  /** The names of the hosts whose lazy files need this seeder. */
+  /** The names of the hosts whose lazy files depend on this seeder. */
   readonly lazyHosts: readonly string[];
-  /** Downloads that ended today. */
+  /** Totals for the downloads that finished today. */
   readonly today: TotalsOfToday;
-  /** What is wrong with this daemon or its host. */
+  /** Current problems with this daemon or its host. */
   readonly warnings: readonly Warning[];
-  /** Empty on a node. An older daemon does not send it. */
+  /** Empty on a node. Older daemons omit this field. */
   readonly outages?: readonly HostOutage[];
   readonly addresses: readonly string[];
   readonly digest: string;
   readonly origin: string;
-  /** Items that the last listings of image directories and of the origin skipped. */
+  /** Items that were skipped in the most recent listings of the image directories and the origin. */
   readonly skipped: readonly SkippedItem[];
   readonly cache: {
     readonly directory: string;
     readonly packs: number;
-    /** Plain bytes of chunks. */
+    /** Uncompressed size of the cached chunks. */
     readonly presentBytes: number;
-    /** Size on disk. `maxBytes` limits it. */
+    /** Size on disk, which is limited by `maxBytes`. */
     readonly cachedBytes: number;
     readonly maxBytes: number;
     readonly pinnedPacks: number;
   };
   readonly memory: { readonly rssBytes: number };
-  /** Number of hosts in the cluster, including this one. */
+  /** The number of hosts in the cluster, including this one. */
   readonly members: number;
-  /** Number of other hosts that this one can download from: all members, or none while it has no tracker. */
+  /** The number of peers that this host can download from: all other members, or 0 while it has no tracker. */
   readonly peers: number;
   readonly swarm: {
-    /** The other hosts. `host` is the name that commands accept. */
+    /** The other hosts. `host` is the name to use in commands. */
     readonly members: readonly Member[];
-    /** Image data on the link, for each of the `peers`. */
+    /** Image data exchanged with each of the `peers`, in bytes on the wire. */
     readonly peers: readonly { readonly peer: string; readonly sentBytes: number; readonly receivedBytes: number }[];
     readonly banned: readonly { readonly peer: string; readonly reason: string }[];
   };
-  /** The host whose tracker this one uses, which may be this one. Null: it is looking for one. */
+  /** The host that runs the tracker in use, which may be this host. Null while searching for a tracker. */
   readonly tracker: TrackerSummary | null;
-  /** Bytes of image data on the link, from and to nodes of other zones, since the daemon started. */
+  /** Image data exchanged with nodes in other zones since startup, in bytes on the wire. */
   readonly crossZone: { readonly receivedBytes: number; readonly sentBytes: number };
-  /** Peers that this host has banned, or that its tracker has set aside. `host` is their name, or null if it is unknown. */
+  /**
+   * Peers that this host has banned or that its tracker has suspended. `host` is the peer's name, or null if unknown.
+   */
   readonly offenders: readonly {
     readonly peer: string;
     readonly host: string | null;
     readonly isBanned: boolean;
     readonly problem: string;
   }[];
-  /** Traffic by kind of connection. */
+  /** Traffic by connection type. */
   readonly network: NetworkSummary;
-  /** This node's part in the origin budget. Undefined: no limit. In JSON, a missing limit is null. */
+  /** This node's use of the origin budget. Undefined if there is no limit. In JSON, an unset limit is null. */
   readonly originBudget: OriginBudgetSummary | undefined;
   readonly limits: Limits;
-  /** Changes by operators that are not in the configuration. */
+  /** Runtime changes made by operators, which are not in the configuration file. */
   readonly control: ControlSummary;
-  /** Undefined on a node, and while a seeder counts for the first time. */
+  /** Undefined on a node, and on a seeder until it has evaluated the shelved snapshots for the first time. */
   readonly readiness?: ShelvedSummary | undefined;
-  /** Why this seeder has not stopped yet. Undefined: it was not told to stop. */
+  /** Why this seeder has not stopped yet. Undefined unless it has been told to stop. */
   readonly leaving: LeaveStatus | undefined;
 }
 
 export interface TrackerSummary {
   readonly peer: string;
-  /** Name of the host. Empty: unknown. */
+  /** The host name, or an empty string if unknown. */
   readonly host: string;
-  /** Whether a node stands in, because this host cannot reach any seeder. */
+  /** Whether a node is acting as the tracker because this host cannot reach any seeder. */
   readonly isFallback: boolean;
 }
 
-/** An image that this host reads from the origin to serve it to other hosts. */
+/** An image that this host is reading from the origin in order to serve it to other hosts. */
 export interface OriginReadProgress {
   readonly image: string;
   readonly doneBytes: number;
@@ -201,24 +203,25 @@ export interface OriginReadProgress {
 
 export interface ActivitySummary {
   /**
-   * Downloads of images to this host. `name` is the name of the image in Glance, or its reference if that is unknown.
+   * Image downloads in progress on this host. `name` is the image's name in Glance, or its reference if the name is
+   * unknown.
    */
   readonly downloads: readonly (RunningSummary & { readonly name: string })[];
   readonly reads: readonly (OriginReadProgress & { readonly name: string })[];
   readonly sentBytesPerSecond: number;
-  /** From other hosts. */
+  /** Data received from other hosts. */
   readonly receivedBytesPerSecond: number;
-  /** Read from the origin or, by a seeder, sent to nodes. */
+  /** Data read from the origin or, on a seeder, sent to nodes. */
   readonly originBytesPerSecond: number;
 }
 
-/** Image data on the link since the daemon started, without encryption. */
+/** Image data sent and received on the wire since startup, excluding encryption overhead. */
 export interface NetworkSummary {
-  /** The data port that this node announces: `host:port`, or `:port` for any address of this node. */
+  /** The data port addresses that this node announces: `host:port`, or `:port` for any of the node's addresses. */
   readonly bulkAddresses: readonly string[];
-  /** Number of open connections, in both directions. */
+  /** The number of open connections, both incoming and outgoing. */
   readonly bulkConnections: number;
-  /** Streams that used libp2p because the data port of their source could not be reached. */
+  /** Streams that fell back to libp2p because the source's data port was unreachable. */
   readonly bulkFallbacks: number;
   /** Incoming connections that failed to authenticate. */
   readonly bulkRefused: number;
@@ -227,50 +230,52 @@ export interface NetworkSummary {
 }
 
 export interface OriginBudgetSummary {
-  /** Peer id of the tracker that grants the budget. Undefined: this node uses its own share. */
+  /** The peer ID of the tracker that grants the budget. Undefined if this node is using its own share instead. */
   readonly grantor: string | undefined;
   readonly budget: { readonly bytesPerSecond: number | null; readonly reads: number | null };
-  /** The rate at which this node has recently taken bytes, and its running reads. */
+  /** The rate at which this node has recently consumed the budget, and its number of active reads. */
   readonly current: { readonly bytesPerSecond: number; readonly reads: number };
-  /** Bytes that this node used since it started: read from the origin, or sent by a seeder. */
+  /** Budget consumed by this node since startup: bytes read from the origin or, on a seeder, bytes sent. */
   readonly takenBytes: number;
 }
 
-/** Changes by operators that are not in the configuration. */
+/** Runtime changes made by operators, which are not in the configuration file. */
 export interface ControlSummary {
-  /** Whether reads from the origin are paused, and a seeder sends only urgent chunks. Survives restarts. */
+  /** Whether origin reads are paused. A paused seeder sends only urgent chunks. Persists across restarts. */
   readonly isPaused: boolean;
-  /** Whether the node refuses new images. Survives restarts. */
+  /** Whether the node refuses new images. Persists across restarts. */
   readonly isDraining: boolean;
   /**
-   * The origin budget that an operator set for the whole cluster. Null: each node uses its configured one. Within it,
-   * null means no limit.
+   * The cluster-wide origin budget set by an operator, or null if each node uses its configured budget. A null field
+   * within the budget means no limit.
    */
   readonly clusterBudget: { readonly bytesPerSecond: number | null; readonly reads: number | null } | null;
 }
 
-/** Progress of a host that is being drained. Snapshots are named by their ids. */
+/** The progress of draining a host. Snapshots are identified by ID. */
 export interface DrainSummary {
-  /** Whether a copy still moves, or a lazy file is incomplete. */
+  /** Whether a replica is still being moved or a lazy file is still incomplete. */
   readonly isWaiting: boolean;
-  /** The snapshots for which a seeder or another host still needs this host. */
+  /** The snapshots for which a seeder or another host still depends on this host. */
   readonly movingReplicas: readonly string[];
-  /** Whether the seeder has just started, and moves no copies while absent hosts may still return. */
+  /** Whether the seeder has just started and is waiting for offline hosts to return before it moves any replicas. */
   readonly isAwaitingHosts: boolean;
-  /** The shelved snapshots that cannot move now. */
+  /** The shelved snapshots whose replicas cannot currently be moved. */
   readonly stayingReplicas: readonly string[];
-  /** Whether these stay because no seeder answers. Otherwise no other host can take them. */
+  /** True if `stayingReplicas` cannot move because no seeder responds, false if no other host can accept them. */
   readonly isSeederMissing: boolean;
-  /** The staying copies, and the other images of which only this host has some chunks. Empty while `isWaiting`. */
+  /**
+   * The images in `stayingReplicas`, plus other images with chunks that only this host holds. Empty while `isWaiting`.
+   */
   readonly onlyInGlance: readonly { readonly image: string; readonly name: string }[];
-  /** On a seeder: the names of the hosts whose lazy files need it. */
+  /** On a seeder, the names of the hosts whose lazy files depend on it. */
   readonly lazyHosts: readonly string[];
-  /** The incomplete ones. */
+  /** The lazy files that are still incomplete. */
   readonly lazyFiles: readonly LazyFileSummary[];
   readonly lazyReaders: LazyReaders;
 }
 
-/** Answers of the members to a cluster setting. Hosts that are away receive it from the tracker when they return. */
+/** Which members applied a cluster setting. Offline hosts receive the setting from the tracker when they reconnect. */
 export interface ClusterReport {
   readonly taken: readonly string[];
   readonly notTaken: readonly string[];
@@ -279,9 +284,9 @@ export interface ClusterReport {
 export interface BannedPeer {
   readonly peer: string;
   readonly reason: string;
-  /** The name of the host when it was banned. Undefined: unknown. */
+  /** The host's name at the time of the ban, if known. */
   readonly host?: string | undefined;
-  /** Unix milliseconds. */
+  /** When the ban started, in Unix milliseconds. */
   readonly sinceMs: number;
 }
 
@@ -292,7 +297,7 @@ export function originBudgetOf(quota: QuotaStatus | undefined): OriginBudgetSumm
   return { grantor, budget, current, takenBytes };
 }
 
-/** Null means no limit: JSON has no Infinity. */
+/** Converts rate limits for JSON, which cannot represent Infinity. Null means no limit. */
 export function limitsOf(rates: SwarmRates): Limits {
   return {
     uploadBytesPerSecond: finiteOrNull(rates.uploadBytesPerSecond),
@@ -302,31 +307,33 @@ export function limitsOf(rates: SwarmRates): Limits {
   };
 }
 
-/** JSON has no Infinity, so null stands for "no limit" and "never". */
+/** JSON cannot represent Infinity, so null stands for "no limit" or "never". */
 export function finiteOrNull(value: number): number | null {
   return value < Infinity ? value : null;
 }
 
-/** Another host that is absent, that waits for approval, or that only passes Nova's requests on to Glance. */
+/** Another host that is offline, awaiting approval, or in passthrough mode. */
 export interface HostOutage {
   readonly peer: string;
-  /** The name in its certificate, which is the same on all seeders. */
+  /** The name in the host's certificate, which is the same on all seeders. */
   readonly host: string;
   readonly kind: `absent-${Role}` | 'waiting' | PassthroughReason;
-  /** Whether another host has the same name, so that a command needs the peer id. */
+  /** Whether another host has the same name, in which case commands need the peer ID. */
   readonly isNameShared: boolean;
 }
 
-/** Selects entries of the audit log. */
+/** A filter for audit log entries. */
 export interface AuditQuery {
-  /** Unix milliseconds. */
+  /** The earliest time to include, in Unix milliseconds. */
   readonly sinceMs: number;
-  /** Maximum number of entries. The latest ones count. */
+  /** The maximum number of entries. The most recent entries are returned. */
   readonly limit: number;
-  /** Whether to list only the keys that hosts got, or none of them. Default: all entries. */
+  /**
+   * Whether to list only the entries for keys issued to hosts, or to exclude them. By default, all entries are listed.
+   */
   readonly keys?: 'only' | 'none' | undefined;
-  /** Only the events of this image: its name, its id, or the first characters of its id. */
+  /** Restricts the result to one image, specified by name, ID or ID prefix. */
   readonly image?: string | undefined;
-  /** Only the events of this host: its name or its peer id. */
+  /** Restricts the result to one host, specified by name or peer ID. */
   readonly host?: string | undefined;
 }

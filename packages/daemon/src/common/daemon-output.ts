@@ -1,6 +1,6 @@
 /**
- * The standard output and error of a daemon, which never waits for their readers. No write uses the thread pool: a
- * thread that hangs would prevent the exit, and a cache whose disk hangs would silence the log.
+ * Non-blocking stdout and stderr for the daemon, which must never wait for their readers. Writes bypass the thread
+ * pool, because a hung thread would prevent the process from exiting, and a hung cache disk would block logging.
  */
 import { spawn } from 'node:child_process';
 import { fstatSync, readSync, writeSync } from 'node:fs';
@@ -12,28 +12,28 @@ import type { OutputQueue } from './output-queue.ts';
 type StandardStream = typeof process.stdout | typeof process.stderr;
 
 interface Sink {
-  /** Returns the number of bytes that it wrote. Throws EAGAIN if the reader has no room. */
+  /** Returns the number of bytes written. Throws EAGAIN if the reader's buffer is full. */
   readonly write: (bytes: Buffer) => number;
-  /** Ends the output. Returns whether all bytes have arrived, and can be called again. */
+  /** Closes the output and returns whether all bytes have been delivered. Can be called repeatedly. */
   readonly end: () => boolean;
 }
 
-/** Maximum time that the exit waits for the readers to take the last lines. */
+/** How long the process waits on exit for the readers to consume the remaining lines. */
 const EXIT_WAIT_MS = 2000;
 const EXIT_POLL_MS = 2;
 
 /**
- * Copies its input until the daemon has ended, also if the whole service gets a signal. `cat` ends on a full disk, so
- * the next line starts it again.
+ * Copies its input to its output until the daemon exits, even if the whole service receives a signal. `cat` exits when
+ * the disk is full, so the loop restarts it on the next input line.
  */
 const RELAY_SCRIPT = `trap '' HUP INT TERM; cat; while IFS= read -r line; do printf '%s\\n' "$line"; cat; done`;
 
-/** By device and inode: two streams with the same reader share a queue, which keeps their order. */
+/** Keyed by device and inode, so that two streams with the same reader share a queue and their lines stay in order. */
 const outputs = new Map<string, { readonly sink: Sink; readonly queue: OutputQueue }>();
 
 /**
- * Makes all later writes to `process.stdout` and `process.stderr` return at once, also those of libraries. Only the
- * first call has an effect. `onResumed` gets the number of dropped lines when a reader has caught up.
+ * Makes all subsequent writes to `process.stdout` and `process.stderr` non-blocking, including writes by libraries.
+ * Only the first call has any effect. When a reader catches up, `onResumed` is called with the number of dropped lines.
  */
 export function unblockOutput(onResumed: (lines: number) => void): void {
   if (outputs.size > 0) return;
@@ -48,7 +48,7 @@ export function unblockOutput(onResumed: (lines: number) => void): void {
   process.on('exit', flushBeforeExit);
 }
 
-/** Number of lines that this process has dropped since its start. */
+/** Returns the number of output lines that this process has dropped since startup. */
 export function countDroppedLines(): number {
   return outputs.values().reduce((sum, { queue }) => sum + queue.droppedLines(), 0);
 }
@@ -64,11 +64,12 @@ function queueOf(stream: StandardStream, onResumed: (lines: number) => void): Ou
   return queue;
 }
 
-/** For a pipe, a socket such as the journal's, or /dev/null. */
+/** Writes directly to a pipe, a socket (such as the journal's) or /dev/null. */
 function openDirect(stream: StandardStream): Sink {
   return {
     write(bytes) {
-      // All processes that have inherited the descriptor share this flag, and each of them can change it.
+      // Set the flag on every write: it is shared by all processes that inherited the descriptor, and any can change
+      // it.
       handleOf(stream)?.setBlocking(false);
       return writeSync(stream.fd, bytes);
     },
@@ -77,8 +78,8 @@ function openDirect(stream: StandardStream): Sink {
 }
 
 /**
- * A file has no non-blocking mode, and a terminal may share its mode with the user's shell. So a small child process
- * writes to them, and waits in place of the daemon.
+ * Writes through a small child process, which blocks instead of the daemon. This is needed because a regular file has
+ * no non-blocking mode, and a terminal may share its mode with the user's shell.
  */
 function openRelay(stream: StandardStream): Sink {
   const relay = spawn('/bin/sh', ['-c', RELAY_SCRIPT, 'quarry-log'], {
@@ -86,10 +87,12 @@ function openRelay(stream: StandardStream): Sink {
     cwd: '/',
     env: {},
   });
-  relay.on('error', () => {}); // the next line handles a failed start
+  relay.on('error', () => {}); // a failed spawn is handled on the next line
   if (relay.pid === undefined) return openDirect(stream);
   const input = relay.stdin as Socket;
-  /** Carries no data. It closes when the relay ends, which the exit can see without an event loop. */
+  /**
+   * This pipe carries no data. It closes when the relay exits, which the exit handler can detect without an event loop.
+   */
   const lifeline = relay.stdio[3] as Socket;
   for (const part of [relay, input, lifeline]) part.unref();
   return {
@@ -105,17 +108,17 @@ function openRelay(stream: StandardStream): Sink {
   };
 }
 
-/** Node.js has no public access to the descriptor of a socket, or to its blocking mode. */
+/** Node.js has no public API for a socket's file descriptor or blocking mode. */
 function handleOf(socket: Socket): { readonly fd: number; setBlocking(isBlocking: boolean): void } | undefined {
   return Reflect.get(socket, '_handle') ?? undefined;
 }
 
-/** Returns an invalid descriptor for a closed socket, so that its use throws. */
+/** Returns an invalid descriptor for a closed socket, so that using it throws. */
 function fdOf(socket: Socket): number {
   return handleOf(socket)?.fd ?? -1;
 }
 
-/** Synchronous, so that it also works in `process.exit` and after a fatal error. */
+/** Synchronous, so that it also works during `process.exit` and after a fatal error. */
 function flushBeforeExit(): void {
   const deadlineMs = systemClock.now() + EXIT_WAIT_MS;
   const neverChanged = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));

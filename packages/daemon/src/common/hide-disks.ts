@@ -1,22 +1,26 @@
 /**
- * Nova lets all users of its host read the disks of instances. A mount that hides them would blind the guard against
- * the disk of a failed unshelve, which needs their names and times. Landlock denies only their content.
+ * Prevents the daemon from reading instance disks, which Nova makes readable by every user on the host. This uses
+ * Landlock, which denies access only to file contents. Hiding the disks with a mount would disable the guard against a
+ * disk left behind by a failed unshelve, because that guard needs file names and timestamps.
  */
 import { mkdir, stat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { exists, parseListenFds, type Abortable, type Clock, type Logger } from '@quarry/runtime';
 import { callLibc, denyReading } from '@quarry/runtime/linux';
 
-/** This variable marks the second start. It has the path of `_base` if that was missing, and is empty otherwise. */
+/**
+ * The environment variable that marks the re-executed process. It contains the path of `_base` if that directory did
+ * not exist, and is empty otherwise.
+ */
 const RESTARTED = 'QUARRY_HIDDEN_BASE';
 const F_SETFD = 2;
-/** Pause in which Node handles a SIGTERM that has arrived. The second start would lose it. */
+/** A short delay that lets Node.js handle a pending SIGTERM, which would otherwise be lost in the re-exec. */
 const SIGNAL_PAUSE_MS = 10;
 
 /**
- * Starts the same command again in this process, without the right to read the disks of instances. Landlock restricts
- * only one thread, and the new start replaces all others. Resolves in that second start. If the kernel cannot hide the
- * disks, this logs why, and resolves.
+ * Drops permission to read instance disks and re-executes the same command in this process. The re-exec is needed
+ * because Landlock restricts only the calling thread, and exec replaces all other threads. Resolves in the re-executed
+ * process. If the kernel cannot hide the disks, logs the reason and resolves.
  * @throws the signal's reason
  */
 export async function hideDisks(
@@ -36,21 +40,24 @@ export async function hideDisks(
     return logger.warn('cannot hide the disks of instances from this process', { instancesPath, error, advice });
   }
   await clock.sleep(SIGNAL_PAUSE_MS, { signal });
-  // Node has set O_CLOEXEC on the sockets from systemd.
+  // Node.js sets O_CLOEXEC on the sockets inherited from systemd. Clear it so that they survive the exec.
   for (const { fd } of parseListenFds(process.env, process.pid)) callLibc('int fcntl(int, int, int)', fd, F_SETFD, 0);
   process.execve?.(process.execPath, [process.execPath, ...process.execArgv, ...process.argv.slice(1)], environment);
 }
 
-/** Whether `_base` has appeared after `hideDisks`. Only a new process can read its files. */
+/** Whether `_base` was created after `hideDisks` ran, in which case only a new process can read its files. */
 export async function isBaseHidden(): Promise<boolean> {
   const base = process.env[RESTARTED] ?? '';
   return base !== '' && (await exists(base));
 }
 
-/** The cache may lie among the instances. But a compromised daemon may have replaced it with a link to one of them. */
+/**
+ * Returns the data directory as an allowed path only if this user owns it. The cache may be located inside the
+ * instances directory, but a compromised daemon could have replaced it with a link to an instance's directory.
+ */
 async function ifOwned(directory: string | undefined): Promise<string[]> {
   if (directory === undefined) return [];
-  await mkdir(directory, { mode: 0o700 }).catch(() => {}); // it usually exists, and the daemon reports other errors
+  await mkdir(directory, { mode: 0o700 }).catch(() => {}); // usually exists; the daemon reports other errors
   const found = await stat(directory).catch(() => undefined); // the daemon reports an unusable directory
   return found?.uid === process.geteuid?.() ? [directory] : [];
 }

@@ -1,9 +1,9 @@
 import { counted } from '@quarry/runtime';
 
-/** The hosts that run one version of Quarry. */
+/** The hosts that run a given version of Quarry. */
 export interface VersionGroup {
   readonly version: string;
-  /** Whether another host runs a later version. */
+  /** Whether another host runs a newer version. */
   readonly isBehind: boolean;
   readonly hosts: readonly string[];
 }
@@ -12,7 +12,7 @@ const MAX_NAMED_HOSTS = 5;
 const MAX_LINES = 4;
 const byNumbers = (a: string, b: string): number => a.localeCompare(b, 'en', { numeric: true });
 
-/** Groups hosts by their version, the latest first. */
+/** Groups hosts by version, newest first. */
 export function groupByVersion(hosts: readonly { readonly host: string; readonly version: string }[]): VersionGroup[] {
   return [...Map.groupBy(hosts, ({ version }) => version)]
     .sort(([a], [b]) => compareVersions(b, a))
@@ -23,7 +23,10 @@ export function groupByVersion(hosts: readonly { readonly host: string; readonly
     }));
 }
 
-/** The order of semver.org, except that the part after "+" counts: a package has the time of its commit there. */
+/**
+ * Compares versions as specified by semver.org, except that the build metadata after "+" is significant, because
+ * packages record their commit time there.
+ */
 function compareVersions(a: string, b: string): number {
   const first = partsOf(a);
   const second = partsOf(b);
@@ -40,7 +43,7 @@ function partsOf(version: string): { readonly release: string; readonly preRelea
   return { release, preRelease };
 }
 
-/** One line for each version, which names the hosts that are behind. */
+/** Returns one line per version, listing the hosts that are out of date. */
 export function versionLines(groups: readonly VersionGroup[]): string[] {
   const lines = groups.map(({ version, isBehind, hosts }) => {
     const name = version || 'an unknown version';

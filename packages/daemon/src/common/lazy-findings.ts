@@ -2,7 +2,7 @@ import type { LazyFileSummary } from '@quarry/files';
 import type { LazyReaders } from '@quarry/files/protocol';
 import type { Finding } from '@quarry/summaries';
 
-/** What is wrong with the lazy files of a host, for `status` and `doctor`. */
+/** Returns the problems with a host's lazy files, for `quarry status` and `quarry doctor`. */
 export function lazyFindings(files: readonly LazyFileSummary[], { failed, unserved }: LazyReaders): Finding[] {
   const findings: Finding[] = [];
   const add = (level: Finding['level'], message: string, advice: string): void =>

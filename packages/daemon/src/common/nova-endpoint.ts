@@ -1,4 +1,4 @@
-/** Finds out where nova-compute sends its requests for images. */
+/** Determines which endpoint nova-compute uses for image requests. */
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { parseNovaSettings, type NovaProcess } from '@quarry/nova/host';
@@ -11,24 +11,24 @@ export interface Address {
 
 const NOVA_SETTINGS = ['nova.conf', 'nova-compute.conf', 'nova.conf.d', 'nova-compute.conf.d'];
 const ANSWER_WITHIN_MS = 5000;
-/** A container copies nova.conf after its process has started. */
+/** Allows for containers, which copy nova.conf into place after their process has started. */
 const COPY_WITHIN_MS = 60_000;
-/** The unit of times in /proc (USER_HZ in proc(5)). */
+/** The unit of time values in /proc (USER_HZ in proc(5)). */
 const TICK_MS = 10;
 export const ANY_ADDRESS: ReadonlySet<string> = new Set(['0.0.0.0', '::']);
 
-/** Returns a function that gives the value of a name in the section [glance], or an empty text. */
+/** Returns a function that looks up an option in the [glance] section, and returns an empty string if it is not set. */
 export function glanceSettingsIn(texts: readonly string[]): (name: string) => string {
   const settings = parseNovaSettings(texts);
   return (name) => (settings.get(`glance.${name}`) ?? '').replace(/^(["'])(.*)\1$/, '$2');
 }
 
-/** Whether the settings have changed since this process has read them. Nova reads them only when it starts. */
+/** Whether Nova's configuration has changed since the given Nova process started. Nova reads it only at startup. */
 export async function hasNewerSettings(root: string, { directory, startTicks }: NovaProcess): Promise<boolean> {
-  const kernel = await readFile(join(root, 'proc/stat'), 'utf8').catch(() => ''); // a container can hide it
+  const kernel = await readFile(join(root, 'proc/stat'), 'utf8').catch(() => ''); // may be hidden in a container
   const startedAtMs = 1000 * Number(/^btime (\d+)/m.exec(kernel)?.[1]) + TICK_MS * Number(startTicks);
   const files = await Promise.all(
-    NOVA_SETTINGS.map((name) => stat(join(directory, 'root/etc/nova', name)).catch(() => undefined)), // Nova has only some
+    NOVA_SETTINGS.map((name) => stat(join(directory, 'root/etc/nova', name)).catch(() => undefined)), // not all exist
   );
   return files.some((file) => file !== undefined && file.mtimeMs > startedAtMs + COPY_WITHIN_MS);
 }
@@ -41,7 +41,10 @@ export function isAddressOf({ host, port }: Address, url: URL): boolean {
   return (isHost || isAny) && Number(url.port || (url.protocol === 'http:' ? 80 : 443)) === port;
 }
 
-/** The gateway itself answers `OPTIONS` with `Max-Forwards: 0`, also behind a proxy. Its answer is empty plain text. */
+/**
+ * Detects whether `url` leads to the gateway. The gateway handles `OPTIONS` with `Max-Forwards: 0` itself, even behind
+ * a proxy, and returns an empty text/plain response.
+ */
 export async function isGateway(clock: Clock, url: URL, { signal }: Abortable): Promise<boolean> {
   const { status, headers, body } = await within(clock, ANSWER_WITHIN_MS, signal, (options) =>
     requestOverHttp(url, { method: 'OPTIONS', headers: { 'max-forwards': '0' }, ...options }),

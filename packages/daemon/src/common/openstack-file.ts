@@ -1,6 +1,6 @@
 /**
- * Recognises the files of Glance, Nova and Cinder, which may be private. The rule uses only their names: these are the
- * same in every directory, mount and container, and need no configuration file of OpenStack.
+ * Recognizes Glance, Nova and Cinder files, which may be private. The check uses only file names, because they are the
+ * same in every directory, mount and container, and no OpenStack configuration file is needed.
  */
 import { realpath } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -10,27 +10,30 @@ import { DaemonError } from './daemon-error.ts';
 const UUID = '[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}';
 
 const NAMES = [
-  // The file store, the cache and the staging directory of Glance. An import adds a suffix such as ".raw".
+  // Glance's file store, cache and staging directory. An import adds a suffix such as ".raw".
   { what: 'an image of Glance', pattern: `${UUID}([.][^/]*)?` },
-  // The SHA-1 of the id of the image, with a suffix such as ".part".
+  // The SHA-1 of the image ID, optionally with a suffix such as ".part".
   { what: 'an image in the cache of Nova', pattern: '[0-9a-f]{40}([._][^/]*)?' },
   { what: 'a disk of an instance', pattern: `${UUID}(_[a-z]+)?/(disk|kernel|ramdisk)([.][^/]*)?` },
   { what: 'a snapshot that Nova is writing', pattern: 'tmp[^/]*/[0-9a-f]{32}([.]delta)?' },
   { what: 'a volume of Cinder', pattern: `volume-${UUID}([.][^/]*)?` },
 ].map(({ what, pattern }) => ({ what, pattern: new RegExp(`(^|/)${pattern}$`, 'i') }));
 
-/** Returns what OpenStack stores under this name or path, such as "an image of Glance". Undefined for other names. */
+/**
+ * Describes what OpenStack stores under this name or path, such as "a Glance image". Returns undefined for any other
+ * name.
+ */
 export function recogniseOpenStackFile(path: string): string | undefined {
   return NAMES.find(({ pattern }) => pattern.test(path))?.what;
 }
 
 /**
- * Checks that a file may be offered as public. `name` is its name in the cluster, and `path` is where it is on this
- * host. Symbolic links are followed.
- * @throws DaemonError DAEMON_OPENSTACK_FILE
+ * Checks that a file is safe to publish as a public image. `name` is the file's name in the cluster, and `path` is its
+ * location on this host. Symbolic links are followed.
+ * @throws DaemonError DAEMON_OPENSTACK_FILE if the file is named like an OpenStack file
  */
 export async function refuseOpenStackFile(name: string, path: string | undefined): Promise<void> {
-  // A path that cannot be resolved cannot be read either. Reading it reports the error.
+  // A path that cannot be resolved cannot be read either, so the error is reported later, when the file is read.
   const follow = (link: string) => inForeignDirectory(dirname(link), () => realpath(link)).catch(() => link);
   const target = path === undefined ? name : await follow(path);
   for (const file of [target, name]) {

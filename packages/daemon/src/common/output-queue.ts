@@ -1,28 +1,28 @@
 import { errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 
-/** Maximum number of characters that wait for the reader: some thousand log lines. */
+/** The maximum number of characters queued for the reader, which is a few thousand log lines. */
 export const MAX_QUEUED_LENGTH: number = 2 ** 20;
 const RETRY_MS = 50;
 
 interface OutputQueueDeps {
   readonly clock: Clock;
-  /** Returns the number of bytes that it wrote. Never waits: it throws EAGAIN instead. */
+  /** Returns the number of bytes written. Throws EAGAIN instead of blocking. */
   readonly write: (bytes: Buffer) => number;
-  /** Called with the number of lines that were dropped, when the reader has caught up. */
+  /** Called with the number of dropped lines once the reader has caught up. */
   readonly onResumed: (lines: number) => void;
 }
 
 export type OutputQueue = ReturnType<typeof createOutputQueue>;
 
 /**
- * Writes lines at once if the reader has room, and otherwise later. A full queue drops its oldest lines, because the
- * last ones explain why a process has ended.
+ * Creates a queue that writes lines immediately if the reader can accept them, and retries later otherwise. When the
+ * queue is full it drops the oldest lines, because the most recent ones explain why a process exited.
  */
 export function createOutputQueue({ clock, write, onResumed }: OutputQueueDeps) {
   const lines: string[] = [];
   let queuedLength = 0;
-  /** The unwritten part of the current line. A full queue keeps it, so that the reader gets whole lines. */
+  /** The unwritten part of the current line. It is never dropped on overflow, so the reader receives complete lines. */
   let rest = Buffer.alloc(0);
   let dropped = 0;
   let reported = 0;
@@ -41,7 +41,7 @@ export function createOutputQueue({ clock, write, onResumed }: OutputQueueDeps) 
         rest = rest.subarray(write(rest));
       } catch (error) {
         if (errorCode(error) === 'EAGAIN') return false;
-        rest = Buffer.alloc(0); // the reader has left
+        rest = Buffer.alloc(0); // the reader is gone
         dropped += 1;
         continue;
       }
@@ -71,7 +71,7 @@ export function createOutputQueue({ clock, write, onResumed }: OutputQueueDeps) 
         dropped += 1;
       }
     },
-    /** Writes as much as the reader takes now. Returns whether the queue is empty. */
+    /** Writes as much as the reader currently accepts, and returns whether the queue is empty. */
     flush,
     droppedLines: (): number => dropped,
   };

@@ -5,19 +5,22 @@ import { makeDirectory } from '@quarry/runtime';
 const DIRECTORY = '/run/quarry';
 
 /**
- * The place of a file that cannot be in the data directory. /run is in memory, and only root and the user of Quarry can
- * create names below it, so no other user can put a file of its own there.
+ * Returns the fallback location for a file that cannot be created in the data directory. /run is in memory, and only
+ * root and the Quarry user can create entries at this location, so no other user can plant a file there.
  */
 export function sparePath(path: string): string {
   return `${DIRECTORY}/spare-${createHash('sha256').update(resolve(path)).digest('hex').slice(0, 24)}`;
 }
 
-/** Other users cannot write to it, whatever the umask is. */
+/** Creates the fallback directory. Other users cannot write to it, regardless of the umask. */
 export function makeSpareDirectory(): Promise<void> {
   return makeDirectory(DIRECTORY, { mode: 0o755 });
 }
 
-/** Where a daemon listens: at `control.socket`, elsewhere if that disk fails, or while its start waits for the disk. */
+/**
+ * Returns the paths at which a daemon may listen: `control.socket`, a fallback for when that disk fails, and a
+ * temporary socket for while startup is waiting for the disk.
+ */
 export function controlSockets(socket: string): readonly [usual: string, spare: string, starting: string] {
   return [socket, sparePath(socket), `${sparePath(socket)}.starting`];
 }

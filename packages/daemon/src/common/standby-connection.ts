@@ -7,8 +7,9 @@ import { fromJson } from '@quarry/runtime/schema';
 import { SILENCE_MS, statusSchema, type Grant, type Heartbeat, type StandbyStatus } from './standby-protocol.ts';
 
 /**
- * The paths of the standby are fixed, because it needs them while the settings are wrong. They are outside of the
- * data directory, whose disk may fail. Tests move both files with the variable.
+ * Returns the standby's paths. They are not configurable, because the standby needs them even when the configuration is
+ * invalid, and they are outside the data directory, whose disk may fail. Tests relocate both files with
+ * QUARRY_STANDBY_DIRECTORY.
  */
 export function standbyPaths(directory = process.env.QUARRY_STANDBY_DIRECTORY): {
   readonly socket: string;
@@ -21,13 +22,13 @@ export function standbyPaths(directory = process.env.QUARRY_STANDBY_DIRECTORY): 
 }
 
 export interface StandbyConnection extends Disposable {
-  /** Resolves to undefined if no standby runs, or if it is frozen. The connection is useless then. */
+  /** Resolves to undefined if the standby is not running or is frozen. The connection is unusable after that. */
   send(message?: Heartbeat | Grant): Promise<StandbyStatus | undefined>;
 }
 
 export function connectToStandby(clock: Clock, path = standbyPaths().socket): StandbyConnection {
   const socket = connect(path);
-  socket.on('error', () => {}); // `send` reports the end of the connection
+  socket.on('error', () => {}); // `send` reports a closed connection
   const lines = createInterface(socket)[Symbol.asyncIterator]();
   return {
     async send(message) {
@@ -36,7 +37,7 @@ export function connectToStandby(clock: Clock, path = standbyPaths().socket): St
         const line = await within(clock, SILENCE_MS, undefined, (options) => unlessAborted(lines.next(), options));
         return fromJson(statusSchema)(String(line.value));
       } catch {
-        return undefined; // each failure means that the caller must do without the standby
+        return undefined; // after any failure, the caller must proceed without the standby
       }
     },
     [Symbol.dispose]: () => void socket.destroy(),

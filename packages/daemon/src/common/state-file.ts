@@ -6,25 +6,29 @@ import type { Schema } from '@quarry/runtime/schema';
 import { DaemonError } from './daemon-error.ts';
 import type { Warnings } from './warnings.ts';
 
-/** A small JSON file with mode 0600. After a crash it has the old content or the new one. */
+/**
+ * A small JSON file with mode 0600. Updates are atomic, so after a crash it contains either the old or the new value.
+ */
 export interface StateFile<T> {
   readonly value: T;
-  /** Resolves when the new value is on the disk. Changes run one after another, each on the result of the last. */
+  /**
+   * Resolves once the new value is on disk. Updates are serialized, and each one sees the result of the previous one.
+   */
   update(change: (current: T) => T): Promise<void>;
 }
 
 interface StateFileOptions<T> {
-  /** The value if there is no file. */
+  /** The value to use if the file does not exist. */
   readonly absent: T;
   readonly schema: Schema<T>;
-  /** Explains to the operator the consequence of losing the file. */
+  /** Tells the operator what the consequence of losing the file is. */
   readonly loss: string;
   readonly warnings: Warnings;
 }
 
 /**
- * Reads the file, or sets it aside with a warning if it is damaged, as after a power cut.
- * Rejects with DAEMON_DIRECTORY_UNUSABLE if this user may not read it.
+ * Reads a state file. If the file is corrupt, for example after a power failure, it is moved aside and a warning is
+ * raised. Rejects with DAEMON_DIRECTORY_UNUSABLE if this user is not allowed to read the file.
  */
 export async function openStateFile<T>(path: string, options: StateFileOptions<T>): Promise<StateFile<T>> {
   let value: T = await read(path, options);
@@ -71,8 +75,8 @@ async function write(path: string, text: string): Promise<void> {
 const SAVE_EVERY_MS = 60_000;
 
 /**
- * For a file that Quarry can do without. Call the returned function after each change: it saves the file within
- * `withinMs`, or when the node stops.
+ * Creates a deferred writer for a non-essential state file. Call the returned function after each change, and the file
+ * is saved within `withinMs` or when the node stops.
  */
 export function createSaver(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },

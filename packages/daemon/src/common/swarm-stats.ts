@@ -1,40 +1,40 @@
-/** What the parts of the swarm report about themselves, for the status, the metrics and the console. */
+/** Statistics reported by the swarm components, for `quarry status`, the metrics and the console. */
 import type { PeerId } from '@quarry/content';
 import type { CurrentTracker, FetcherStats, QuotaService, QuotaStatus, SchedulerStats } from '@quarry/tracker';
 import type { TransferStats } from '@quarry/transfer';
 
 export interface SwarmStats {
-  /** Undefined for a few seconds at the start, and after a tracker was lost. */
+  /** Undefined for a few seconds after startup or after losing the tracker. */
   readonly tracker: CurrentTracker | undefined;
   readonly fetcher: FetcherStats;
   readonly transfer: TransferStats;
-  /** Streams whose data this host could not write. */
+  /** The number of streams whose data this host could not write to the cache. */
   readonly writeFailures: number;
-  /** Undefined: there is no limit on reads from the origin. */
+  /** Undefined if there is no origin read limit. */
   readonly quota: QuotaStatus | undefined;
-  /** Bytes over the link of the image store: those that a node has read from the origin, or that a seeder has sent. */
+  /** Bytes that crossed the Glance store's link: those read from the origin by a node, or sent by a seeder. */
   readonly originEgressBytes: number;
   /** See `QuotaClient.originWaitMs`. */
   readonly originWaitMs: number;
-  /** The tracker of this host. It is idle while this host uses another one. */
+  /** Statistics of this host's own tracker, which is idle while the host uses another host's tracker. */
   readonly scheduler: SchedulerStats;
   readonly granting: ReturnType<QuotaService['status']>;
   /** Undefined unless this seeder is stopping. */
   readonly leaving: LeaveStatus | undefined;
 }
 
-/** Bytes on the network since the start. */
+/** Bytes transferred over the network since startup. */
 export interface SwarmCounters {
   readonly sentBytes: number;
   readonly receivedBytes: number;
   readonly originEgressBytes: number;
 }
 
-/** The current limits. Infinity: none. */
+/** The current limits. Infinity means unlimited. */
 export interface SwarmRates {
   readonly uploadBytesPerSecond: number;
   readonly downloadBytesPerSecond: number;
-  /** For the whole cluster, as this host has it. `SwarmStats.quota` has the limit that applies. */
+  /** This host's own setting for the cluster-wide limit. `SwarmStats.quota` contains the limit that is in effect. */
   readonly originBytesPerSecond: number;
   readonly originReads: number;
 }
@@ -43,8 +43,8 @@ export interface SwarmRates {
 export interface LeaveStatus {
   readonly mayLeave: boolean;
   readonly waitedMs: number;
-  /** Segments that nodes need and that fewer than three of them have. */
+  /** The number of segments that nodes need and that fewer than three nodes hold. */
   readonly unsafeSegments: number;
-  /** The nodes that need them. */
+  /** The nodes that need those segments. */
   readonly needers: readonly PeerId[];
 }

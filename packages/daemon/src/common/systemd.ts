@@ -1,4 +1,4 @@
-/** What the daemon exchanges with systemd: its state, and the priority of log lines. */
+/** systemd integration: service state notifications and log line priorities. */
 import { execFile } from 'node:child_process';
 import { fstatSync } from 'node:fs';
 import { unlessAborted, within } from '@quarry/runtime';
@@ -7,22 +7,23 @@ import type { Clock, Logger } from '@quarry/runtime';
 interface ServiceManagerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** The process's environment: NOTIFY_SOCKET, WATCHDOG_USEC. */
+  /** The process environment, from which NOTIFY_SOCKET and WATCHDOG_USEC are read. */
   readonly environment: Readonly<Record<string, string | undefined>>;
-  /** Must resolve within half of the watchdog's interval, or the daemon counts as stuck. */
+  /** Must resolve within half the watchdog interval, or the daemon is considered hung. */
   readonly isAlive: () => Promise<unknown>;
   readonly sendState?: (words: readonly string[]) => Promise<void>;
 }
 
-/** Time that a daemon gets to close after its drain. */
+/** The time allowed for the daemon to shut down after draining. */
 const CLOSE_MS = 60_000;
 
 export type ServiceManager = ReturnType<typeof createServiceManager>;
 
 /**
- * Sends the state of a unit with `Type=notify` to systemd (sd_notify(3)): ready, stopping, and alive if a watchdog is
- * set. Node has no unix datagram sockets, so `systemd-notify` sends it, which takes about 3 ms of CPU time. The unit
- * needs `NotifyAccess=all`. Without systemd this does nothing.
+ * Reports the state of a `Type=notify` unit to systemd (sd_notify(3)): ready, stopping, and keep-alive pings if a
+ * watchdog is configured. Node.js does not support Unix datagram sockets, so each message is sent by running
+ * `systemd-notify`, which costs about 3 ms of CPU time and requires `NotifyAccess=all` in the unit. Does nothing when
+ * not running under systemd.
  */
 export function createServiceManager(deps: ServiceManagerDeps) {
   const { clock, logger, environment, isAlive, sendState = systemdNotify } = deps;
@@ -51,13 +52,16 @@ export function createServiceManager(deps: ServiceManagerDeps) {
     clock.after(everyMs, () => void ping().then(watch));
   };
   return {
-    /** Reports that the daemon answers requests, and starts the messages for the watchdog. */
+    /** Reports that the daemon is serving requests, and starts the watchdog pings. */
     async ready(status: string): Promise<void> {
       await notify('--ready', `--status=${status}`);
       if (hasSystemd && everyMs > 0 && !isWatching) watch();
       isWatching = true;
     },
-    /** Asks for `drainMs` to finish transfers. The unit allows less, so that it ends a frozen daemon soon. */
+    /**
+     * Reports that the daemon is stopping, and requests `drainMs` of extra time to finish transfers. The unit's own
+     * stop timeout is shorter, so that a frozen daemon is killed promptly.
+     */
     async stopping(drainMs = 0): Promise<void> {
       isStopping = true;
       const extension = drainMs > 0 ? [`EXTEND_TIMEOUT_USEC=${Math.ceil(drainMs + CLOSE_MS) * 1000}`] : [];
@@ -72,12 +76,12 @@ function systemdNotify(words: readonly string[]): Promise<void> {
   });
 }
 
-/** The priorities of syslog(3). */
+/** The priority levels from syslog(3). */
 const PRIORITIES = { debug: 7, info: 6, warn: 4, error: 3 } as const;
 
 /**
- * Whether standard error is the journal. `JOURNAL_STREAM` names its device and inode (systemd.exec(5)), because a child
- * with another standard error inherits the variable, too.
+ * Whether stderr is connected to the journal. This compares the device and inode in `JOURNAL_STREAM` (systemd.exec(5)),
+ * because a child process with a different stderr also inherits the variable.
  */
 export function isLoggingToJournal(): boolean {
   const stream = process.env.JOURNAL_STREAM;
@@ -86,7 +90,10 @@ export function isLoggingToJournal(): boolean {
   return stream === `${dev}:${ino}`;
 }
 
-/** Begins each line with the priority, which the journal removes and `journalctl -p` selects by (sd-daemon(3)). */
+/**
+ * Prefixes each line with its priority. The journal strips the prefix, and `journalctl -p` filters by it
+ * (sd-daemon(3)).
+ */
 export function withPriority(level: keyof typeof PRIORITIES, text: string): string {
   return text.replaceAll(/(?<=^|\n)(?=[^\n])/g, `<${PRIORITIES[level]}>`);
 }

@@ -1,13 +1,13 @@
 import { createSemaphore, within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 
-/** Maximum number of hosts that are asked at the same time. */
+/** The maximum number of hosts that are queried concurrently. */
 const CONCURRENT = 16;
 const ANSWER_MS = 5000;
 
 /**
- * Asks many hosts, a few at a time. `missed` is called for each host that fails or does not answer in time. Rejects
- * only with the signal's reason.
+ * Sends a request to each host, with limited concurrency. `missed` is called for each host whose request fails or times
+ * out. Rejects only if the signal is aborted, with the signal's reason.
  */
 export async function requestFromEach<Host>(
   hosts: readonly Host[],

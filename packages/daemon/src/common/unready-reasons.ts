@@ -1,4 +1,7 @@
-/** Explains why shelved snapshots are not ready. The status, the doctor, the console and the metrics all use it. */
+/**
+ * Explains why shelved snapshots are not ready. Shared by `quarry status`, `quarry doctor`, the console and the
+ * metrics.
+ */
 import type { Readiness, SnapshotForecast, UnreadyReason } from '@quarry/pins';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Finding, ShelvedSummary, UnreadySummary } from '@quarry/summaries';
@@ -11,7 +14,10 @@ interface ReasonText {
   readonly fix: string;
 }
 
-/** Copies run each evening, and hosts are away at each reboot. So these two reasons are no warnings. */
+/**
+ * `replicating` and `hosts-offline` are not warnings, because replication follows every mass shelve and hosts go
+ * offline at every reboot.
+ */
 function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReason, ReasonText>> {
   const cache = missingCacheBytes > 0 ? `${formatBytes(missingCacheBytes)} of cache` : 'cache';
   return {
@@ -68,13 +74,16 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
   };
 }
 
-/** Undefined: it is ready. A snapshot that has aged out counts as `old`, whatever else keeps it from the hosts. */
+/**
+ * Returns the reason why a snapshot is not ready, or undefined if it is ready. A snapshot that is no longer recent is
+ * reported as `old`, regardless of any other reason.
+ */
 export function reasonOf({ unready, isRecent }: SnapshotForecast): UnreadyReason | undefined {
   if (!unready) return undefined;
   return isRecent ? unready.reason : 'old';
 }
 
-/** Replaces the forecasts, of which a cloud has thousands, by their sums. Pure. */
+/** Aggregates the per-snapshot forecasts, of which a cloud can have thousands, into totals. */
 export function summarizeReadiness(readiness: Readiness): ShelvedSummary {
   const { snapshots, readySnapshots, storeBytes, caveat, forecasts, backgroundReads } = readiness;
   const recent = forecasts.filter(({ isRecent }) => isRecent);
@@ -91,7 +100,7 @@ export function summarizeReadiness(readiness: Readiness): ShelvedSummary {
   };
 }
 
-/** Warnings come first, then the reason with the most snapshots. Pure. */
+/** Groups unready snapshots by reason. Warnings are sorted first, and then reasons with more snapshots. */
 export function summarizeReasons(forecasts: readonly SnapshotForecast[]): UnreadySummary[] {
   const texts = describeReasons(missingCacheBytesOf(forecasts));
   const reasons = [...Map.groupBy(forecasts, reasonOf)].flatMap(([reason, group]) => {
@@ -110,7 +119,7 @@ function missingCacheBytesOf(forecasts: readonly SnapshotForecast[]): number {
     .reduce((sum, { unready }) => sum + (unready?.missingCacheBytes ?? 0), 0);
 }
 
-/** A sentence with the most frequent detail. Empty if no snapshot has one. */
+/** Returns a sentence that quotes the most common detail, or an empty string if no snapshot has a detail. */
 function exampleOf(group: readonly SnapshotForecast[]): string {
   const details = group.flatMap(({ unready }) => unready?.detail || []);
   const [same = []] = [...Map.groupBy(details, (detail) => detail).values()].sort((a, b) => b.length - a.length);
@@ -119,7 +128,7 @@ function exampleOf(group: readonly SnapshotForecast[]): string {
   return ` ${same.length === group.length ? 'Cause' : 'For example'}: ${detail.replace(/\.$/, '')}.`;
 }
 
-/** For each reason a line with its figures, and an indented line with its remedy. */
+/** Formats each reason as a line with its totals, followed by an indented line with the fix. */
 export function reasonLines(reasons: readonly UnreadySummary[]): string[] {
   return reasons.flatMap(({ reason, snapshots, storeBytes, message, fix }) => [
     `${snapshots} ${reason} (${formatBytes(storeBytes)}): ${message}`,
@@ -127,7 +136,7 @@ export function reasonLines(reasons: readonly UnreadySummary[]): string[] {
   ]);
 }
 
-/** One warning for all recent snapshots that do not become ready without an operator. */
+/** Returns a single warning that covers all recent snapshots that will not become ready without operator action. */
 export function shelvedFindings(reasons: readonly UnreadySummary[]): Finding[] {
   const lasting = reasons.filter(({ isWarning }) => isWarning);
   if (lasting.length === 0) return [];

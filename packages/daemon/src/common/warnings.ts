@@ -2,25 +2,25 @@ import { systemClock } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { PassthroughReason } from '@quarry/tracker';
 
-/** The topic of the warning that a seeder needs qemu-img, and cannot run it. */
+/** Warning topic: a seeder needs qemu-img but cannot run it. */
 export const QEMU_IMG_TOPIC = 'qemu-img';
 
-/** The topic of the warning that no seeder has signed an image, which this host then read from Glance. */
+/** Warning topic: no seeder signed an image, so this host read it from Glance. */
 export const UNSIGNED_TOPIC = 'unsigned';
-/** The topic of the warning that Glance hides an image from a seeder. */
+/** Warning topic: an image is not visible to the seeder's Glance account. */
 export const HIDDEN_TOPIC = 'account';
-/** The topic of the warning that this node runs but does not serve Nova, whose requests go to Glance. */
+/** Warning topic: this node is running but not serving Nova, whose requests are forwarded to Glance. */
 export const PASSTHROUGH_TOPIC = 'passthrough';
-/** The topic of the warning that the cache disk of this node fails. */
+/** Warning topic: this node's cache disk is failing. */
 export const CACHE_TOPIC = 'cache';
-/** The topic of the warning that a lasting cause slows unshelves. */
+/** Warning topic: a persistent problem is slowing down unshelves. */
 export const SLOW_UNSHELVES_TOPIC = 'slow-unshelves';
-/** The topic of the warning that this host has no connection to a seeder. */
+/** Warning topic: this host is not connected to any seeder. */
 export const ISOLATED_TOPIC = 'isolated';
-/** The topic of the warning that hosts connect, but no chunks arrive. */
+/** Warning topic: hosts can connect to each other, but chunk transfers fail. */
 export const DATA_TOPIC = 'data';
 
-/** Programs read the topic, and people read the message. */
+/** A warning, with a machine-readable topic and a human-readable message. */
 export interface Warning {
   readonly topic: string;
   readonly message: string;
@@ -28,13 +28,15 @@ export interface Warning {
 
 export type Warnings = ReturnType<typeof createWarnings>;
 
-/** Why this node only passes Nova's requests on to Glance. Undefined if it serves them. */
+/** Returns the reason why this node is in passthrough mode, or undefined if it is serving Nova's requests. */
 export function passthroughReasonOf(warnings: Pick<Warnings, 'find'>): PassthroughReason | undefined {
   if (warnings.find(PASSTHROUGH_TOPIC) !== undefined) return 'gateway';
   return warnings.find(CACHE_TOPIC) === undefined ? undefined : 'cache';
 }
 
-/** The problems of this daemon, which `quarry status` shows. The log gets only the first message of a topic. */
+/**
+ * Tracks the daemon's current problems for `quarry status`. While a topic is active, only its first message is logged.
+ */
 export function createWarnings({ logger, clock = systemClock }: { readonly logger: Logger; readonly clock?: Clock }) {
   const warnings = new Map<string, { readonly message: string; readonly untilMs: number }>();
   const find = (topic: string): string | undefined => {
@@ -47,8 +49,8 @@ export function createWarnings({ logger, clock = systemClock }: { readonly logge
     },
     find,
     /**
-     * A new `message` replaces the warning with the same `topic`. An undefined `message` removes that warning.
-     * A warning about an event ends after `forMs`.
+     * Sets or replaces the warning for `topic`, or clears it if `message` is undefined. A warning about a one-time
+     * event expires after `forMs`.
      */
     set(topic: string, message: string | undefined, { forMs = Infinity }: { readonly forMs?: number } = {}): void {
       if (message === undefined) return void warnings.delete(topic);

@@ -5,27 +5,27 @@ import type { Role } from '@quarry/tracker';
 import { parse } from 'smol-toml';
 import { ConfigError } from './config.ts';
 
-/** The configuration files that the packages install. */
+/** The configuration files installed by the distribution packages. */
 export const packagedConfig = { node: '/etc/quarry/quarry.toml', seeder: '/etc/quarry/seeder.toml' } as const;
 
-/** The packaged configuration file of a role. Undefined if this host has none, or this user may not read it. */
+/** Returns the packaged configuration file for a role, or undefined if it is missing or not readable by this user. */
 export function findPackagedConfig(role: Role): string | undefined {
   return findConfig(packagedConfig[role]);
 }
 
-/** The file, if it or the directory beside it can be read. */
+/** Returns `file` if it or its drop-in directory is readable. */
 export function findConfig(file: string): string | undefined {
   return isReadable(file) || isReadable(dropInsOf(file)) ? file : undefined;
 }
 
-/** The directory for more settings beside a configuration file: `quarry.d` for `quarry.toml`. */
+/** Returns the drop-in directory for a configuration file, such as `quarry.d` for `quarry.toml`. */
 export function dropInsOf(file: string): string {
   return `${file.replace(/[.]toml$/, '')}.d`;
 }
 
 /**
- * Lists the file, then its drop-in files sorted by name. Later files win. If the drop-in directory exists, the file
- * itself may be missing.
+ * Lists the configuration file followed by its drop-in files, sorted by name. Later files override earlier ones. The
+ * main file is optional if the drop-in directory exists.
  * @throws ConfigError CONFIG_UNREADABLE
  */
 export function layersOf(file: string): readonly string[] {
@@ -49,11 +49,14 @@ export function isReadable(path: string): boolean {
     accessSync(path, constants.R_OK);
     return true;
   } catch {
-    return false; // missing, or not for this user
+    return false; // missing, or not readable by this user
   }
 }
 
-/** `what` names the file in messages. @throws ConfigError CONFIG_UNREADABLE */
+/**
+ * Reads and parses a TOML file. `what` describes the file in error messages.
+ * @throws ConfigError CONFIG_UNREADABLE
+ */
 export function readToml(path: string, what: string): Record<string, unknown> {
   let text: string | undefined;
   try {
@@ -61,7 +64,7 @@ export function readToml(path: string, what: string): Record<string, unknown> {
     return parse(text);
   } catch (cause) {
     const problem = text === undefined ? `cannot read ${what} ${path}` : `${path} is not TOML`;
-    const [reason, ...lines] = messageOf(cause).split(/\n+/).filter(Boolean); // the parser quotes the wrong line
+    const [reason, ...lines] = messageOf(cause).split(/\n+/).filter(Boolean); // the parser quotes the bad line
     throw new ConfigError('CONFIG_UNREADABLE', `${problem}: ${reason}`, { cause, details: { path, lines } });
   }
 }

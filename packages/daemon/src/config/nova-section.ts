@@ -1,4 +1,4 @@
-/** The section `[nova]` belongs to its feature. The gateway and some commands must know a part of it, too. */
+/** The `[nova]` section is declared by its feature. This is the subset that the gateway and some commands also need. */
 import type { Config, ConfigKey } from './config.ts';
 
 export interface NovaSection {
@@ -8,12 +8,14 @@ export interface NovaSection {
   readonly writer: string;
 }
 
-/** The configuration must have the settings of all features. */
+/** `config` must include the settings of all features. */
 export function novaSectionOf(config: Config): NovaSection {
   return (config as Config & { readonly nova: NovaSection }).nova;
 }
 
-/** `ConfigKey` lists only the settings of the core, but the command line knows those of features too. */
+/**
+ * Casts a `[nova]` key to `ConfigKey`, which lists only core settings although the CLI also accepts feature settings.
+ */
 export function novaKeyOf(name: keyof NovaSection): ConfigKey {
   return `nova.${name}` as ConfigKey;
 }

@@ -1,4 +1,4 @@
-/** The section `[pins]` belongs to its feature. The core must know its limits, too. */
+/** The `[pins]` section is declared by its feature. These are the limits that the core also needs. */
 import type { Config } from './config.ts';
 
 export interface PinLimits {
@@ -7,10 +7,10 @@ export interface PinLimits {
   readonly recentMs: number;
 }
 
-/** The part of the cache that pins may fill. The rest is for new images. */
+/** The fraction of the cache that pins can occupy. The rest is reserved for new images. */
 export const MAX_PINNED_PART = 0.8;
 
-/** The configuration must have the settings of all features. */
+/** `config` must include the settings of all features. */
 export function pinLimitsOf(config: Config): PinLimits {
   return (config as Config & { readonly pins: PinLimits }).pins;
 }

@@ -2,7 +2,10 @@ import { parseHourSpan, parsePolicy, type HourSpan } from '@quarry/seeder';
 import { readToml } from './config-files.ts';
 import { ConfigError, type Config } from './config.ts';
 
-/** `policy` is undefined if no file is set. @throws ConfigError, SeederError SEEDER_BAD_POLICY */
+/**
+ * Parses the watch policy and hours. `policy` is undefined if no policy file is configured.
+ * @throws ConfigError, SeederError SEEDER_BAD_POLICY
+ */
 export function readWatchRules({ policyFile, hours }: Config['watch']) {
   const policy = policyFile === '' ? undefined : parsePolicy(readToml(policyFile, 'watch.policyFile'), policyFile);
   return { policy, hours: hours.map(spanOf) };

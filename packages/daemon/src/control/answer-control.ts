@@ -9,18 +9,18 @@ import type { ControlErrorCode } from './control-error.ts';
 
 const MAX_REQUEST_BYTES = 1 << 20;
 
-/** Authenticates the callers of one listener. */
+/** Authenticates the callers on one listener. */
 export interface AccessControl {
   /**
-   * Throws a ControlError if the caller is refused. `route` is undefined if the path does not exist: a refused caller
-   * must not learn that.
+   * Throws a ControlError if the caller is refused. `route` is undefined if the path does not exist, which must not be
+   * revealed to a refused caller.
    */
   admit(request: IncomingMessage, route: ControlRoute | undefined): Caller;
-  /** Headers of every answer. */
+  /** Headers added to every response. */
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** Answers a request. The body is only read after the caller was admitted. Never rejects. */
+/** Handles a control request. The body is read only after the caller has been authorized. Never rejects. */
 export async function answerControl(
   deps: { readonly routes: RouteTable; readonly access: AccessControl; readonly closing: AbortSignal },
   request: IncomingMessage,
@@ -70,7 +70,7 @@ async function send(answer: ControlAnswer, response: ServerResponse, signal: Abo
 function sendFailure(response: ServerResponse, error: unknown): void {
   const status = statusOf(error);
   if (status === 401) response.setHeader('www-authenticate', 'Bearer realm="quarry"');
-  // An unread body must not be parsed as the next request.
+  // Close the connection, so that an unread body is not parsed as the next request.
   response.setHeader('connection', 'close');
   sendJson(response, status, { error: failureOf(error) });
 }
@@ -82,7 +82,7 @@ async function stream(
 ): Promise<void> {
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
   const write = (event: ControlEvent<unknown>): void => void response.write(`${JSON.stringify(event)}\n`);
-  // a client that does not read must not fill our memory: progress is dropped, results are not
+  // Drop progress events under backpressure, so that a stalled client cannot exhaust memory. Results are always sent.
   const onProgress = (progress: Progress): void => {
     if (!response.writableNeedDrain) write({ event: 'progress', progress });
   };
@@ -134,7 +134,7 @@ export function parseBody(bytes: Buffer): Body {
   throw new ControlError('CONTROL_BAD_REQUEST', 'the request must be a JSON object');
 }
 
-/** HTTP status by error code, for browsers and proxies. The command line reads the code. */
+/** Maps error codes to HTTP statuses for browsers and proxies. The CLI uses the error code instead. */
 const statuses: Partial<Record<ControlErrorCode, number>> = {
   CONTROL_BAD_REQUEST: 400,
   CONTROL_UNAUTHORIZED: 401,
@@ -145,7 +145,7 @@ const statuses: Partial<Record<ControlErrorCode, number>> = {
   CONTROL_AUDIT_FAILED: 503,
 };
 
-/** HTTP status for an error that occurs before the answer begins. */
+/** Returns the HTTP status for an error that occurs before the response has started. */
 export function statusOf(error: unknown): number {
   const [code] = codesOf(error);
   if (code === undefined) return 500;
@@ -157,12 +157,12 @@ interface FoundRoute {
   readonly rest: string;
 }
 
-/** Prefix of all control calls. A route for `/*` never matches paths below it. */
+/** The path prefix of all control calls. A catch-all `/*` route never matches paths under it. */
 const INTERFACE = '/v1/';
 
 export type RouteTable = ReturnType<typeof createRouteTable>;
 
-/** @throws TypeError for two routes with the same method and path */
+/** @throws TypeError if two routes have the same method and path */
 export function createRouteTable(routes: readonly ControlRoute[]) {
   const exact = new Map<string, ControlRoute>();
   const below: { readonly prefix: string; readonly route: ControlRoute }[] = [];
@@ -174,7 +174,7 @@ export function createRouteTable(routes: readonly ControlRoute[]) {
   }
   below.sort((a, b) => b.prefix.length - a.prefix.length);
   return {
-    /** Undefined where no route has that method and path. */
+    /** Returns undefined if no route matches the method and path. */
     find(method: string, pathname: string): FoundRoute | undefined {
       const named = exact.get(`${method} ${pathname}`);
       if (named) return { route: named, rest: '' };
@@ -191,11 +191,11 @@ export function createRouteTable(routes: readonly ControlRoute[]) {
   };
 }
 
-/** Undefined if the text has an invalid escape. */
+/** Returns undefined if the text contains an invalid percent-encoding. */
 function tryDecode(text: string): string | undefined {
   try {
     return decodeURIComponent(text);
   } catch {
-    return undefined; // the caller refuses the request
+    return undefined; // the caller rejects the request
   }
 }

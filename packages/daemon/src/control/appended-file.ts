@@ -8,16 +8,16 @@ export interface AppendedFileOptions {
   readonly path: string;
   /** Size in bytes at which the file is rotated. */
   readonly maxBytes: number;
-  /** Older files that are kept: `.1` is the newest. */
+  /** The number of rotated files to keep. `.1` is the newest. */
   readonly keptFiles: number;
 }
 
-/** Maximum time that a caller waits for the disk. A sync can take many seconds while Nova writes images. */
+/** How long a caller waits for the disk. A sync can take many seconds while Nova is writing images. */
 const DISK_TIMEOUT_MS = 30_000;
-/** Maximum time that the stop of a daemon waits for the last line. */
+/** How long daemon shutdown waits for the last line to be written. */
 const CLOSE_TIMEOUT_MS = 500;
 
-/** A file to which lines are added one by one, and that is renamed when it is full. */
+/** Creates an append-only, line-oriented file that is rotated when it reaches its maximum size. */
 export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: AppendedFileOptions) {
   let file: { readonly handle: FileHandle; bytes: number } | undefined;
   const turns = createSemaphore(1);
@@ -39,17 +39,17 @@ export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: 
     within(clock, DISK_TIMEOUT_MS, undefined, (options) => unlessAborted(turns.run(work, options), options));
   return {
     /**
-     * Runs one operation at a time, so a disk that hangs occupies one thread. Rejects with RUNTIME_STALLED after the
-     * timeout. An operation that has not begun by then never runs.
+     * Serializes operations, so that a hung disk blocks only one thread. Rejects with RUNTIME_STALLED after the
+     * timeout. An operation that has not started by then never runs.
      */
     inTurn,
-    /** Resolves when the line is on the disk. */
+    /** Resolves once the line has been synced to disk. */
     append: (line: string): Promise<void> =>
       inTurn(async () => {
         try {
           await write(line);
         } catch (error) {
-          // the next write reopens the file, which detects a half-written last line
+          // Force the next write to reopen the file, which detects a partially written last line.
           await file?.handle.close().catch(() => {});
           file = undefined;
           throw error;
@@ -63,13 +63,15 @@ export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: 
       try {
         await within(clock, CLOSE_TIMEOUT_MS, undefined, (options) => unlessAborted(closed, options));
       } catch (error) {
-        if (!isTimeout(error)) throw error; // the file closes when its disk answers again
+        if (!isTimeout(error)) throw error; // the file is closed once the disk responds
       }
     },
   };
 }
 
-/** A killed daemon may have left an incomplete line. The next entry starts on a new line. */
+/**
+ * Opens the file for appending. If a killed daemon left an incomplete last line, the next entry starts on a new line.
+ */
 async function openToAppend(path: string): Promise<{ readonly handle: FileHandle; bytes: number }> {
   const { O_APPEND, O_CREAT, O_RDWR, O_NOFOLLOW } = constants;
   const handle = await open(path, O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW, 0o600);

@@ -10,28 +10,28 @@ import { ControlError } from './control-error.ts';
 import { parseAuditQuery, readEntries } from './read-audit.ts';
 
 /**
- * Records changes as JSON lines, each synced to the disk, in a file with mode 0600. Root can rewrite the file, so
- * operators who need proof must copy the lines to another host.
+ * Records changes as JSON lines in a file with mode 0600, syncing each line to disk. Root can rewrite the file, so
+ * operators who need a tamper-proof record must copy the lines to another host.
  */
 export interface AuditLog {
   /**
-   * Writes the request to the log, makes the change, and writes its result. If the request cannot be written, the
-   * change is not made, and this rejects with CONTROL_AUDIT_FAILED.
+   * Logs the request, applies the change, and logs the result. If the request cannot be logged, the change is not
+   * applied and this rejects with CONTROL_AUDIT_FAILED.
    */
   record<T>(change: AuditEvent, make: (note: (change: ChangeNote) => void) => Promise<T>): Promise<T>;
   /**
-   * Writes one line about an event. Never rejects, and waits at most a second: a full or hanging disk must not send
-   * all hosts to Glance. The daemon's log gets an event that cannot be written.
+   * Logs a single event. Never rejects, and waits at most one second, because a full or hung disk must not make all
+   * hosts fall back to Glance. An event that cannot be written goes to the daemon's log instead.
    */
   note(event: AuditEvent): Promise<void>;
   /**
-   * Logs that a known caller was refused, at most once an hour. Otherwise a caller without rights could fill the log
-   * and push older changes out of it.
+   * Logs that a known caller was refused, at most once per hour for the same attempt. Without this limit, an
+   * unauthorized caller could flood the log and rotate older changes out of it.
    */
   refused(attempt: RefusedAttempt): void;
-  /** The last entries that fit, the oldest first. */
+  /** Returns the most recent entries that match the query, oldest first. */
   read(query: AuditQuery): Promise<readonly AuditEntry[]>;
-  /** Entries that could not be written since it was opened. */
+  /** The number of entries that could not be written since the log was opened. */
   readonly failures: number;
   close(): Promise<void>;
 }
@@ -48,10 +48,10 @@ export type AuditLogOptions = AppendedFileOptions;
 
 const auditDefaults: Omit<AuditLogOptions, 'path'> = Object.freeze({ maxBytes: 10 * 2 ** 20, keptFiles: 9 });
 
-/** How long the same refused attempt is not logged again. */
+/** How long repeats of a refused attempt are suppressed. */
 const REFUSED_FOR_MS = 3_600_000;
 const MAX_REFUSED = 64;
-/** Maximum length of a request in the log. */
+/** Requests longer than this are truncated in the log. */
 const MAX_WHAT_LENGTH = 4096;
 const NOTE_WAIT_MS = 1000;
 
@@ -63,7 +63,7 @@ export function createAuditLog(
   const { path } = options;
   const file = createAppendedFile(deps.clock, options);
   let failures = 0;
-  // Unix microseconds, so that numbers also grow across restarts.
+  // Change numbers are based on Unix microseconds, so that they keep increasing across restarts.
   let lastChange = Math.floor(deps.clock.wallMs()) * 1000;
   const nextChange = (): number => (lastChange = Math.max(lastChange + 1, Math.floor(deps.clock.wallMs()) * 1000));
   const refusedAtMs = new Map<string, number>();
@@ -120,7 +120,7 @@ export function createAuditLog(
     },
     async note(event) {
       const writing = settle({ change: nextChange(), ...event, phase: 'done' });
-      // After the timeout, the write goes on.
+      // After the timeout, the write continues in the background.
       await within(deps.clock, NOTE_WAIT_MS, undefined, (late) => unlessAborted(writing, late)).catch(() => {});
     },
     refused({ action, who, error }) {
@@ -131,7 +131,7 @@ export function createAuditLog(
       refusedAtMs.set(attempt, nowMs);
       deps.logger.warn('refused a control request without permission', { action, who, code: error.code });
       const { code, message } = error;
-      // The metric of `failures` counts a failed write, and the warning above has the attempt.
+      // A failed write can be ignored: the `failures` metric counts it, and the warning above records the attempt.
       append({ change: nextChange(), action, who, what: {}, phase: 'failed', error: { code, message } }).catch(
         () => {},
       );
@@ -151,12 +151,12 @@ function shortened(what: unknown): unknown {
 
 const PREFIX = '/v1/';
 
-/** Returns the name of an action in the log. */
+/** Returns the action name under which a route's path appears in the audit log. */
 export function actionOf(path: string): string {
   return path.startsWith(PREFIX) ? path.slice(PREFIX.length) : path;
 }
 
-/** Records the calls of a route in the audit log, unless the route changes nothing. */
+/** Wraps a route so that its calls are recorded in the audit log. Read-only routes are returned unchanged. */
 export function audited(route: ControlRoute, log: AuditLog): ControlRoute {
   if (route.role !== 'control' || route.method === 'GET' || route.isRecorded === false) return route;
   const action = actionOf(route.path);

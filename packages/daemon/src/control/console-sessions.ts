@@ -1,6 +1,6 @@
 /**
- * The tokens of the web console. They exist only in memory, so a program that gets the console's port after the daemon
- * has stopped receives only worthless tokens from open browsers.
+ * Session tokens for the web console. They are kept only in memory, so if another program binds the console's port
+ * after the daemon stops, the tokens that it receives from open browsers are useless.
  */
 import { createHash } from 'node:crypto';
 import { setRecent } from '@quarry/runtime';
@@ -9,29 +9,29 @@ import { ControlError } from './control-error.ts';
 
 export const SESSION_HOURS = 12;
 const SESSION_MS = SESSION_HOURS * 3_600_000;
-/** A further session replaces the oldest one. */
+/** Beyond this limit, a new session replaces the oldest one. */
 const MAX_SESSIONS = 64;
 const TOKEN_BYTES = 32;
 const NAME = /^[\w.@-]{1,64}$/;
 
 export interface ConsoleUser {
-  /** For the audit log. */
+  /** The name recorded in the audit log. */
   readonly name: string;
   readonly role: 'read' | 'control';
 }
 
 export interface ConsoleSessions {
   /**
-   * `expiresAtMs` is in Unix milliseconds.
-   * @throws ControlError CONTROL_BAD_REQUEST
+   * Starts a session. `expiresAtMs` is in Unix milliseconds.
+   * @throws ControlError CONTROL_BAD_REQUEST if the user name is invalid
    */
   begin(user: ConsoleUser): { readonly token: string; readonly expiresAtMs: number };
-  /** Undefined if the token is wrong or has expired. */
+  /** Returns undefined if the token is invalid or has expired. */
   find(token: string): ConsoleUser | undefined;
 }
 
 export function createConsoleSessions({ clock, random }: { clock: Clock; random: Random }): ConsoleSessions {
-  // The keys are hashes, so that the duration of a look-up reveals nothing about a token.
+  // Sessions are keyed by the token's hash, so that lookup timing reveals nothing about a token.
   const sessions = new Map<string, { readonly user: ConsoleUser; readonly endsAtMs: number }>();
   return {
     begin(user) {

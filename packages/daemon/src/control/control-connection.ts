@@ -7,7 +7,10 @@ import { errorCode, messageOf } from '@quarry/runtime';
 import { controlSockets } from '../common/spare-path.ts';
 import { ControlError } from './control-error.ts';
 
-/** Connects to the daemon at this path, or at its spare path. Rejects with ControlError, or the signal's reason. */
+/**
+ * Connects to the daemon at `socketPath` or one of its fallback paths. Rejects with a ControlError or the signal's
+ * reason.
+ */
 export async function connectToDaemon(socketPath: string, signal: AbortSignal | undefined): Promise<Socket> {
   const errors: unknown[] = [];
   for (const path of controlSockets(socketPath)) {
@@ -24,7 +27,10 @@ export async function connectToDaemon(socketPath: string, signal: AbortSignal | 
   throw unreachable(socketPath, errors[0]);
 }
 
-/** The header that names the user for the audit log. It is UTF-8, because Node refuses characters beyond Latin-1. */
+/**
+ * Returns the header that identifies the user in the audit log. The name is sent as raw UTF-8 bytes, because Node.js
+ * rejects header characters outside Latin-1.
+ */
 export function userHeader(): Readonly<Record<string, string>> {
   return { 'x-quarry-user': Buffer.from(userName()).toString('latin1') };
 }
@@ -53,7 +59,7 @@ function unreachable(socketPath: string, cause: unknown): ControlError {
   });
 }
 
-/** The name or id of this user, for the audit log. The daemon cannot verify it. */
+/** Returns this user's name or UID for the audit log. The daemon cannot verify it. */
 function userName(): string {
   try {
     return userInfo().username;

@@ -1,27 +1,27 @@
 import { CodedError } from '@quarry/runtime';
 
 export type ControlErrorCode =
-  /** No daemon listens on the socket. */
+  /** No daemon is listening on the socket. */
   | 'CONTROL_NO_DAEMON'
-  /** This user may not open the socket, or a page of another site sent the request. */
+  /** This user is not allowed to open the socket, or the request came from a page on another site. */
   | 'CONTROL_FORBIDDEN'
-  /** The path of the socket is in use, or longer than 107 bytes. */
+  /** The socket path is in use or is longer than 107 bytes. */
   | 'CONTROL_BAD_SOCKET'
-  /** The daemon stopped during an answer. */
+  /** The daemon stopped before completing its response. */
   | 'CONTROL_LOST'
-  /** The control interface does not understand the request. */
+  /** The request is malformed. */
   | 'CONTROL_BAD_REQUEST'
-  /** The control interface has no such path. */
+  /** No control route matches the path. */
   | 'CONTROL_NO_ROUTE'
   /** The request is too large. */
   | 'CONTROL_TOO_LARGE'
-  /** The console got no valid token, or a host got a command from a node. */
+  /** A console request had no valid token, or a remote command came from a node rather than a seeder. */
   | 'CONTROL_UNAUTHORIZED'
-  /** The token of the console may read, but not change anything. */
+  /** The console token is read-only, and the request would make a change. */
   | 'CONTROL_ROLE_FORBIDDEN'
-  /** The audit log could not be written, so the change was not made. */
+  /** The audit log could not be written, so the change was not applied. */
   | 'CONTROL_AUDIT_FAILED'
-  /** The daemon reported an error. `details.codes` has its codes, the outermost first. */
+  /** The daemon reported an error. `details.codes` lists its codes, outermost first. */
   | 'CONTROL_REMOTE';
 
 export class ControlError extends CodedError<ControlErrorCode> {}

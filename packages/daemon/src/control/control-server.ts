@@ -32,13 +32,13 @@ interface ControlDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** The result is aborted while the cache cannot be used. */
+  /** Returns a signal that is aborted while the cache is unusable. */
   readonly cacheLoss?: (() => AbortSignal) | undefined;
 }
 
 const DISK_ANSWER_MS = 1000;
 
-/** Serves the routes on the unix socket, and in the web console when an operator opens it. */
+/** Serves the control routes on the Unix socket, and to the web console once an operator opens it. */
 export async function openControl(config: Config, deps: ControlDeps, lifecycle: Lifecycle): Promise<void> {
   const { socket } = config.control;
   const { audit } = deps;
@@ -49,10 +49,11 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   );
   const routes = createRouteTable([audited(consoleRoute, audit), ...recorded]);
   try {
-    // The main thread creates the socket, and would stop on a disk that hangs. Another thread tries the disk first.
+    // The socket is created on the main thread, which a hung disk would block. Probe the disk from another thread
+    // first.
     const tryDisk = (options: AbortOptions) =>
       unlessAborted(
-        // The file does not exist, and any answer will do.
+        // The file does not exist. Any result, even an error, shows that the disk responds.
         unlink(`${socket}.probe`).catch(() => {}),
         options,
       );
@@ -64,7 +65,7 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
     await makeSpareDirectory()
       .then(() => serveControl(routes, spare, lifecycle))
       .catch((failure: unknown) => {
-        // Not every user may write to /run. The error of the disk lets the gateway wait for it.
+        // This user may not have write access to /run. Rethrow the disk error, so that the gateway waits for the disk.
         throw codesOf(failure).includes('EACCES') ? error : failure;
       });
     deps.logger.warn('cannot create the control socket. Commands find the daemon at another path', { spare, error });
@@ -76,12 +77,12 @@ function roleOf({ role }: { readonly role?: unknown }): ConsoleUser['role'] {
   throw new ControlError('CONTROL_BAD_REQUEST', '"role" must be "read" or "control"');
 }
 
-/** Maximum length of a claimed user name. */
+/** Maximum length of the unverified user name that a client sends. */
 const MAX_USER_LENGTH = 64;
 
 /**
- * Only the owner or root can open the socket. Requests of browsers are checked, because they can arrive through a
- * forwarded port.
+ * Only the owner or root can open the socket, so no token is needed. Browser requests are still checked, because they
+ * can arrive through a forwarded port.
  */
 const socketAccess: AccessControl = {
   headers: {},
@@ -97,7 +98,7 @@ function claimedUser({ headers }: IncomingMessage): string | undefined {
 }
 
 /**
- * Serves the routes on a unix socket with mode 0600. Replaces the socket of a daemon that was killed. Rejects with
+ * Serves the routes on a Unix socket with mode 0600, replacing any stale socket left by a killed daemon. Rejects with a
  * ControlError.
  */
 export async function serveControl(routes: RouteTable, socketPath: string, lifecycle: Lifecycle): Promise<void> {
@@ -113,7 +114,7 @@ const HEALTH_PATH = '/healthz';
 
 export type HealthCheck = () => Extract<ControlAnswer, { kind: 'bytes' }>;
 
-/** Serves /metrics and /healthz over TCP, without a token. */
+/** Serves /metrics and /healthz over TCP, without authentication. */
 export async function serveMetrics(
   { metrics, checkHealth }: { readonly metrics: { text(): Promise<string> }; readonly checkHealth: HealthCheck },
   hostAndPort: string,

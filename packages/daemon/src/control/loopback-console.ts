@@ -1,6 +1,7 @@
 /**
- * Serves the web console: plain HTTP on 127.0.0.1, from the first `quarry console` until the daemon stops. Other users
- * of this host can reach the port, so each call needs a token. Without one they get only the empty page.
+ * Serves the web console over plain HTTP on 127.0.0.1, from the first `quarry console` command until the daemon stops.
+ * Other users on this host can reach the port, so every call requires a token. Without a token, only the empty page is
+ * served.
  */
 import type { IncomingMessage, ServerOptions } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -16,11 +17,11 @@ import type { Caller, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import { closeServer, http, listenOn, refuseForeignPage } from './sockets.ts';
 
-/** The same port each time lets operators keep their tunnel. */
+/** A stable port lets operators reuse their tunnel. */
 const USUAL_PORT = 9748;
 const ANY_PORT = 0;
 
-/** A slow or silent client costs a connection only for these times. */
+/** These timeouts bound how long a slow or idle client can hold a connection. */
 const SERVER_LIMITS: ServerOptions = {
   headersTimeout: 10_000,
   requestTimeout: 30_000,
@@ -30,8 +31,8 @@ const SERVER_LIMITS: ServerOptions = {
 const CONNECTIONS = { maxConnections: 512, fileShare: 1 / 8, requestMs: 1000 };
 
 /**
- * The page may not load other sites, run inline scripts, be framed or be cached. The browser sends a token only where
- * the page's own script adds it, so no other site can make the browser send a valid request.
+ * Prevents the page from loading content from other sites, running inline scripts, being framed or being cached. The
+ * token is sent only when the page's own script adds it, so another site cannot forge a valid request (CSRF).
  */
 export const securityHeaders: Readonly<Record<string, string>> = Object.freeze({
   'content-security-policy':
@@ -45,7 +46,7 @@ export const securityHeaders: Readonly<Record<string, string>> = Object.freeze({
 });
 
 interface ConsoleDeps {
-  /** The console answers those that are not `isLocalOnly`. */
+  /** The console serves all of these except the `isLocalOnly` routes. */
   readonly routes: readonly ControlRoute[];
   readonly audit: Pick<AuditLog, 'refused'>;
   readonly clock: Clock;
@@ -54,7 +55,7 @@ interface ConsoleDeps {
 }
 
 export interface LoopbackConsole {
-  /** Begins a session. The first one opens the port. Rejects with ControlError. */
+  /** Starts a session, and opens the port if this is the first one. Rejects with a ControlError. */
   open(user: ConsoleUser): Promise<{ port: number; token: string; expiresAtMs: number }>;
 }
 
@@ -108,7 +109,7 @@ function userOf({ headers }: IncomingMessage, sessions: ConsoleSessions): Consol
   return user;
 }
 
-/** Records that a caller who may only read has tried to change something, and returns the error for it. */
+/** Records in the audit log that a read-only caller attempted a change, and returns the error to throw. */
 function refusal(who: Caller, route: ControlRoute, audit: ConsoleDeps['audit']): ControlError {
   const error = new ControlError(
     'CONTROL_ROLE_FORBIDDEN',

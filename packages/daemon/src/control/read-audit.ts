@@ -1,4 +1,4 @@
-/** Searches the files of the audit log. */
+/** Searches the audit log files. */
 import { open } from 'node:fs/promises';
 import type { AuditEntry } from '@quarry/summaries';
 import { errorCode, isSameName } from '@quarry/runtime';
@@ -10,10 +10,10 @@ import type { AppendedFileOptions } from './appended-file.ts';
 import { ControlError } from './control-error.ts';
 
 export const MAX_AUDIT_ENTRIES = 10_000;
-/** A shorter text could be a name, and the beginning or the end of an id by chance. */
+/** A shorter string could be a name that accidentally matches the start or end of an ID. */
 const MIN_ID_LETTERS = 6;
 
-/** A crash can leave an incomplete line. The other fields are shown as they are. */
+/** Only detects incomplete lines, which a crash can leave behind. All other fields are passed through unvalidated. */
 export const entrySchema = v.looseObject({
   at: v.string(),
   action: v.string(),
@@ -32,7 +32,10 @@ const eventSchema = v.object({
 });
 const EVENTS = ['join', 'approve', 'remove', 'key'];
 
-/** The facts of an event. A text that does not apply is empty. Undefined: the entry is about a command. */
+/**
+ * Returns the details of an event entry, with empty strings for fields that do not apply. Returns undefined if the
+ * entry records a command rather than an event.
+ */
 export function eventOf({ action, what }: AuditEntry): v.InferOutput<typeof eventSchema> | undefined {
   return EVENTS.includes(action) ? tryParse(eventSchema, what) : undefined;
 }
@@ -52,7 +55,7 @@ export function parseAuditQuery(args: unknown): AuditQuery {
   return parseWith(querySchema, args, () => new ControlError('CONTROL_BAD_REQUEST', message));
 }
 
-/** Reads line by line, because a seeder's log can have hundreds of thousands of keys. */
+/** Reads the log line by line, because a seeder's log can contain hundreds of thousands of key entries. */
 export async function readEntries({ path, keptFiles }: AppendedFileOptions, query: AuditQuery): Promise<AuditEntry[]> {
   let found: AuditEntry[] = [];
   for (const name of [path, ...Array.from({ length: keptFiles }, (_, i) => `${path}.${i + 1}`)]) {

@@ -1,4 +1,4 @@
-/** Opens and closes the sockets of HTTP servers. */
+/** Helpers for opening and closing HTTP server sockets. */
 import { statSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import type { IncomingMessage, Server } from 'node:http';
@@ -11,12 +11,12 @@ import { parseHostAndPort } from '../config/value-kind.ts';
 import { ControlError } from './control-error.ts';
 
 /**
- * `node:http` without an `import`. An import reads every exported name, and reading `WebSocket` loads Node's own undici
- * and http2: 3 MB of an idle node.
+ * Loads `node:http` without `import`. An import reads every export, and reading `WebSocket` loads Node.js's bundled
+ * undici and http2, which adds 3 MB to an idle node's memory.
  */
 export const http: typeof NodeHttp = process.getBuiltinModule('node:http');
 
-/** sockaddr_un.sun_path has 108 bytes, including the final zero. */
+/** sockaddr_un.sun_path is 108 bytes long, including the terminating NUL. */
 const MAX_SOCKET_PATH_BYTES = 107;
 const SET_GROUP_ID = 0o2000;
 
@@ -52,14 +52,17 @@ function isAnswered(path: string): Promise<boolean> {
   });
 }
 
-/** Creates a unix socket with access for its owner only, because clients can connect before its mode is set. */
+/**
+ * Starts listening. A Unix socket is created owner-only, because clients could otherwise connect before its mode is
+ * set.
+ */
 export function listenOn(server: Server, ...where: [string] | [number, string]): Promise<void> {
   return listenWithMask(server, where, 0o077);
 }
 
-/** Like `listenOn`. But in a directory with the set-group-ID bit, the group of that directory can connect too. */
+/** Like `listenOn`, except that if the directory has the set-group-ID bit, its group can also connect. */
 export function listenForGroup(server: Server, path: string): Promise<void> {
-  const directory = statSync(dirname(path), { throwIfNoEntry: false }); // `listen` reports a missing one
+  const directory = statSync(dirname(path), { throwIfNoEntry: false }); // `listen` reports it if missing
   const admitsGroup = directory !== undefined && (directory.mode & SET_GROUP_ID) !== 0;
   return listenWithMask(server, [path], admitsGroup ? 0o007 : 0o077);
 }
@@ -74,7 +77,7 @@ function listenWithMask(server: Server, where: [string] | [number, string], mask
         }),
       ),
     );
-    const umask = process.umask(mask); // a socket's file is made within listen()
+    const umask = process.umask(mask); // listen() creates the socket file synchronously
     try {
       server.listen(...(where as [number, string]), resolve);
     } finally {
@@ -91,14 +94,16 @@ export function closeServer(server: Server, clients?: ClientConnections): Promis
   });
 }
 
-/** Host names that mean this daemon. The command line uses `quarry`. */
+/** Host header values that refer to this daemon. The CLI sends `quarry`. */
 const OWN_HOST = /^(quarry|localhost|127[.]0[.]0[.]1|\[::1\])?(:\d+)?$/i;
 
 /**
- * Refuses a request that a page of another site may have sent. With `ssh -L` any site can reach this port, also under
- * its own name (DNS rebinding).
- * Browsers name the site in headers (Fetch Metadata, W3C; RFC 6454), but not if a page only reads over plain HTTP. So
- * the host name must be one of ours. `mayLink`: another site may have a link to this address.
+ * Rejects a request that may have been sent by a page on another site. Through `ssh -L`, any site can reach this port,
+ * even under its own host name (DNS rebinding).
+ *
+ * Browsers identify the requesting site in headers (Fetch Metadata, W3C; RFC 6454), but not for a simple read over
+ * plain HTTP, so the Host header must also be one of the daemon's own names. `mayLink` allows other sites to link to
+ * this URL.
  * @throws ControlError CONTROL_FORBIDDEN
  */
 export function refuseForeignPage({ headers }: IncomingMessage, { mayLink = false }: { mayLink?: boolean } = {}): void {

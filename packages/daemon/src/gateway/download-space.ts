@@ -1,52 +1,59 @@
 /**
- * Nova writes each download to its disk, and then converts it there. If the cache is on the same disk, it must not take
- * that room. The chunks of a running download cannot be evicted. So downloads use the cache only while all of them fit.
+ * Reserves disk space for Nova's downloads. Nova writes each download to its disk and then converts it there, so a
+ * cache on the same file system must leave that space free. The chunks of a running download cannot be evicted, so
+ * downloads use the cache only while there is enough space for all of them.
  */
 import type { OpenedImage } from '@quarry/content';
 import { CodedError, formatBytes, type Clock } from '@quarry/runtime';
 
 export interface DownloadSpaceDeps {
   readonly clock: Pick<Clock, 'now'>;
-  /** Whether the cache and Nova's instances are on one file system. */
+  /** Whether the cache and Nova's instances directory are on the same file system. */
   readonly isSharedDisk: () => Promise<boolean>;
-  /** See the cache budget. */
+  /** See `CacheBudget.reachableBytes`. */
   readonly reachableBytes: () => Promise<number>;
   readonly stayWithinBudget: (neededBytes: number) => Promise<void>;
 }
 
 interface WantedDownload {
-  /** The bytes that the client gets. */
+  /** The number of bytes that the client will receive. */
   readonly lengthBytes: number;
-  /** Whether Nova writes a second file of about this size afterwards. */
+  /** Whether Nova then converts the image, which writes a second file of about the same size. */
   readonly isConverted: boolean;
 }
 
 interface Admission {
-  /** Sets room aside for chunks that the download keeps from eviction. @throws CodedError CACHE_DISK_FULL */
+  /**
+   * Reserves space for the chunks that the download protects from eviction.
+   * @throws CodedError CACHE_DISK_FULL
+   */
   readonly admit: (chunkBytes: number) => Promise<void>;
-  /** Aborts with CACHE_DISK_FULL when a later download needs that room. */
+  /** Aborted with CACHE_DISK_FULL if a later download needs the reserved space. */
   readonly signal: AbortSignal;
 }
 
-/** `open` calls `admit` before it uses the cache. */
+/** `open` must call `admit` before it uses the cache. */
 export type DownloadSpace = (
   wanted: WantedDownload,
   open: (admission: Admission) => Promise<OpenedImage>,
 ) => Promise<OpenedImage>;
 
 interface Claim extends WantedDownload {
-  /** Bytes that the client has not got yet. */
+  /** Bytes that the client has not yet received. */
   leftBytes: number;
-  /** Room that each of them takes in the cache, 0 to 1. */
+  /** The cache space needed per remaining byte, from 0 to 1. */
   cachedPart: number;
   endMs: number;
   readonly withdrawn: AbortController;
 }
 
-/** Quarry does not see the end of a conversion, so it assumes this low speed. */
+/** Quarry cannot observe when a conversion finishes, so it assumes this conservative throughput. */
 const CONVERTED_BYTES_PER_MS = 50_000;
 
-/** The chunks can be evicted when the conversion begins, so both can have the same room. */
+/**
+ * The chunks become evictable when the conversion starts, so the chunks and the converted file can share the same
+ * space.
+ */
 function bytesOf({ leftBytes, cachedPart, lengthBytes, isConverted }: Claim): number {
   return leftBytes + (isConverted ? lengthBytes : leftBytes * cachedPart);
 }
@@ -63,7 +70,7 @@ export function createDownloadSpace(deps: DownloadSpaceDeps): DownloadSpace {
   const makeSpace = async (): Promise<void> => {
     const cached = [...claims].filter(({ cachedPart, leftBytes }) => cachedPart * leftBytes > 0);
     if (cached.length === 0) return;
-    const lack = findLack(await deps.reachableBytes().catch(() => Infinity)); // the cache reports its faults
+    const lack = findLack(await deps.reachableBytes().catch(() => Infinity)); // the cache reports its errors
     for (const claim of lack ? cached : []) {
       claim.cachedPart = 0;
       claim.withdrawn.abort(lack);
@@ -94,7 +101,7 @@ export function createDownloadSpace(deps: DownloadSpaceDeps): DownloadSpace {
     };
     prune();
     claims.add(claim);
-    void makeSpace(); // a cache that hangs must not delay the download
+    void makeSpace(); // not awaited: a hung cache must not delay the download
     const opened = await open({ admit, signal }).catch((error: unknown) => {
       claims.delete(claim);
       throw error;

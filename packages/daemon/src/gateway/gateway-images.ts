@@ -1,4 +1,4 @@
-/** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
+/** Connects the gateway to the node, which opens, ingests and deletes images based on fresh metadata from Glance. */
 import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicRawImage, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
@@ -11,31 +11,32 @@ import { createDownloadSpace, type DownloadSpaceDeps } from './download-space.ts
 interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, Omit<DownloadSpaceDeps, 'clock'> {
   readonly compute: Compute;
   readonly reads: ImageReads;
-  /** Called when an image is asked for. */
+  /** Called when a client requests an image. */
   readonly onRequested: (image: GlanceImage) => void;
   /** See `ClusterImages.noteCaller`. */
   readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
-  /** Deletes an image on this host, and reports the deletion to the seeders. */
+  /** Deletes an image from this host and reports the deletion to the seeders. */
   readonly forget: (image: GlanceImage) => Promise<void>;
-  /** The result is aborted while the cache cannot be used. */
+  /** Returns a signal that is aborted while the cache is unusable. */
   readonly cacheLoss?: (() => AbortSignal) | undefined;
-  /** Both are called every `INGEST_TICK_MS` while an upload is cut. */
+  /** `growHeap` and `reportUpload` are called every `INGEST_TICK_MS` while an upload is being chunked. */
   readonly growHeap: () => void;
   readonly reportUpload: (ref: ImageRef) => void;
-  /** Whether this node should have peers, and is not connected to any. */
+  /** Whether this node expects to have peers but is not connected to any. */
   readonly isLonely: () => boolean;
-  /** Whether an operator has pinned or prefetched the image, so that the cache keeps its chunks anyway. */
+  /** Whether an operator has pinned or prefetched the image, in which case the cache retains its chunks anyway. */
   readonly isPinned: (ref: ImageRef) => boolean;
-  /** Whether a seeder is a member of the cluster now. */
+  /** Whether the cluster currently has a seeder. */
   readonly hasSeeder: () => boolean;
 }
 
-/** The swarm gets a third of the gateway's stall time, so that there is time left to read from Glance. */
+/** The swarm is given a third of the gateway's stall timeout, which leaves time to fall back to Glance. */
 const STALLS = 3;
 
 /**
- * How long a node that has just started waits for peers that know an image, and how long it asks for parts of an image.
- * Nova waits meanwhile. Peers that do not know an image are asked again while this node waits for a seeder.
+ * How long a newly started node waits for peers that know an image, and how long it queries peers for the image's
+ * record, manifest or pack descriptors. Nova is blocked during this time. Peers that do not know the image are queried
+ * again while this node waits for a seeder.
  */
 const SEARCH_MS = 1000;
 const INGEST_TICK_MS = 5000;
@@ -77,7 +78,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       let reference: PackReference | undefined;
       let cancelTick = (): void => {};
       const tick = (): void => {
-        if (signal.aborted) return; // seeders must not wait for the offer of an ingest that hangs
+        if (signal.aborted) return; // seeders must not wait for an offer from a hung ingest
         deps.growHeap();
         deps.reportUpload(image.ref);
         cancelTick = deps.clock.after(INGEST_TICK_MS, tick);
@@ -85,7 +86,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       tick();
       try {
         deps.cacheLoss?.().throwIfAborted();
-        // The base image must not be evicted while the chunks of its snapshot are looked up.
+        // Protect the base image from eviction while the snapshot's chunks are deduplicated against it.
         const baseManifest = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
         if (baseManifest) reference = cache.reference(baseManifest.packs);
         const { ref, dedupScope, baseImage } = image;
@@ -93,13 +94,14 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
           baseImage && deps.hasSeeder()
             ? await within(deps.clock, tuning.stallMs, signal, (abortOptions) =>
                 findRawImagePacks(parts, baseImage, abortOptions),
-              ).catch(() => undefined) // the snapshot then has its own copy of these chunks
+              ).catch(() => undefined) // the snapshot then stores these chunks itself
             : undefined;
-        // Without a thread, the main thread would hash the first chunks.
+        // Start a worker thread first, or the main thread would hash the first chunks.
         await unlessAborted(compute.warmUp(), { signal });
         const pool = compute.blocks.openPool();
-        // The record of a node is an offer, and a seeder checks its hash. See `images/offers.ts`.
-        // Hosts believe the record of a seeder at once. So a seeder that has a gateway computes Glance's usual hash.
+        // A record signed by a node is only an offer, whose hash a seeder verifies (see `images/offers.ts`). A record
+        // signed by a seeder is trusted immediately, so a seeder that runs a gateway computes Glance's default hash
+        // itself.
         const hash = deps.signer.authority && 'sha512';
         await ingestImage(
           deps,
@@ -108,7 +110,8 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
             signal,
             remotePacks,
             discardOnFailure: true,
-            // Glance keeps the image. After a crash it is read from Glance again, so Nova need not wait for this disk.
+            // Glance holds the durable copy, which is re-read after a crash, so Nova need not wait for a sync of this
+            // disk.
             isDurable: false,
           },
         );
@@ -124,7 +127,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
   };
 }
 
-/** Adds the descriptors of an image's public raw image to the cache, and returns these packs. */
+/** Caches the pack descriptors of an image's public raw image, and returns the IDs of those packs. */
 async function findRawImagePacks(
   deps: DownloadDeps,
   image: ImageRef,
@@ -137,12 +140,14 @@ async function findRawImagePacks(
   return new Set(rawImage.manifest.packs);
 }
 
-/** Glance's metadata as the description of an origin. */
+/** Converts Glance's image metadata to an `OriginImage`. */
 function originImageOf({ ref, imageBytes, hash, dedupScope }: GlanceImage): OriginImage {
   return { ref, name: ref, imageBytes, hash, dedupScope, format: undefined, version: hash.value };
 }
 
-/** The limit only protects Glance from load. If the limit itself fails, Nova must still get its image. */
+/**
+ * Makes the read limit fail open. It only protects Glance from load, so Nova must still receive its image if it fails.
+ */
 function failingOpen(reads: ImageReads, logger: Logger): ImageReads {
   return {
     openOriginRead: (abortOptions) =>

@@ -5,14 +5,14 @@ import type { Logger } from '@quarry/runtime';
 import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 
-/** Maximum number of error codes in a label. Each is a time series. */
+/** The maximum number of distinct error codes in a metric label, because each one creates a time series. */
 const MAX_REASONS = 40;
 const NO_HASH_WARNING_MS = 3_600_000;
 
 const describeNoHash = (image: string): string =>
   `Glance has no hash of image ${image} that Quarry can check, so each host reads it from the store. Upload the image again`;
 
-/** Records the metrics of the gateway, and logs each read with `"audit": true`, because Glance does not see it. */
+/** Records the gateway's metrics, and logs each read with `"audit": true`, because Glance does not see these reads. */
 export function createGatewayObserver({
   metrics,
   logger,
@@ -50,10 +50,14 @@ export function createGatewayObserver({
   };
 }
 
-/** Matches error codes and the daemon's own labels. Other text comes from outside and must not become a label. */
+/**
+ * Matches error codes and the daemon's own label values. Any other text is external input and must not become a label.
+ */
 const WORD = /^[A-Za-z][A-Za-z0-9_-]{0,47}$/;
 
-/** Limits a label to its first `maxValues` values. Later values and free text become `other`. */
+/**
+ * Bounds a label's cardinality to the first `maxValues` values seen. Later values and free text are mapped to `other`.
+ */
 export function createBoundedLabel(maxValues: number): (value: string) => string {
   const seen = new Set<string>();
   return (value) => {
@@ -64,7 +68,7 @@ export function createBoundedLabel(maxValues: number): (value: string) => string
   };
 }
 
-/** Passes each event to the observer of the node, which may not have started yet. */
+/** Forwards each event to the node's observer, which may not exist yet because the node is still starting. */
 export function laterObserver(observe: (notify: (observer: GatewayObserver) => void) => void): GatewayObserver {
   return {
     answered: (...answer) => observe((observer) => observer.answered(...answer)),
@@ -72,7 +76,7 @@ export function laterObserver(observe: (notify: (observer: GatewayObserver) => v
       let endRecord: ((end: DownloadEnd) => void) | undefined;
       const begin = (observer: GatewayObserver) => (endRecord ??= observer.began?.(image, bytes));
       observe(begin);
-      // A node that starts late has missed the beginning, and still gets the end.
+      // A node that started late has missed the start of the download, but must still record its end.
       return (end) => observe((observer) => begin(observer)?.(end));
     },
     served: (entry) => observe((observer) => observer.served(entry)),

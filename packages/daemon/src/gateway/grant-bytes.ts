@@ -2,18 +2,18 @@ import type { ImageReads } from '@quarry/content';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { connectToStandby } from '../common/standby-connection.ts';
 
-/** The cluster's limit on reads from Glance. */
+/** The cluster-wide Glance read limit. */
 export interface ClusterLimit extends Pick<ImageReads, 'openOriginRead'> {
-  /** In bytes per second. */
+  /** The limit in bytes per second. */
   originLimit(): number;
 }
 
-/** One grant has what the limit allows in this time, within these sizes. */
+/** Each grant covers `ms` milliseconds at the limit's rate, clamped to between `minBytes` and `maxBytes`. */
 const GRANT = { ms: 50, minBytes: 16 * 1024, maxBytes: 4 * 2 ** 20 };
 
 /**
- * The node's side of `standby-limit.ts`. All downloads of the standby count as one read of this node. Resolves when they
- * have ended, or when the standby does not answer. Never rejects.
+ * The node's side of `standby-limit.ts`. All of the standby's downloads together count as one origin read by this node.
+ * Resolves when they have finished or the standby stops responding. Never rejects.
  */
 export async function grantBytes(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },

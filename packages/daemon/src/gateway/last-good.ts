@@ -1,4 +1,6 @@
-/** Saves the settings of the last node that has worked. The standby never reads the configuration itself. */
+/**
+ * Persists the last known good settings, as sent by a working node. The standby never reads the configuration itself.
+ */
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { readCaCertificates, readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
@@ -14,9 +16,9 @@ type Saved = v.InferOutput<typeof savedSchema>;
 
 export interface LastGood {
   current(): Saved;
-  /** Returns `caFile` of the settings, or the path of its copy if the operator has moved that file. */
+  /** Returns the `caFile` setting, or the path of a saved copy if the operator has since moved that file. */
   findCaCertificates(): string;
-  /** Keeps the values that are undefined in `change`. Does not wait for the disk. */
+  /** Saves `change`, keeping the current value of any field that is undefined. Does not wait for the write. */
   update(change: Saved): void;
 }
 
@@ -36,7 +38,8 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
     update({ settings = saved.settings, bytesPerSecond = saved.bytesPerSecond }) {
       if (!settings || isDeepStrictEqual(saved, { settings, bytesPerSecond })) return;
       saved = { settings, bytesPerSecond };
-      // quarry-gateway.socket looks for `hasSocket`, so that it opens at the next boot whatever the settings are then.
+      // quarry-gateway.socket checks for `hasSocket`, so that it opens at the next boot regardless of the settings
+      // then.
       const text = JSON.stringify({ ...saved, hasSocket: findGatewaySocket() !== undefined });
       writing = writing
         .then(async () => {

@@ -3,14 +3,15 @@ import type { Gateway } from '@quarry/gateway';
 import { findInheritedSocket, parseListenFds, type Logger } from '@quarry/runtime';
 import { parseHostAndPort } from '../config/value-kind.ts';
 
-/** The descriptor of `quarry-gateway.socket`. Undefined if systemd has not passed it to this process. */
+/** Returns the file descriptor of `quarry-gateway.socket`, or undefined if systemd did not pass it to this process. */
 export function findGatewaySocket(): number | undefined {
   return findInheritedSocket(parseListenFds(process.env, process.pid), 'gateway')?.fd;
 }
 
 /**
- * Returns a function that lets the gateway listen on the socket `fd`, and on the address `listen` if that is another
- * one. It rejects with GATEWAY_BAD_ADDRESS while another process has that address, and can then be repeated.
+ * Returns a function that makes the gateway listen on the inherited socket `fd`, and also on the `listen` address if
+ * that is different. The function rejects with GATEWAY_BAD_ADDRESS while another process holds the address, and can
+ * then be retried.
  */
 export function createNovaListener(
   gateway: Pick<Gateway, 'listen'>,

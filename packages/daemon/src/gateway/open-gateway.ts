@@ -14,25 +14,28 @@ import { createNovaListener, findGatewaySocket } from './nova-listener.ts';
 import { createPassthroughParts, type PassthroughParts } from './passthrough-parts.ts';
 import { startStandbyClient } from './standby-client.ts';
 
-/** The parts of the node that the gateway uses when the node is up. */
+/** The node components that the gateway uses once the node is up. */
 interface GatewayParts extends PassthroughParts {
   readonly metrics: Metrics;
   readonly downloads: Downloads;
-  /** Returns this host's equal share of the limit on reads from Glance, in bytes per second. */
+  /** Returns this host's equal share of the Glance read limit, in bytes per second. */
   readonly findShare: () => number;
   readonly clusterLimit: ClusterLimit;
 }
 
 /**
- * The gateway of a node that is starting. With a standby, it listens only after `begin`. Without one it listens
- * already: transfers wait for the node, and pass to Glance after `START_MS`.
+ * The gateway of a node that is still starting. With a standby, the gateway listens only after `begin`. Without a
+ * standby it is already listening, and transfers wait for the node for up to `START_MS` before they are forwarded to
+ * Glance.
  */
 export interface StartingGateway {
-  /** The node is up. From now on the gateway closes with the node, after downloads and uploads under way have ended. */
+  /**
+   * Attaches the running node. From then on the gateway closes with the node, after in-flight transfers have finished.
+   */
   begin(parts: GatewayParts, lifecycle: Lifecycle): Promise<void>;
-  /** The node will not be up soon, so downloads are read from Glance at once. */
+  /** Signals that the node will not be up soon, so that downloads are forwarded to Glance immediately. */
   stopWaiting(): void;
-  /** Ends the gateway of a node that could not start. No effect after `begin`. */
+  /** Closes the gateway of a node that failed to start. Has no effect after `begin`. */
   giveUp(): Promise<void>;
 }
 
@@ -42,14 +45,14 @@ interface OpenGatewayDeps {
   readonly warnings: Warnings;
 }
 
-/** Limits of the temporary files of uploads. A larger backlog slows the uploads down. */
+/** Limits on the temporary files that buffer uploads. A larger backlog applies backpressure to the uploads. */
 const SPOOL_LIMITS = { fileBytes: 16 * 2 ** 20, maxBytes: 50 * 2 ** 30, reserveBytes: 2 ** 30 };
-/** Time after the start of the gateway for which downloads wait for the node. */
+/** How long after the gateway starts downloads wait for the node. */
 const START_MS = 10_000;
 
 /**
- * Opens the gateway, if the configuration has one. Call this before anything that takes time: Nova gives up when
- * nothing listens for three seconds. Rejects with GatewayError.
+ * Opens the gateway, if one is configured. Call this before any slow startup work, because Nova gives up if nothing is
+ * listening for three seconds. Rejects with a GatewayError.
  */
 export async function openGateway(
   config: Config,
@@ -73,7 +76,7 @@ export async function openGateway(
     limitUntilStart(clock, config, () => node),
   );
   let observer: GatewayObserver | undefined;
-  /** Events wait for a node that starts in time. */
+  /** Events are buffered, and replayed if the node starts in time. */
   let earlyEvents: ((observer: GatewayObserver) => void)[] | undefined = [];
   const waited = Promise.withResolvers<void>();
   const stopWaiting = (): void => {
@@ -134,7 +137,7 @@ function passthroughSettingsOf(config: Config): PassthroughSettings {
   return { listen, glance, caFile, novaUrl, instancesPath: resolve(instancesPath), controlSocket };
 }
 
-/** Keeps downloads to this host's saved share. When the node is up, they continue within the cluster's limit. */
+/** Limits downloads to this host's saved share until the node is up, after which the cluster-wide limit applies. */
 function limitUntilStart(
   clock: Clock,
   config: Config,
@@ -163,7 +166,7 @@ function limitUntilStart(
   };
 }
 
-/** Passes each call to the parts that `findParts` resolves to. */
+/** Delegates each call to the components that `findParts` resolves to. */
 function laterParts(findParts: (options: AbortOptions) => Promise<PassthroughParts>): PassthroughParts {
   return {
     images: {
@@ -183,7 +186,9 @@ function laterParts(findParts: (options: AbortOptions) => Promise<PassthroughPar
   };
 }
 
-/** Opens the spool with its first use, and again after a failure: the gateway must listen whatever the disk does. */
+/**
+ * Opens the spool on first use, and again after a failure, because the gateway must listen even if the disk has failed.
+ */
 function createLazySpool(deps: Omit<OpenGatewayDeps, 'warnings'>, dataDirectory: string, minFree: number): Spool {
   const directory = join(dataDirectory, 'spool');
   let opening: Promise<Spool> | undefined;

@@ -1,4 +1,4 @@
-/** The gateway of the standby. The standby loads this file only when the node is away, to stay small until then. */
+/** The standby's gateway. To save memory, the standby loads this module only when it has to take over from the node. */
 import { createGateway, type Gateway, type GatewayObserver, type ImageService } from '@quarry/gateway';
 import type { Clock, Logger } from '@quarry/runtime';
 import { callLibc } from '@quarry/runtime/linux';
@@ -14,7 +14,7 @@ export interface PassthroughGateway extends Omit<Gateway, 'listen'> {
 /** From fcntl(2). */
 const F_DUPFD_CLOEXEC = 1030;
 
-/** @throws GatewayError GATEWAY_BAD_ADDRESS if the certificates of Glance cannot be read */
+/** @throws GatewayError GATEWAY_BAD_ADDRESS if the CA certificates for Glance cannot be read */
 export function createPassthroughGateway(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
   settings: PassthroughSettings,
@@ -31,7 +31,7 @@ export function createPassthroughGateway(
     { glance: { url: settings.glance, caFile: settings.caFile || undefined }, minImageBytes: Infinity },
   );
   const socket = findGatewaySocket();
-  // The gateway closes its descriptor, and the next one needs the socket again.
+  // Duplicate the descriptor, because the gateway closes it and the next gateway needs the socket again.
   const fd = socket === undefined ? undefined : callLibc('int fcntl(int, int, int)', socket, F_DUPFD_CLOEXEC, 0);
   return { ...gateway, listen: createNovaListener(gateway, { listen: settings.listen, fd }, logger) };
 }

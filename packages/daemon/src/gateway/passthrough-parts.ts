@@ -8,7 +8,7 @@ export interface PassthroughParts {
   readonly preparedDisks?: PreparedDisks | undefined;
 }
 
-/** Stands in for a node, so that a gateway passes all requests on to Glance. */
+/** Creates stand-ins for the node's components, which make a gateway forward all requests to Glance. */
 export function createPassthroughParts(
   clock: Clock,
   settings: PassthroughSettings,
@@ -20,7 +20,7 @@ export function createPassthroughParts(
     images: {
       open: refuse,
       ingest: refuse,
-      async forget() {}, // the seeders notice the deletion in Glance
+      async forget() {}, // the seeders detect the deletion in Glance
       limit,
     },
   };

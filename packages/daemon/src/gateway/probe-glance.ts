@@ -5,7 +5,10 @@ import type { PassthroughSettings } from '../common/standby-protocol.ts';
 
 const ANSWER_MS = 5000;
 
-/** Resolves to why no Glance seems to be at this address, or to undefined. Sends no token, and never rejects. */
+/**
+ * Checks that Glance is running at the given address. Resolves to undefined if so, or else to a description of the
+ * problem. Sends no token and never rejects.
+ */
 export async function probeGlance(
   clock: Clock,
   { glance, caFile }: Pick<PassthroughSettings, 'glance' | 'caFile'>,
@@ -22,7 +25,8 @@ export async function probeGlance(
     const versions = await get('/');
     const images = await get('/v2/images?limit=1');
     if (images.status !== 401 && images.status !== 200) return describe(`HTTP ${images.status}`);
-    // Each service of OpenStack asks for a token. Nova lists its versions with status 200, and Cinder has no version 2.
+    // Every OpenStack service requires a token, so check the version list too: Nova returns it with status 200, and
+    // Cinder has no version 2.
     return versions.status === 300 && versions.body.includes('"v2.') ? undefined : describe('it is another service');
   } catch (error) {
     return describe(errorCode(error) ?? messageOf(error));

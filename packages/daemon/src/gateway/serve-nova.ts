@@ -1,8 +1,8 @@
 /**
- * Serves images to the Nova of this host, with the API of Glance (`open-gateway.ts`, `gateway-images.ts`).
+ * Serves images to this host's Nova through the Glance API (see `open-gateway.ts` and `gateway-images.ts`).
  *
- * The gateway is not a feature. It listens before the node exists. It uses the disks that a feature prepares, so it is
- * connected after all features have started, and stops before them.
+ * The gateway is not a feature, because it listens before the node exists. It uses the disks that a feature prepares,
+ * so it is connected after all features have started, and stops before them.
  */
 import { isOfImage } from '@quarry/content';
 import type { PreparedDisks } from '@quarry/gateway';
@@ -16,7 +16,10 @@ import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
 import type { StartingGateway } from './open-gateway.ts';
 
-/** Returns a function that connects the gateway. Call it last: until then the gateway outlives a failed start. */
+/**
+ * Returns a function that connects the gateway to the node. Call it last, because the gateway survives a failed startup
+ * only until then.
+ */
 export function serveNova(
   { base, disk, cluster, images }: Core,
   {
@@ -31,7 +34,8 @@ export function serveNova(
   lifecycle.onClose('the gateway', () => connected.close());
   return async () => {
     if (!gateway) return;
-    // Nova reads Glance with its caller's tokens. The origin of this node could show images that the caller may not read.
+    // Glance is read with the tokens of Nova's caller. This node's own origin could expose images that the caller is
+    // not allowed to read.
     const service = createGatewayImages(
       {
         ...images.downloadDeps,

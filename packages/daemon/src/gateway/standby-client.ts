@@ -1,4 +1,4 @@
-/** The node's side of `common/standby-protocol.ts`. It lets the node listen when the standby has made room. */
+/** The node's side of `common/standby-protocol.ts`. It starts the node's listener once the standby has handed over. */
 import { createSemaphore, messageOf, type Clock, type Logger } from '@quarry/runtime';
 import { connectToStandby, type StandbyConnection } from '../common/standby-connection.ts';
 import { HEARTBEAT_MS, SILENCE_MS } from '../common/standby-protocol.ts';
@@ -19,11 +19,11 @@ interface StandbyClientDeps {
 
 export interface StandbyClient extends Disposable {
   /**
-   * The node has started. Resolves after its first attempt to take Nova's connections. `findShare` returns this host's
-   * share of the limit in bytes per second.
+   * Signals that the node has started, and resolves after its first attempt to take over Nova's connections.
+   * `findShare` returns this host's share of the Glance read limit in bytes per second.
    */
   begin(findShare: () => number, limit: ClusterLimit): Promise<void>;
-  /** Lets the standby take over. Dispose the client only after the node's last connection has ended. */
+  /** Lets the standby take over. Dispose of the client only after the node's last connection has closed. */
   leave(): void;
 }
 
@@ -42,7 +42,7 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
   let findShare: (() => number) | undefined;
   let limit: ClusterLimit | undefined;
   let granting: Promise<unknown> | undefined;
-  /** Whether the settings may replace those that the standby has. */
+  /** Whether the settings have been verified and can replace the standby's saved settings. */
   let areGood = false;
 
   const isStandbyAway = (): boolean => clock.now() - answeredAtMs >= SILENCE_MS;
@@ -62,7 +62,7 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
     connection?.[Symbol.dispose]();
     connection = undefined;
   };
-  /** A typing error in the address of Glance is a valid setting. So a new address counts only when Glance answers. */
+  /** A mistyped Glance URL is still a valid setting, so a new address is accepted only if Glance responds there. */
   const checkSettings = async (last: PassthroughSettings | undefined): Promise<void> => {
     const isNew = last !== undefined && (last.glance !== settings.glance || last.caFile !== settings.caFile);
     const problem = isNew ? await probeGlance(clock, settings, left) : undefined;
@@ -70,16 +70,16 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
       throw new Error(`${problem}, so ${last?.glance} stays in use. Correct gateway.glance or origin.caFile`);
     areGood = true;
   };
-  /** Rejects with the reason why the node does not serve Nova. */
+  /** Advances the handover by one step. Rejects with the reason why the node is not serving Nova. */
   const advance = async (): Promise<void> => {
     let status = await send();
-    // The settings of a node that may fail to start are better than none.
+    // If the standby has no settings at all, send them even though this node may still fail to start.
     if (status && !areGood && (findShare || !status.settings)) {
       await checkSettings(status.settings);
       status = await send();
     }
     if (state === 'starting' && findShare) {
-      // After a boot the standby may start later, and only it knows the last good settings.
+      // Wait for the standby, which may start later after a boot, because only it has the last known good settings.
       if (!areGood && !isStandbyAway()) return;
       state = 'ready';
       status &&= await send();
@@ -103,7 +103,7 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
       await clock.sleep(HEARTBEAT_MS, left);
     }
   };
-  run().catch(disconnect); // the sleep rejects when the client is disposed
+  run().catch(disconnect); // the sleep rejects when the client is disposed of
   return {
     begin(share, clusterLimit) {
       limit = clusterLimit;

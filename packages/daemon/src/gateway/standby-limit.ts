@@ -1,25 +1,31 @@
 /**
- * The limit on the standby's reads from Glance. While the node is away, that is the host's equal share. A node that is
- * back takes bytes from the cluster's limit for them, as for its own downloads, and grants these bytes to the standby.
+ * Rate-limits the standby's reads from Glance. While the node is down, the limit is this host's equal share. Once the
+ * node is back, it reserves bytes from the cluster-wide limit, as it does for its own downloads, and grants them to the
+ * standby.
  */
 import type { ImageService } from '@quarry/gateway';
 import { createRateLimit, unlessAborted, type AbortOptions, type Clock } from '@quarry/runtime';
 
 export interface StandbyLimit extends Pick<ImageService, 'limit'> {
-  /** Infinity: there is no limit, so the downloads need no grants. */
+  /** Sets this host's share. Infinity means that there is no limit, so downloads need no grants. */
   setShare(bytesPerSecond: number): void;
-  /** Whether a download runs within a limit. */
+  /** Whether a rate-limited download is in progress. */
   wantsGrants(): boolean;
-  /** From now on only granted bytes pass. Resolves when the downloads have used them, or need none any more. */
+  /**
+   * Adds a grant, after which only granted bytes are let through. Resolves when the downloads have used it up or
+   * finished.
+   */
   grant(bytes: number): Promise<void>;
-  /** The node grants no more, so the share applies again. */
+  /** Reverts to the host's share, because the node has stopped sending grants. */
   endGrants(): void;
 }
 
 export function createStandbyLimit(clock: Clock): StandbyLimit {
   const share = createRateLimit(clock, Infinity);
   let downloads = 0;
-  /** Below zero after a block that was larger than the rest. Undefined: the share applies. */
+  /**
+   * The remaining grant, which is negative after a block that exceeded it. Undefined while the host's share applies.
+   */
   let grantedBytes: number | undefined;
   let changed = Promise.withResolvers<void>();
   const notify = (): void => {

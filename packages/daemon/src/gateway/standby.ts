@@ -1,6 +1,6 @@
 /**
- * `quarry standby` accepts Nova's connections while the node does not, and passes their requests on to Glance. Both
- * processes listen on the same socket in turn, so no byte passes the standby while the node is well.
+ * `quarry standby` accepts Nova's connections while the node does not, and forwards the requests to Glance. The two
+ * processes take turns listening on the same socket, so no data passes through the standby while the node is healthy.
  */
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
@@ -23,13 +23,13 @@ interface StandbyDeps {
 }
 
 export interface Standby {
-  /** Whether this process can end now without disturbing a request of Nova. */
+  /** Whether this process can exit now without interrupting a request from Nova. */
   isIdle(): boolean;
-  /** Waits for running requests. */
+  /** Waits for in-flight requests to finish. */
   close(): Promise<void>;
 }
 
-/** @throws ControlError CONTROL_BAD_SOCKET if another standby runs */
+/** @throws ControlError CONTROL_BAD_SOCKET if another standby is running */
 export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   const { clock, logger } = deps;
   const lifecycle = createLifecycle();
@@ -81,7 +81,7 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   };
   const server = createServer((client) => {
     clients.add(client);
-    client.on('error', () => {}); // a broken connection counts like a closed one
+    client.on('error', () => {}); // a broken connection is handled like a closed one
     const end = (): void => onEnd(client);
     serve(client).then(end, end);
   });
@@ -98,13 +98,15 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
     void reconcile();
     cancelTick = clock.after(HEARTBEAT_MS, tick);
   };
-  // A node that runs already has time to connect.
+  // Delay the first tick, to give a node that is already running time to connect.
   let cancelTick = clock.after(2 * HEARTBEAT_MS, tick);
   lifecycle.onClose('the timer', () => cancelTick());
   return { isIdle: gateways.isIdle, close: () => lifecycle.close() };
 }
 
-/** Each absence of the node gets a gateway with the settings of that time. Its transfers may outlast the absence. */
+/**
+ * Creates a new gateway, with the current settings, for each outage of the node. Its transfers can outlast the outage.
+ */
 function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLimit, warnings: Warnings) {
   const { logger } = deps;
   const leaving = new Map<PassthroughGateway, Promise<unknown>>();
@@ -131,7 +133,7 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLim
     leaving.set(gateway, closed);
   };
   return {
-    /** Listens while there is a reason. Never rejects, and tries again with the next call. */
+    /** Listens for as long as `reason` is set. Never rejects, and retries a failure on the next call. */
     async follow(reason: PassthroughReason | undefined): Promise<void> {
       try {
         if (reason === undefined) leave(true);

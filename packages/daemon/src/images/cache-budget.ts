@@ -5,14 +5,17 @@ import type { Clock, Logger } from '@quarry/runtime';
 import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 
-/** Zeros and known chunks take no space, so the size of an image does not show how much room it needs. */
+/**
+ * The most free space required to start an image. Zeros and deduplicated chunks take no space, so an image's size does
+ * not indicate how much it needs.
+ */
 const MIN_SPACE_BYTES = 64 * 2 ** 20;
 
 interface CacheLimits {
   readonly maxBytes: number;
-  /** Part of the file system, 0 to 1, that is left to other programs. */
+  /** The fraction of the file system (0 to 1) that is reserved for other programs. */
   readonly minFree: number;
-  /** The same in bytes. The larger value counts. */
+  /** The same reserve in bytes. The larger of the two applies. */
   readonly minFreeBytes?: number;
 }
 
@@ -22,18 +25,21 @@ export interface DiskSpace {
 }
 
 const EVERY_MS = 10_000;
-/** Between those checks, the free space is read so often that a program with this speed cannot take it all unnoticed. */
+/**
+ * Between the regular checks, free space is polled often enough that a program writing at this rate cannot fill the
+ * disk unnoticed.
+ */
 const FASTEST_BYTES_PER_MS = 4 * 2 ** 20;
 const MIN_LOOK_MS = 20;
 const MAX_LOOK_MS = 1000;
-/** Time after an upload or its offer in which a seeder pins the snapshot, and ends the copies that are worth less. */
+/** The time a seeder is given after an upload or offer to pin the snapshot and release less valuable replicas. */
 const DECISION_MS = 30_000;
 
 function reserveOf({ totalBytes }: DiskSpace, { minFree, minFreeBytes = 0 }: CacheLimits): number {
   return Math.max(minFree * totalBytes, minFreeBytes);
 }
 
-/** How many bytes the cache may take now. */
+/** Returns the number of bytes that the cache is currently allowed to occupy. */
 export function allowedBytes(cachedBytes: number, space: DiskSpace, limits: CacheLimits): number {
   return Math.max(0, Math.min(limits.maxBytes, cachedBytes + space.freeBytes - reserveOf(space, limits)));
 }
@@ -50,7 +56,7 @@ interface CacheBudgetDeps {
   readonly cacheLoss?: (() => AbortSignal) | undefined;
 }
 
-/** Evicts images when the cache takes more than its limit, or when others need room on its file system. */
+/** Evicts images when the cache exceeds its size limit, or when other programs need space on its file system. */
 export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   const { cache, metrics, warnings, clock, logger } = deps;
   let isClosed = false;
@@ -60,16 +66,19 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   let dueAtMs = -Infinity;
   let freeAtLastLook = 0;
 
-  /** The cache evicts by last use, so one tenant's uploads would take the copies of all others. The seeder is fair. */
+  /**
+   * Leaves pinned replicas alone while a seeder's decision is pending. LRU eviction would let one tenant's uploads
+   * displace all other tenants' replicas, whereas the seeder allocates capacity fairly.
+   */
   const evict = async (allowed: number, hasDiskSpace: boolean): Promise<EvictionReport> => {
-    // With `only`, the cache keeps the packs of weak pins.
+    // Passing `only` prevents the cache from evicting weakly pinned packs.
     if (hasDiskSpace && clock.now() < decidedAtMs)
       return await cache.evict(0, { only: new Set(cache.evictable(allowed)) });
     await deps.makeSpace?.(allowed);
     return await cache.evict(allowed);
   };
 
-  /** `neededBytes`: another program is about to write this much. */
+  /** Enforces the budget now. `neededBytes` is the amount that another program is about to write. */
   const keep = async (neededBytes = 0): Promise<void> => {
     if (deps.cacheLoss?.().aborted) return;
     const space = await deps.readCapacity();
@@ -102,7 +111,7 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
       isShort ? `the disk of the cache is nearly full: ${sizes}. Quarry caches no new images. ${fix}` : undefined,
     );
   };
-  /** Resolves to the time until the next look. */
+  /** Checks the free space, evicts if necessary, and resolves to the delay until the next check. */
   const look = async (): Promise<number> => {
     if (deps.cacheLoss?.().aborted) return EVERY_MS;
     const space = await deps.readCapacity();
@@ -128,33 +137,39 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   return {
     keep,
     /**
-     * Call it every few seconds while this host cuts or offers a snapshot. Pins then stay although the cache is too
-     * large, unless guests need the disk.
+     * Call this every few seconds while this host is chunking or offering a snapshot. Pins are then retained even if
+     * the cache is over its limit, unless guests need the disk space.
      */
     noteUpload(): void {
       decidedAtMs = clock.now() + DECISION_MS;
     },
-    /** Bytes that the cache can take without evicting anything, if other files take `otherBytes` more of its disk. */
+    /**
+     * Returns how much the cache can grow without evicting, assuming that other files use another `otherBytes` of its
+     * disk.
+     */
     async freeBytes(otherBytes = 0): Promise<number> {
       const { cachedBytes } = cache.usage();
       const space = await deps.readCapacity();
       return allowedBytes(cachedBytes, { ...space, freeBytes: space.freeBytes - otherBytes }, limits) - cachedBytes;
     },
-    /** Bytes that other files can take on the disk of the cache, if that evicts all that it can. */
+    /**
+     * Returns the space that would be available to other files on the cache disk if everything evictable were evicted.
+     */
     async reachableBytes(): Promise<number> {
       const { freeBytes } = await deps.readCapacity();
-      const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing, and only counts
+      const { keptBytes, protectedBytes } = await cache.evict(Infinity); // only counts; evicts nothing
       return freeBytes + keptBytes - protectedBytes - (limits.minFreeBytes ?? 0);
     },
-    /** Whether the disk has room for the start of an image, if the cache evicts others. True if that is unknown. */
+    /** Whether there is enough disk space to start caching an image, after evicting others. Returns true if unknown. */
     async hasSpace(imageBytes: number): Promise<boolean> {
-      const space = await deps.readCapacity().catch(() => undefined); // `keep` reports a disk that does not answer
+      const space = await deps.readCapacity().catch(() => undefined); // `keep` reports an unresponsive disk
       const maxBytes = Math.min(imageBytes, MIN_SPACE_BYTES);
       return !space || allowedBytes(cache.usage().cachedBytes, space, { ...limits, maxBytes }) >= maxBytes;
     },
     /**
-     * Checks regularly from now on: downloads fill the cache without asking, and other programs fill its disk.
-     * Call it when this process holds the images that it must not evict. A second call has no effect.
+     * Starts periodic checks, which are needed because downloads fill the cache without reserving space and other
+     * programs fill its disk. Call this once the process holds references to the images that must not be evicted.
+     * Further calls have no effect.
      */
     start(): void {
       if (!checking) check();

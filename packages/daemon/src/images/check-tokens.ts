@@ -4,7 +4,10 @@ import { createUpstream, findAllowedImage, gatewayDefaults } from '@quarry/gatew
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
 
-/** A seeder asks Glance the same two questions as a gateway: about the image, and for a byte of its data. */
+/**
+ * Lets a seeder check a caller's tokens with the same two Glance requests that a gateway makes: one for the image
+ * metadata, and one for a byte of its data.
+ */
 export function createTokenCheck(
   { config, clock }: { readonly config: Config; readonly clock: Clock },
   lifecycle: Lifecycle,

@@ -5,14 +5,16 @@ import type { FoundManifest } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
 import type { OffersDeps } from './offers.ts';
 
-/** Time for which a seeder may make no progress. */
+/** How long a seeder can go without making progress. */
 const STALL_MS = 30_000;
 
 /**
- * Finds the raw image that a seeder of this cluster has signed, and waits for the seeder if there is none yet. `record`
- * is that of the image or of its raw image, and need not be trusted. This host reads nothing from Glance.
- * Undefined: the image has no raw image, or it is private and this host cannot prove that it has the signed content.
- * @throws SwarmError SWARM_NOT_SIGNED, and as `Network.call`; the signal's reason
+ * Finds the raw image signed by one of this cluster's seeders, and waits for a seeder to sign it if necessary. `record`
+ * can belong to the image or to its raw image, and does not have to be trusted. This host reads nothing from Glance.
+ *
+ * Resolves to undefined if the image has no raw image, or if it is private and this host cannot prove that it has the
+ * signed content.
+ * @throws SwarmError SWARM_NOT_SIGNED, the errors of `Network.call`, or the signal's reason
  */
 export async function findSignedRawImage(
   deps: OffersDeps,
@@ -26,7 +28,8 @@ export async function findSignedRawImage(
   const found = await find();
   if (found) return found;
   await swarm.awaitSignature(key, { stallMs: STALL_MS, awaitsRawImage: true, signal });
-  // No caller's token is at hand, so only the proof of the content gets the secret of a private image.
+  // No caller token is available here, so the only way to obtain a private image's secret is to prove possession of its
+  // content.
   for (const seeder of swarm.seedersFor(key.ref)) {
     const { state } = await swarm.askSeeder(seeder, { kind: 'follow', key, offer: record }, { signal });
     if (state === 'signed') break;

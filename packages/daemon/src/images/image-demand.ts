@@ -21,21 +21,21 @@ interface DemandDeps {
 }
 
 const DAY_MS = 86_400_000;
-/** A request of this age counts half. */
+/** A request of this age has half the weight of a new one. */
 const HALF_LIFE_MS = 3 * DAY_MS;
-/** Maximum number of images in the saved file, and in the answer to a seeder. */
+/** The maximum number of images in the saved file and in a report to a seeder, respectively. */
 const MAX_SAVED = 16_384;
 const MAX_REPORTED = 1000;
-/** Count of a single request after six half-lives. Smaller counts are removed. */
+/** The weight of a single request after six half-lives. Smaller counts are dropped. */
 const FORGOTTEN = 1 / 64;
-/** Keeps counts finite if the clock of a host jumps from 1970 to now. */
+/** Keeps the counts finite if the host's clock jumps from 1970 to the present. */
 const MAX_HALF_LIVES = 500;
-/** Upper limit for a reported count, in case a node reports nonsense. */
+/** Caps a reported count, in case a node reports an implausible value. */
 const MAX_PER_DAY = 100_000;
 
 export type ImageDemand = Awaited<ReturnType<typeof openImageDemand>>;
 
-/** How often images are requested: counted on this host, and on a seeder also on the other hosts. */
+/** Tracks how often each image is requested on this host. A seeder also aggregates the counts from the other hosts. */
 export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
   const { clock, logger, swarm } = deps;
   const path = join(deps.config.node.dataDirectory, 'demand.json');
@@ -50,7 +50,7 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
   });
   deps.memberReports.provide('demand', () => ({ images: counts.top(MAX_REPORTED, clock.wallMs()) }));
   const reports = new Map<string, { readonly atMs: number; readonly images: ReadonlyMap<string, number> }>();
-  /** Requests per day on all other hosts. */
+  /** Requests per day, summed over all other hosts. */
   let reported: ReadonlyMap<string, number> = new Map();
   return {
     /** Counts a request on this host. */
@@ -58,11 +58,12 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
       counts.note(image, clock.wallMs());
       save();
     },
-    /** Requests per day. On a seeder, the counts of other hosts are those of the last `refresh`. */
+    /** Returns an image's requests per day. On a seeder, this includes other hosts' counts as of the last `refresh`. */
     perDay: (image: ImageRef): number => (reported.get(image) ?? 0) + counts.perDay(image, clock.wallMs()),
     /**
-     * On a seeder, asks all other hosts for their counts. Resolves to the peer ids of those that did not answer. Their
-     * last answer counts for a day. Rejects only with the signal's reason.
+     * On a seeder, collects the counts from all other hosts. Resolves to the peer IDs of the hosts that did not
+     * respond, whose last report remains valid for a day. Rejects only if the signal is aborted, with the signal's
+     * reason.
      */
     async refresh({ signal }: AbortOptions): Promise<{ readonly unreachable: readonly string[] }> {
       const unreachable: string[] = [];
@@ -90,24 +91,24 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
 }
 
 interface SavedCounts {
-  /** Unix times: start of the statistics, and time of the counts. */
+  /** When counting started (`sinceMs`) and when the counts were taken (`atMs`), in Unix milliseconds. */
   readonly sinceMs: number;
   readonly atMs: number;
   readonly counts: readonly (readonly [image: string, count: number])[];
 }
 
 /**
- * Counts requests with a half-life: c(t) = Σ 2^((tᵢ − t) / halfLife). With r requests per day, c approaches r ×
- * halfLife / ln 2, so r follows from c. Young statistics are divided by the part that c could have reached, with at
- * least one day.
+ * Counts requests with exponential decay: c(t) = Σ 2^((tᵢ − t) / halfLife). At a steady r requests per day, c converges
+ * to r × halfLife / ln 2, so r can be derived from c. To correct for a short history, c is divided by the fraction of
+ * that limit that it could have reached, assuming at least one day of history.
  */
 export function createRequestCounts(startMs: number, saved?: SavedCounts) {
-  // Counts are stored as of `baseMs`: a later request weighs more, so that old counts need no update.
+  // Counts are stored relative to `baseMs`. Later requests get a larger weight, so old counts never need updating.
   let baseMs = Math.min(saved?.atMs ?? startMs, startMs);
   const sinceMs = Math.min(saved?.sinceMs ?? startMs, startMs);
   const counts = new Map<string, number>(saved?.counts);
   let latestMs = baseMs;
-  /** If the clock was set back, the latest known time counts. */
+  /** If the clock was set back, the latest time seen so far is used. */
   const weightAt = (nowMs: number): number => {
     latestMs = Math.max(latestMs, nowMs);
     return 2 ** Math.min((latestMs - baseMs) / HALF_LIFE_MS, MAX_HALF_LIVES);
@@ -121,12 +122,12 @@ export function createRequestCounts(startMs: number, saved?: SavedCounts) {
   return {
     perDay,
     note: (image: string, nowMs: number): void => void counts.set(image, (counts.get(image) ?? 0) + weightAt(nowMs)),
-    /** The most requested images, with their requests per day. */
+    /** Returns the most requested images with their requests per day. */
     top: (most: number, nowMs: number): (readonly [string, number])[] =>
       sorted()
         .slice(0, most)
         .map(([image]) => [image, perDay(image, nowMs)]),
-    /** For the saved file. Removes images that were rarely requested. */
+    /** Returns the state to persist, after dropping rarely requested images. */
     state(nowMs: number): SavedCounts {
       const weight = weightAt(nowMs);
       for (const [place, [image, count]] of sorted().entries())
@@ -141,7 +142,7 @@ export function createRequestCounts(startMs: number, saved?: SavedCounts) {
 const countSchema = v.tuple([v.string(), amount]);
 const fileSchema = v.object({ images: v.object({ sinceMs: amount, atMs: amount, counts: v.array(countSchema) }) });
 
-/** Parses the answer of a node, and skips invalid entries. */
+/** Parses a node's demand report, skipping invalid entries. */
 function reportedCounts(answer: unknown): ReadonlyMap<string, number> {
   const { images = [] } = tryParse(v.object({ images: v.array(v.unknown()) }), answer) ?? {};
   const counts = images.slice(0, MAX_REPORTED).filter((one) => v.is(countSchema, one));

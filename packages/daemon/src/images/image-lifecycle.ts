@@ -1,4 +1,4 @@
-/** Finds images, and deletes them. */
+/** Looks up and deletes images. */
 import { asImage, imageKeyOf, imageRef, possibleRawImageRef, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackCache } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
@@ -14,46 +14,46 @@ import { LEASE_MS } from './decide-leases.ts';
 interface ImageLifecycleDeps {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
-  /** Packs are then kept although they belong to no known image: downloads find them again. */
+  /** If true, packs that belong to no known image are retained, because later downloads can reuse them. */
   readonly hasLostRecords: () => boolean;
   readonly swarm: Pick<QuarrySwarm, 'findRecords' | 'findManifest' | 'publishTombstone'>;
   readonly trust: Trust;
   readonly pins: Pick<PinService, 'endWith'>;
-  /** Glance with a token of this node's own. */
+  /** Access to Glance with this node's own token. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
-  /** Only on a seeder. See `createRetiredPacks`. */
+  /** Set only on a seeder. See `createRetiredPacks`. */
   readonly findObsolete?: ((packs: readonly PackId[], options: Abortable) => Promise<readonly PackId[]>) | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
 }
 
-/** Why an image is forgotten; a label of its metric. */
+/** Why an image is deleted from this host. Used as a metric label. */
 type ForgetReason = 'deleted' | 'purged' | 'expired' | 'swept';
 
 export interface ImageLifecycle {
   /**
-   * Deletes an image on this host with its raw image, and the packs that no other image uses. The reference of a raw
-   * image deletes only the raw image. Only the purge of a public image also takes its packs out of Nova's base files.
-   * Resolves to what this freed.
+   * Deletes an image and its raw image from this host, along with the packs that no other image uses. A raw image
+   * reference deletes only the raw image. Public packs whose chunks are stored in Nova's base files stay in the cache
+   * unless a public image is purged. Resolves to the number of packs and bytes freed.
    */
   forget(
     ref: ImageRef,
     why: ForgetReason,
-    /** Default: all records. */
+    /** Selects the records to delete. Defaults to all. */
     which?: (record: ImageRecord) => boolean,
   ): Promise<{ readonly packs: number; readonly bytes: number }>;
   /**
-   * Makes every member forget an image, if this host is a seeder. An image without a hash has no key, so no member can
-   * be asked.
+   * If this host is a seeder, tells every member to delete an image. An image without a hash has no key, so no
+   * tombstone can be published for it.
    */
   publishTombstone(image: Parameters<typeof imageKeyOf>[0], options?: { readonly isPurge: boolean }): Promise<void>;
-  /** Finds the signed manifest of an image on this node, otherwise on members. */
+  /** Finds an image's signed manifest, first locally and then on other members. */
   find(
     image: string,
     abortOptions: AbortOptions,
   ): Promise<{ readonly record: ImageRecord; readonly manifest: Manifest }>;
-  /** Starts to delete chunks that belong to no image. */
+  /** Starts the periodic sweep that deletes orphaned chunks. */
   start(): void;
   close(): Promise<void>;
 }
@@ -64,7 +64,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
   const { cache, catalog, swarm, pins, logger, metrics } = deps;
   const closing = new AbortController();
 
-  /** Two deletions at once would each keep the packs that their images share. */
+  /** Deletions are serialized, because two concurrent deletions would each retain the packs that their images share. */
   const deleting = createSemaphore(1);
   const forget: ImageLifecycle['forget'] = (...image) => deleting.run(() => forgetNow(...image));
   const forgetNow: ImageLifecycle['forget'] = async (ref, why, which = () => true) => {
@@ -82,7 +82,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     const keepsPublic = why !== 'purged' || deleted.every(({ dedupScope }) => dedupScope !== publicScope);
     let packs = 0;
     let bytes = 0;
-    // A pin may have cached the raw image since the records were read.
+    // Check both references, because a pin may have cached the raw image since the records were read.
     for (const one of rawImageRef ? [image, rawImageRef] : [image]) {
       const removed = await removeImage({ cache, catalog }, one, { which: goes, keepsPublic });
       packs += removed.packs.length;
@@ -104,7 +104,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     async find(image, { signal }) {
       const ref = imageRef(image);
       const here = usableRecords(await catalog.findRecords(ref, { signal }), deps.trust, { ref });
-      // A private image is only found with its size and hash.
+      // A private image can only be looked up by its size and hash, so ask Glance for them.
       const logMiss = (error: unknown): undefined => {
         logger.debug('Glance does not describe an image', { image, error });
       };
@@ -131,14 +131,14 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
   };
 }
 
-/** Regularly deletes chunks that belong to no image. */
+/** Periodically deletes orphaned chunks, which belong to no image. */
 function createSweeps(deps: ImageLifecycleDeps, { signal }: Abortable) {
   const { clock, logger } = deps;
   let cancel = (): void => {};
   let running: Promise<void> = Promise.resolve();
   let lostAtMs: number | undefined;
 
-  /** No seeder can renew the chunks of a lost record, so they stay for the time of one lease. */
+  /** No seeder can renew the lease on chunks whose record was lost, so they are retained for one lease period. */
   const awaitsLostRecords = (): boolean => {
     if (!deps.hasLostRecords()) return false;
     lostAtMs ??= clock.wallMs();

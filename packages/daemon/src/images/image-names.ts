@@ -1,5 +1,6 @@
 /**
- * How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file.
+ * Resolves the ways in which operators refer to images: by name, ID or hash. An image's name comes from Glance or, in a
+ * directory, is its file name.
  */
 import { join } from 'node:path';
 import { asImage, imageRef, isGlanceId, publicScope, refuseRawImageName } from '@quarry/content';
@@ -16,24 +17,26 @@ import { createSaver } from '../common/state-file.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { Config } from '../config/config.ts';
 
-/** Names of images. They come from lists of images and from answers of Glance, and survive a restart. */
+/** Image names, collected from image listings and Glance responses, and persisted across restarts. */
 export interface ImageLabels {
   note(ref: ImageRef, labels: Labels): void;
-  /** Without a known name, the name is the reference. */
+  /** Returns an image's labels. If its name is unknown, the reference is used as the name. */
   of(ref: ImageRef): Labels;
-  /** The operators' labels come first. In each group, the latest label is last. */
+  /**
+   * Returns the labels of operator-owned images first, then those of user-owned images, each ordered oldest to newest.
+   */
   all(): readonly ImageLabel[];
 }
 
 interface Labels {
   readonly name: string;
-  /** As in OriginImage. The name of such an image is only shown and selects nothing. */
+  /** See `OriginImage.isOfUser`. The name of a user-owned image is for display only and cannot select the image. */
   readonly isOfUser?: boolean | undefined;
 }
 
 type ImageLabel = readonly [image: string, name: string, isOfUser?: boolean];
 
-/** For the images of operators, and again for those of users, so that users cannot displace the others. */
+/** Applies separately to operator-owned and user-owned images, so that users cannot displace the operators' names. */
 const MAX_IMAGES = 65_536;
 
 export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
@@ -59,7 +62,7 @@ export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange:
   };
 }
 
-/** Reads the labels from the data directory, and saves them there within a minute after a change. */
+/** Loads the labels from the data directory, and saves them there within a minute of any change. */
 export async function openImageLabels(
   { config, clock, logger }: { readonly config: Config; readonly clock: Clock; readonly logger: Logger },
   lifecycle: Lifecycle,
@@ -87,20 +90,21 @@ interface NamedImage {
 
 export interface ImageNames {
   /**
-   * Learns the names of public images from the seeders that this node trusts. Rejects only with the signal's reason.
+   * Fetches the names of public images from the seeders that this node trusts. Rejects only if the signal is aborted,
+   * with the signal's reason.
    */
   learn(abortOptions: AbortOptions): Promise<void>;
   /**
-   * Returns the id of the image that an operator means: by its name, its id, or the first characters of the id.
-   * Returns `text` if no image fits, because Glance may know more. `isLocal`: looks only at images of this node.
-   * Rejects with DAEMON_IMAGE_AMBIGUOUS if several images fit, or if only images of users have the name.
+   * Resolves an operator's input (a name, an ID or an ID prefix) to an image ID. Returns `text` unchanged if no image
+   * matches, because Glance may still know it. With `isLocal`, only this node's images are considered. Rejects with
+   * DAEMON_IMAGE_AMBIGUOUS if several images match, or if only user-owned images have the name.
    */
   find(text: string, options: AbortOptions & { readonly isLocal?: boolean }): Promise<string>;
 }
 
 /**
- * Selects the images with this id. If there are none, those with this name in any Unicode form, else those whose id
- * starts with it.
+ * Returns the images that match `text` by exact ID. If there are none, matches by name in any Unicode normalization
+ * form, and finally by ID prefix.
  */
 export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   text: string,
@@ -114,7 +118,7 @@ export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   return ways.find((found) => found.length > 0) ?? [];
 }
 
-/** Maximum age of what the seeders answered. */
+/** How long the names fetched from the seeders are cached. */
 const MAX_AGE_MS = 10_000;
 
 export function createImageNames(deps: {
@@ -133,7 +137,7 @@ export function createImageNames(deps: {
     const refs = new Set<string>();
     for await (const { ref, dedupScope } of catalog.listRecords()) if (dedupScope === publicScope) refs.add(ref);
     const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
-    // The names of operators come first, so that users cannot delay them.
+    // Operator-owned images sort first, so that users cannot delay their names by creating many images.
     const entries = new Map(
       named.map(([ref, name, isOfUser = false]) => [`${Number(isOfUser)}${ref}`, [ref, name, isOfUser]]),
     );
@@ -177,7 +181,8 @@ export function createImageNames(deps: {
         images.map((one) => (isOfUser(one) && isSameName(one.name, text) ? { ...one, name: one.image } : one)),
       );
       if (found.length > 1) throw ambiguous(text, found);
-      // The operator's image of this name may be missing here, so a user's image is not taken even if it is alone.
+      // Never select a user-owned image by name, even if it is the only match: the operator's image of that name may
+      // just be missing here.
       const namesakes = found.length > 0 ? [] : images.filter(({ name }) => isSameName(name, text));
       if (namesakes.length > 0) throw ambiguous(text, namesakes, 'only images that are not public are called');
       return found[0]?.image ?? text;
@@ -185,7 +190,7 @@ export function createImageNames(deps: {
   };
 }
 
-/** Undefined for a name that cannot be an id, because it is long or has control characters. */
+/** Returns undefined if the text cannot be an ID because it is too long or contains control characters. */
 function asRef(text: string): ImageRef | undefined {
   try {
     return imageRef(text);
@@ -194,7 +199,10 @@ function asRef(text: string): ImageRef | undefined {
   }
 }
 
-/** Returns the name of a file of a directory origin in the Unicode form that it has there. Otherwise `text`. */
+/**
+ * For a directory origin, returns the file name in the Unicode normalization form used on disk. Otherwise returns
+ * `text`.
+ */
 export async function nameInOrigin(
   origin: Origin | undefined,
   text: string,
@@ -205,7 +213,7 @@ export async function nameInOrigin(
     image: ref,
     name,
     imageBytes,
-  })).catch(() => []); // the origin reports its error when the caller opens `text`
+  })).catch(() => []); // the error resurfaces when the caller opens `text`
   const found = matchImages(
     text,
     files.filter(({ name }) => isSameName(name, text)),
@@ -225,14 +233,14 @@ type SentName = readonly [image: ImageRef, name: string, isOfUser: boolean];
 
 const namesPage = v.object({ images: v.array(v.unknown()), next: v.optional(v.string()) });
 
-/** Parses a page and skips invalid entries. */
+/** Parses a page of image names, skipping invalid entries. */
 function namesIn(entries: readonly unknown[]): readonly SentName[] {
   const schema = v.tuple([v.pipe(v.string(), v.check(isGlanceId)), v.string(), v.unknown()]);
   const names = entries.filter((entry) => v.is(schema, entry));
   return names.map(([ref, name, isOfUser]) => [imageRef(ref), name, isOfUser === true]);
 }
 
-/** Hex digits of each algorithm's value. */
+/** The length of each algorithm's hash in hex digits. */
 const digits: Readonly<Record<ImageHash['algorithm'], number>> = {
   sha512: 128,
   sha256: 64,
@@ -240,7 +248,10 @@ const digits: Readonly<Record<ImageHash['algorithm'], number>> = {
   blake2b512: 128,
 };
 
-/** `sha512:<hex>` → a hash. @throws DaemonError DAEMON_BAD_REQUEST */
+/**
+ * Parses a hash such as `sha512:<hex>`.
+ * @throws DaemonError DAEMON_BAD_REQUEST
+ */
 export function parseImageHash(text: string): ImageHash {
   const [algorithm = '', value = ''] = text.split(':', 2);
   for (const [known, length] of Object.entries(digits) as [ImageHash['algorithm'], number][]) {

@@ -1,4 +1,7 @@
-/** Both halves of the call `leases`, with which a host asks a seeder which private images it may keep. */
+/**
+ * The client and server sides of the `leases` call, with which a host asks a seeder which private images it is allowed
+ * to retain.
+ */
 import { deriveImageSecret, isImageProof, makeImageProof } from '@quarry/content';
 import type { ImageKey, Signer } from '@quarry/content';
 import type { Network } from '@quarry/network';
@@ -18,17 +21,17 @@ export type SeederAddress = Pick<Member, 'peer' | 'addresses'>;
 
 export interface LeasedImage {
   readonly key: ImageKey;
-  /** Undefined if no seeder of this cluster has signed the image. */
+  /** Undefined if none of this cluster's seeders has signed the image. */
   readonly secret: Uint8Array | undefined;
 }
 
 const CALL_NAME = 'leases';
 const MAX_MESSAGE_BYTES = 256 * 1024;
 const DIAL_MS = 5000;
-/** Limit on the calls of a node. Each image costs the seeder one signature. */
+/** Per-node call rate limit, because each image in a call costs the seeder one signature. */
 const REQUEST_LIMIT = { burst: 64, perSecond: 2 };
 
-/** Yields each image with its verdict. Rejects like `Network.call`, also if the peer is no seeder. */
+/** Yields each image with the seeder's verdict. Rejects like `Network.call`, and also if the peer is not a seeder. */
 export async function* requestLeases(
   { network, clock }: LeaseCallsDeps,
   { peer, addresses }: SeederAddress,
@@ -51,7 +54,7 @@ export async function* requestLeases(
   }
 }
 
-/** Makes this seeder answer the calls of all hosts, including its own. */
+/** Serves `leases` calls on this seeder for all hosts, including the seeder itself. */
 export function serveLeases(
   { network, signer, clock }: LeaseCallsDeps & { readonly signer: Signer },
   answer: AnswerLease,
@@ -60,7 +63,7 @@ export function serveLeases(
   network.handle(CALL_NAME, { maxRequestBytes: MAX_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
     if (network.certificateOf(peer)?.role !== 'seeder' && !admits(peer))
       throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
-    await clock.sleep(0, { signal }); // the seeder's own thousands of images must not block the event loop
+    await clock.sleep(0, { signal }); // yield, or the seeder's own thousands of images block the event loop
     const leases = [];
     for (const { key, proof } of leaseRequest.decode(bytes).leases) {
       const isProven = isImageProof(proof, await deriveImageSecret(signer, key), peer, network.peerId);

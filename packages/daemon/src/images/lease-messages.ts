@@ -1,4 +1,4 @@
-/** The request and the answer of the call `leases`. */
+/** Request and response messages for the `leases` call. */
 import { decodeImageKey, encodeImageKey, limits } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
@@ -8,7 +8,7 @@ import type { LeaseVerdict } from '@quarry/seeder/watch';
 export const MAX_LEASES_PER_CALL = 256;
 
 interface WantedLease {
-  /** The key of the image, also if the host has only its raw image. */
+  /** The key of the image itself, even if the host has only its raw image. */
   readonly key: ImageKey;
   /** See `makeImageProof`. Empty for an offer. */
   readonly proof: Uint8Array;
@@ -23,7 +23,7 @@ interface DecidedLease {
 }
 
 interface LeaseAnswer {
-  /** In the order of the request. */
+  /** In the same order as the request. */
   readonly leases: readonly DecidedLease[];
 }
 

@@ -1,4 +1,4 @@
-/** A host keeps a private image only while seeders renew its lease. A tombstone only makes a deletion quicker. */
+/** A host retains a private image only while seeders keep renewing its lease. A tombstone merely speeds up deletion. */
 import { asImage, digestHex, imageKeyOf, isOfImage, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
@@ -12,11 +12,11 @@ export interface LeasesDeps extends LeaseCallsDeps {
   readonly catalog: Pick<ImageCatalog, 'listRecords'>;
   readonly trust: Trust;
   readonly images: Pick<ImageLifecycle, 'forget'>;
-  /** All known seeders, connected or not, in the order in which they decide. */
+  /** All known seeders, whether or not they are connected, in the order in which they are consulted. */
   readonly seeders: () => readonly SeederAddress[];
-  /** Whether Nova or an operator is receiving the image. */
+  /** Whether Nova or an operator is currently downloading the image. */
   readonly isInUse: (ref: ImageRef) => boolean;
-  /** The catalog of a failing cache can be empty, although the images are still on the disk. */
+  /** A failing cache can report an empty catalog even though the images are still on disk. */
   readonly isCacheFailing: () => boolean;
   /** Never rejects. */
   readonly save: (state: LeaseState) => Promise<void>;
@@ -26,29 +26,29 @@ export interface LeasesDeps extends LeaseCallsDeps {
 type ImageContent = Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash'>;
 
 const ROUND_MS = 600_000;
-/** The pause between two requests for pending verdicts doubles from the first time to the second. */
+/** The delay between polls for pending verdicts doubles from `FIRST_POLL_MS` up to `MAX_POLL_MS`. */
 const FIRST_POLL_MS = 250;
 const MAX_POLL_MS = 10_000;
-/** Time after which the next seeder decides about the pending images. */
+/** After this long, images that are still pending are referred to the next seeder. */
 const MAX_PENDING_MS = 240_000;
 
 /**
- * Laws:
- * - One lease covers an image with its raw image and its offers, pinned or not. Seeders have leases, too.
- * - An image goes as soon as a seeder refuses it, and `LEASE_MS` after its last renewal. A restart changes neither.
- * - An image stays while it is in use. Lazy files have their own pins, which keep their chunks.
+ * Renews this host's leases on private images. It guarantees that:
+ * - One lease covers an image, its raw image and its offers, whether pinned or not. Seeders hold leases too.
+ * - An image is deleted once a seeder refuses it, or `LEASE_MS` after its last renewal, regardless of restarts.
+ * - An image is never deleted while in use. Lazy files have their own pins, which protect their chunks.
  */
 export class Leases {
   readonly #deps: LeasesDeps;
   readonly #options: Abortable;
   #state: LeaseState;
-  /** The names of the leases that seeders have renewed since the last round ended. */
+  /** The names of the leases that seeders have renewed since the last round finished. */
   readonly #renewed = new Set<string>();
   #rounds: Promise<void> = Promise.resolve();
   #hasExtraRound = false;
   #cancelTimer = (): void => {};
 
-  /** `saved` is undefined at the first start. `signal` ends the rounds. */
+  /** `saved` is undefined on the first start. Aborting `signal` stops the renewal rounds. */
   constructor(deps: LeasesDeps, saved: LeaseState | undefined, { signal }: Abortable) {
     this.#deps = deps;
     this.#options = { signal };
@@ -56,7 +56,7 @@ export class Leases {
     signal.addEventListener('abort', () => this.#cancelTimer());
   }
 
-  /** Runs a round now, and then every ten minutes. */
+  /** Runs a renewal round now, and then every ten minutes. */
   start(): void {
     this.#enqueue(async () => {
       try {
@@ -67,7 +67,9 @@ export class Leases {
     });
   }
 
-  /** Runs an extra round. Call it after a new connection to a seeder, because the host may have missed tombstones. */
+  /**
+   * Runs an extra renewal round. Call this after connecting to a seeder, because the host may have missed tombstones.
+   */
   renewNow(): void {
     if (this.#hasExtraRound) return;
     this.#hasExtraRound = true;
@@ -77,12 +79,12 @@ export class Leases {
     });
   }
 
-  /** Renews the lease of an offer on which a seeder works. */
+  /** Renews the lease for an offer that a seeder is processing. */
   noteAccepted(key: ImageKey): void {
     this.#renewed.add(nameOf(key));
   }
 
-  /** Resolves when the rounds that have begun are over. */
+  /** Resolves when all rounds queued so far have finished. */
   settled(): Promise<void> {
     return this.#rounds;
   }
@@ -114,7 +116,7 @@ export class Leases {
       if (expired.has(name) && !isInUse(record.ref)) await this.#delete(record, 'expired');
   }
 
-  /** Applies the verdicts of one seeder, and removes the renewed and the deleted images from `undecided`. */
+  /** Applies one seeder's verdicts, and removes renewed and deleted images from `undecided`. */
   async #request(seeder: SeederAddress, undecided: Set<LeasedImage>): Promise<void> {
     const { isInUse, clock } = this.#deps;
     const untilMs = clock.now() + MAX_PENDING_MS;
@@ -133,7 +135,7 @@ export class Leases {
     }
   }
 
-  /** One image that cannot be deleted must not keep the others. The next round tries again. */
+  /** Only logs a failure, so that it does not block the deletion of other images. The next round retries. */
   async #delete(image: ImageContent, why: 'deleted' | 'expired'): Promise<void> {
     const { images, logger } = this.#deps;
     this.#options.signal.throwIfAborted();
@@ -143,12 +145,14 @@ export class Leases {
   }
 }
 
-/** A digest, so that the saved file names no image. */
+/** Returns the lease name for an image. It is a digest, so that the state file does not reveal any image IDs. */
 function nameOf(image: ImageContent): string {
   return digestHex(Buffer.from(`${asImage(image).ref} ${image.imageBytes} ${image.hash?.value}`));
 }
 
-/** One record for each lease, with the reference of its image. A signed record comes before an offer. */
+/**
+ * Returns one record per lease, with a raw image's reference mapped to its image. Prefers a signed record to an offer.
+ */
 async function listPrivateImages(
   { catalog, trust }: Pick<LeasesDeps, 'catalog' | 'trust'>,
   options: Abortable,
@@ -162,7 +166,7 @@ async function listPrivateImages(
   return images;
 }
 
-/** Empty for an image without a hash, which no seeder can renew. */
+/** Returns an empty list for an image without a hash, because no seeder can renew its lease. */
 function leasedImagesOf(record: ImageRecord, trust: Trust): readonly LeasedImage[] {
   const key = imageKeyOf(record);
   const secret = isTrusted(trust, record) ? record.secret : undefined;

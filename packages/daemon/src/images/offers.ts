@@ -1,7 +1,7 @@
 /**
- * A node offers the seeders each record in its catalog that they have not signed: its own for an upload that it has
- * cut, and all those of an earlier cluster key. Such a record survives a restart and keeps its packs, but no host
- * believes it. The offer ends when the image is signed.
+ * A node offers the seeders every record in its catalog that they have not signed: its own records for uploads that it
+ * has chunked, and all records signed under a previous cluster key. Such a record survives restarts and retains its
+ * packs, but no host trusts it. The offer is complete once a seeder has signed the image.
  */
 import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackId, Signer } from '@quarry/content';
@@ -19,31 +19,34 @@ export interface OffersDeps extends DownloadDeps {
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder' | 'reportUpload'>;
 }
 
-/** `key` is that of the record, so it can be the key of a raw image. */
+/** `key` is the record's own key, so it can refer to a raw image. */
 interface Offer {
   readonly key: ImageKey;
   readonly record: ImageRecord;
-  /** Runs one round of the offer when it has its turn. */
+  /** Runs one round of the offer once a concurrency slot is available. */
   readonly inTurn: (round: () => Promise<Outcome>) => Promise<Outcome>;
 }
 
-/** `unasked`: a seeder could not ask Glance, or has got a record without data. */
+/** `notAsked` means that a seeder could not query Glance, or received a record without data. */
 type Outcome = SignAnswer['state'] | 'unanswered' | 'notAsked';
 
 const FIRST_PAUSE_MS = 200;
-/** The pause between two rounds doubles up to these times. Each round after a refusal costs a request to Glance. */
+/** The delay between rounds doubles up to these limits. Every round after a refusal costs a Glance request. */
 const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, notAsked: 600_000, refused: 600_000 } as const;
 /**
- * Time after an upload for which these outcomes count as no answer. Glance has shown the image to this host, so it is
- * only busy, or the seeder's request has reached a database that lags. A deleted image must not stay for long.
+ * For this long after an upload, these outcomes are treated as transient, like a missing response. Glance has already
+ * shown the image to this host, so either Glance is busy or the seeder's request hit a lagging database. The period for
+ * `gone` is short, because a deleted image must not be retained for long.
  */
 const PASSING_MS: Partial<Record<Outcome, number>> = { gone: 60_000, notAsked: 1_800_000, unanswered: 1_800_000 };
-/** Time for the lookup of a record that a seeder has just signed. */
+/** Timeout for looking up a record that a seeder has just signed. */
 const SEARCH_MS = 2000;
-/** Maximum number of rounds at once for the records of an earlier key. A host can have thousands of them. */
+/**
+ * The maximum number of concurrent rounds for records signed under a previous key, of which a host can have thousands.
+ */
 const MAX_ROUNDS = 4;
 
-/** Offers the images in the catalog, and each later one, until the lifecycle closes. */
+/** Offers the images that are in the catalog now or are added later, until the lifecycle closes. */
 export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promise<void> {
   const { catalog, signer, trust, logger } = deps;
   const running = new Map<string, { readonly ending: AbortController; readonly record: ImageRecord }>();
@@ -56,7 +59,7 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     running.get(ref)?.ending.abort(new Error('the offer has ended'));
     running.delete(ref);
     const key = record && imageKeyOf(record);
-    // Glance serves no empty image, so no seeder signs one.
+    // Glance does not serve empty images, so no seeder would sign one.
     if (!record || !key || key.imageBytes === 0 || lifecycle.signal.aborted) return;
     const ending = new AbortController();
     const signal = AbortSignal.any([ending.signal, lifecycle.signal]);
@@ -76,7 +79,8 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     await Promise.all(tasks);
   });
   const offers = (await Array.fromAsync(catalog.listRecords())).filter(isOffer);
-  // An image shares the packs of older ones. The seeder takes its manifest as it is only if it knows these.
+  // Offer the oldest first. An image shares packs with older images, and a seeder accepts its manifest unchanged only
+  // if it already knows those packs.
   for (const record of offers.sort((a, b) => a.publishedAtMs - b.publishedAtMs)) follow(record.ref, record);
 }
 
@@ -94,7 +98,10 @@ async function runOffer(deps: OffersDeps, offer: Offer, { signal }: Abortable): 
   deps.logger.debug('offer ended', { image: record.ref, packs: packs.length });
 }
 
-/** Repeats an offer until it has ended. While a seeder works on it, its chunks stay, even beyond the cache's size. */
+/**
+ * Repeats an offer until the image is signed or deleted. While a seeder is processing it, its chunks are protected from
+ * eviction, even if the cache is over its size limit.
+ */
 async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { signal }: Abortable): Promise<void> {
   const { cache, catalog, clock, signer, swarm } = deps;
   const manifest = await catalog.findManifest(record.manifest, { signal });
@@ -105,7 +112,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
     const outcome = await askSeeders(deps, request, { signal });
     const passingMs = isOwnRecord(signer, record) ? PASSING_MS[outcome] : undefined;
     if (passingMs !== undefined && clock.wallMs() - record.publishedAtMs < passingMs) {
-      // Otherwise a seeder that finds the image in its list would read it from the store.
+      // Keep reporting the upload, or a seeder that finds the image in its listing would read it from the Glance store.
       swarm.reportUpload(request.key.ref);
       return 'unanswered';
     }
@@ -128,19 +135,23 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
 }
 
 /**
- * Whether a seeder can check Glance's hash with the chunks of this host, and those of the base image. If not, an offer
- * would only make it read the store. The host then waits until the seeder has signed the image for another reason.
+ * Whether a seeder can verify Glance's hash using only this host's chunks and those of the base image. If not, an offer
+ * would just make the seeder read from the Glance store, so the host waits until the image is signed for some other
+ * reason.
  */
 function canSend({ cache, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
   if (isOwnRecord(signer, record)) return true;
-  // A raw image has the size and the bytes of Glance's file only if that file has the format raw.
+  // A raw image has the same size and contents as Glance's file only if that file is in raw format.
   if (manifest?.imageBytes !== record.imageBytes) return false;
   const isOfBase = (pack: PackId): boolean => manifest.dedupScope !== publicScope && !manifest.secrets.has(pack);
   const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : cache.present(pack));
   return isAllPresent({ present }, manifest, rangeOf(manifest.imageBytes));
 }
 
-/** The first seeder that takes the offer decides. The image is gone only if all seeders report that. */
+/**
+ * Tries each seeder in turn, and the first to accept the offer decides the outcome. The image is `gone` only if all
+ * seeders report that.
+ */
 async function askSeeders(
   { swarm, logger }: OffersDeps,
   request: SignRequest,
@@ -157,7 +168,7 @@ async function askSeeders(
     } catch (error) {
       signal.throwIfAborted();
       logger.debug('a seeder did not answer an offer', { image: key.ref, peer: seeder, code: errorCode(error) });
-      return 'unanswered'; // it may have taken the offer, so the next seeder must not get it yet
+      return 'unanswered'; // it may have accepted the offer, so do not try the next seeder yet
     }
   }
   if (states.size === 0) return 'unanswered';
@@ -166,8 +177,8 @@ async function askSeeders(
 }
 
 /**
- * Caches the signed record. If the seeder has signed another manifest, this host copies its chunks into those packs,
- * so that it is a source all the same. Resolves to false if that is not possible now.
+ * Caches the signed record. If the seeder signed a different manifest, this host copies its chunks into that manifest's
+ * packs, so that it can still serve as a source. Resolves to false if that is not currently possible.
  */
 async function takeSigned(
   deps: OffersDeps,
@@ -192,7 +203,7 @@ async function takeSigned(
       await fillFromManifest(deps, { manifest, descriptors }, offered, { signal });
     }
     await catalog.putRecord(record, { signal });
-    // A seeder pins a snapshot only on a host that proves that it has the signed manifest.
+    // Ask again, because a seeder pins a snapshot only on a host that proves that it has the signed manifest.
     if (manifest.id !== own.manifest) await askSeeders(deps, request, { signal });
     logger.info('offer signed', { image: own.ref, isSameManifest: manifest.id === own.manifest });
     return true;

@@ -1,18 +1,20 @@
-/** Keeps the files of OpenStack out of the public domain, because only Glance knows which of them are private. */
+/** Keeps OpenStack's files out of the public dedup scope, because only Glance knows which of them are private. */
 import { refuseRawImageName } from '@quarry/content';
 import type { Origin, OriginImage } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import { refuseOpenStackFile } from '../common/openstack-file.ts';
 
 /**
- * Wraps an origin whose images all become public. `describe` rejects a file of OpenStack with DAEMON_OPENSTACK_FILE,
- * and `list` skips it. An image can only be read with its description, so no caller can publish such a file.
+ * Wraps an origin whose images all become public. `describe` rejects an OpenStack file with DAEMON_OPENSTACK_FILE, and
+ * `list` skips it. Reading an image requires its description, so no caller can publish such a file.
  */
 export function withoutOpenStackFiles(origin: Origin): Origin {
   return checked(origin, (image) => refuseOpenStackFile(image.ref, origin.pathOf?.(image)));
 }
 
-/** Wraps an origin so that it refuses and skips a file whose name is reserved: the file would replace a raw image. */
+/**
+ * Wraps an origin so that it rejects and skips files with a reserved name, which would otherwise replace a raw image.
+ */
 export function withoutRawImageNames(origin: Origin): Origin {
   return checked(origin, async ({ ref }) => refuseRawImageName(ref));
 }

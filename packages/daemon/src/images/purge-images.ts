@@ -9,13 +9,13 @@ import type { ImageLabels } from './image-names.ts';
 interface PurgeDeps {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
-  /** Forgets an image on this host, and the packs that nothing else is made of. */
+  /** Deletes an image from this host, along with the packs that no other image uses. */
   readonly forget: (ref: ImageRef) => Promise<{ readonly packs: number; readonly bytes: number }>;
-  /** Tells every member that the image is gone. */
+  /** Notifies every member that the image was deleted. */
   readonly publishTombstone: (record: ImageRecord) => Promise<void>;
 }
 
-/** What `purgeImages` would delete on this host. Rejects like it does. */
+/** Reports what `purgeImages` would delete on this host, and rejects with the same errors. */
 export async function previewPurge(
   deps: AffectedDeps & Pick<PurgeDeps, 'catalog'>,
   what: string,
@@ -29,7 +29,7 @@ export async function previewPurge(
   return { ...affected, images: [...affected.images, ...empty] };
 }
 
-/** @throws DaemonError DAEMON_BAD_REQUEST, DAEMON_IMAGE_NOT_FOUND where no record fits */
+/** @throws DaemonError DAEMON_BAD_REQUEST, or DAEMON_IMAGE_NOT_FOUND if no record matches */
 export async function purgeImages(
   { cache, catalog, forget, publishTombstone }: PurgeDeps,
   { what, isClusterWide }: PurgeRequest,
@@ -45,11 +45,11 @@ export async function purgeImages(
     packs += removed.packs;
     bytes += removed.bytes;
   }
-  // Chunks of an earlier record, or of a read that failed, belong to no image that could be named.
+  // Also remove orphaned chunks, left by an earlier record or a failed read, which cannot be purged by image name.
   const unnamed = await removeUnnamedPacks({ cache, catalog }, { isPurge: what === 'all', signal });
   packs += unnamed.evictedPacks;
   bytes += unnamed.evictedBytes;
-  let notified = 0; // after it is gone here: what is tombstoned this node forgets as well
+  let notified = 0; // publish after the local purge: a tombstone also deletes the image here
   if (isClusterWide) {
     const byKey = new Map(
       records.map((record) => [`${record.ref} ${record.imageBytes} ${record.hash?.value}`, record]),
@@ -62,7 +62,7 @@ export async function purgeImages(
   return { images, packs, bytes, told: notified };
 }
 
-/** The record of a raw image gets the reference of its image. */
+/** Finds the records that `what` selects. A raw image's record is returned under the reference of its image. */
 async function findRecords(catalog: ImageCatalog, what: string, { signal }: AbortOptions): Promise<ImageRecord[]> {
   const records: ImageRecord[] = [];
   if (isGroup(what)) {
@@ -79,7 +79,7 @@ async function findRecords(catalog: ImageCatalog, what: string, { signal }: Abor
   });
 }
 
-/** Whether `what` names several images, and not one. */
+/** Whether `what` selects a group of images rather than a single image. */
 export function isGroup(what: string): boolean {
   return what === 'all' || what.startsWith('project:');
 }
@@ -90,7 +90,7 @@ export interface AffectedDeps {
   readonly labels: Pick<ImageLabels, 'of'>;
 }
 
-/** Lists the images that use some of these packs, the most affected one first. `among` defaults to all records. */
+/** Lists the images that use any of these packs, most affected first. `among` defaults to all records. */
 export async function affectedImages(
   { cache, catalog, labels }: AffectedDeps,
   packs: Iterable<PackId>,

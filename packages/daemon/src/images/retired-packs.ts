@@ -1,6 +1,7 @@
 /**
- * A host keeps the packs of a deleted public image while Nova has its base file, and new snapshots use them. A seeder
- * accepts such an offer only if it knows these packs. So it keeps their descriptors while any host has their chunks.
+ * A host retains the packs of a deleted public image for as long as Nova has its base file, and new snapshots refer to
+ * them. A seeder can accept an offer for such a snapshot only if it knows those packs, so it retains their descriptors
+ * while any host has their chunks.
  */
 import { limits } from '@quarry/content';
 import type { PackId } from '@quarry/content';
@@ -8,7 +9,9 @@ import { within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 
-/** Time for which a descriptor stays after the last host had its pack, because that host may only be switched off. */
+/**
+ * How long a descriptor is retained after its pack was last seen on a host, because that host may just be powered off.
+ */
 export const RETIRED_MS: number = 7 * 24 * 3_600_000;
 const TRACKER_TIMEOUT_MS = 60_000;
 
@@ -18,8 +21,8 @@ interface RetiredPacksDeps {
 }
 
 /**
- * The result gets all public packs that belong to no image, and selects those that no host has had for `RETIRED_MS`.
- * That time begins again at a restart. It rejects if the tracker does not answer.
+ * Returns a function that takes all public packs that belong to no image, and selects those that no host has held for
+ * `RETIRED_MS`. That period starts over after a restart. The function rejects if the tracker does not respond.
  */
 export function createRetiredPacks({ swarm, clock }: RetiredPacksDeps) {
   let heldAtMs = new Map<PackId, number>();

@@ -1,18 +1,18 @@
 import type { ListOptions, SkippedItem } from '@quarry/content';
 
-/** What the last listings of image directories and origins had to skip. */
+/** Tracks the items that were skipped in the most recent listing of each image directory or origin. */
 export interface SkippedItems {
-  /** Yields the items of a listing. At its end, replaces the skipped items of `place`. */
+  /** Yields the items of a listing and, once it completes, replaces the skipped items recorded for `place`. */
   during<Item>(
     place: string,
     list: (onSkipped: NonNullable<ListOptions['onSkipped']>) => AsyncIterable<Item>,
   ): AsyncGenerator<Item, void, undefined>;
-  /** Replaces the skipped items of `place` without a listing. */
+  /** Replaces the skipped items recorded for `place`, without running a listing. */
   replace(place: string, items: readonly SkippedItem[]): void;
   all(): readonly SkippedItem[];
 }
 
-/** `onNew` is called once for each item, and again if its reason changes. */
+/** `onNew` is called once for each skipped item, and again whenever its reason changes. */
 export function createSkippedItems(onNew: (item: SkippedItem, place: string) => void): SkippedItems {
   const places = new Map<string, ReadonlyMap<string, SkippedItem>>();
   const replace = (place: string, items: readonly SkippedItem[]): void => {

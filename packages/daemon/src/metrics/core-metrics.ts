@@ -1,6 +1,4 @@
-/**
- * A metric as it is declared. Names follow Prometheus: `_bytes`, `_seconds`, and `_total` for a value that only grows.
- */
+/** A metric declaration. Names follow the Prometheus conventions: `_bytes`, `_seconds`, and `_total` for counters. */
 export interface MetricSpec {
   readonly type: 'counter' | 'gauge' | 'histogram';
   readonly help: string;
@@ -13,7 +11,7 @@ export const gauge = (help: string, ...labels: string[]): MetricSpec => ({ type:
 export const counter = (help: string, ...labels: string[]): MetricSpec => ({ type: 'counter', help, labels });
 export const histogram = (help: string, ...labels: string[]): MetricSpec => ({ type: 'histogram', help, labels });
 
-/** Metrics of the core. A feature declares its own. */
+/** The core metrics. Each feature declares its own metrics separately. */
 export const coreMetrics = {
   quarry_info: gauge(
     'Always 1. The labels are the version, the role (node, seeder), the zone, the hash library and the version of Node.js.',

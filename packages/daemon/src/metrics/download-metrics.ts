@@ -1,7 +1,7 @@
 import type { DownloadTable } from '@quarry/download/records';
 import type { Metrics } from './metrics.ts';
 
-/** Takes all metrics about downloads from their table. */
+/** Derives all download metrics from the download table. */
 export function reportDownloads(downloads: DownloadTable, metrics: Metrics): void {
   downloads.onEnded(({ via, result, durationMs }) => {
     metrics.count('quarry_fetches_total', 1, { via, result });

@@ -12,7 +12,7 @@ import type { MetricTable } from './core-metrics.ts';
 import { createMetrics } from './metrics.ts';
 import type { Metrics } from './metrics.ts';
 
-/** The registry of metrics. The figures of the process and the disk are read at each scrape. */
+/** Creates the metrics registry. Process and disk statistics are read on each scrape. */
 export function openMetrics(
   {
     directory,
@@ -43,9 +43,9 @@ const SAMPLE_MS = 1000;
 const WINDOW_MS = 30_000;
 
 /**
- * How late the event loop is: while it is, nothing is read, sent or answered, and peers may take the node for dead.
- * Can be read by several callers, because reading resets nothing. It runs at whole seconds, together with the console's
- * rates, since each wake-up costs an idle node CPU time.
+ * Measures event loop lag. While the loop is blocked, the daemon cannot read, send or respond, and peers may consider
+ * it dead. Reading the value does not reset it, so there can be multiple readers. Samples are aligned to whole seconds,
+ * like the console's rate samples, because every wakeup costs an idle node CPU time.
  */
 export function createLoopWatch({ clock }: { readonly clock: Clock }) {
   let worstMs = 0;
@@ -57,7 +57,7 @@ export function createLoopWatch({ clock }: { readonly clock: Clock }) {
     cancel = clock.after(dueMs - clock.now(), () => {
       const nowMs = clock.now();
       if (nowMs >= windowEndsMs) {
-        // After a suspend, the previous window is out of date.
+        // After a system suspend, the previous window is stale.
         worstBeforeMs = nowMs >= windowEndsMs + WINDOW_MS ? 0 : worstMs;
         worstMs = 0;
         windowEndsMs = nowMs + WINDOW_MS;
@@ -68,13 +68,13 @@ export function createLoopWatch({ clock }: { readonly clock: Clock }) {
   };
   sample();
   return {
-    /** The longest delay in the last 30 to 60 seconds. Delays below `SAMPLE_MS` can be missed. */
+    /** The longest delay in the last 30 to 60 seconds. Delays shorter than `SAMPLE_MS` can go undetected. */
     worstLagMs: (): number => Math.max(worstMs, worstBeforeMs),
     close: (): void => cancel(),
   };
 }
 
-/** File descriptors are only known on Linux. */
+/** File descriptor counts are available only on Linux. */
 async function setProcessMetrics(metrics: Metrics): Promise<void> {
   const { user, system } = process.cpuUsage();
   const { rss, heapUsed } = process.memoryUsage();
@@ -84,13 +84,13 @@ async function setProcessMetrics(metrics: Metrics): Promise<void> {
   metrics.set('quarry_log_lines_dropped_total', countDroppedLines());
   metrics.set('quarry_heap_used_bytes', heapUsed);
   metrics.set('quarry_event_loop_busy_seconds_total', performance.eventLoopUtilization().active / 1000);
-  const open = await readdir('/proc/self/fd').catch(() => undefined); // not Linux, or no descriptor is free
-  if (open) metrics.set('process_open_fds', open.length - 1); // without the directory that is being read
+  const open = await readdir('/proc/self/fd').catch(() => undefined); // not Linux, or out of descriptors
+  if (open) metrics.set('process_open_fds', open.length - 1); // exclude the descriptor used by readdir
   const maxFds = openFileLimit();
   if (maxFds !== undefined) metrics.set('process_max_fds', maxFds);
 }
 
-/** Counts streams in plain numbers, so that a host without Prometheus never loads prom-client for them. */
+/** Counts streams in plain variables, so that they do not force prom-client to load on a host that is never scraped. */
 export function createStreamTally() {
   const counts = new Map<string, { readonly source: string; readonly outcome: string; count: number }>();
   let diskWaitMs = 0;
@@ -108,7 +108,7 @@ export function createStreamTally() {
   };
 }
 
-/** Copies the counters of the swarm, the cache and the network into the metrics. */
+/** Copies the swarm, cache and network counters into the metrics. */
 export function setStats(
   metrics: Metrics,
   now: {

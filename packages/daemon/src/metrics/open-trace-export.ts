@@ -5,10 +5,10 @@ import type { Metrics } from './metrics.ts';
 import type { TraceExport } from './trace-export.ts';
 
 const WARN_EVERY_MS = 5 * 60_000;
-/** A slow collector must not delay the end of a daemon for longer. */
+/** The longest that a slow collector can delay daemon shutdown. */
 const CLOSE_WITHIN_MS = 1000;
 
-/** Undefined without a collector. Then nothing of OpenTelemetry is loaded. */
+/** Returns undefined if no collector is configured, in which case OpenTelemetry is not loaded at all. */
 export async function openTraceExport(
   { tracing }: Config,
   {

@@ -3,7 +3,7 @@ import type { Readiness } from '@quarry/pins';
 import { summarizeReadiness } from '../common/unready-reasons.ts';
 import type { Metrics } from './metrics.ts';
 
-/** Sets `quarry_shelved_*`. Without a count, the figures of the last one stay. */
+/** Sets the `quarry_shelved_*` metrics. If `readiness` is undefined, the previous counts are left in place. */
 export function setReadiness(metrics: Metrics, readiness: Readiness | undefined): void {
   metrics.set('quarry_shelved_count_is_exact', Number(readiness !== undefined && !readiness.caveat));
   if (!readiness) return;

@@ -16,18 +16,20 @@ import { createLookup, secureContextOf, systemClock } from '@quarry/runtime';
 
 export interface TraceExport {
   /**
-   * Exports one trace: a span for the download, and below it one for each of its parts, named by the cause that took
-   * most of the time. With `traceparent` (W3C Trace Context) it continues the trace of the caller.
+   * Exports one trace, with a root span for the download and a child span for each of its phases, named after the cause
+   * that took most of the phase's time. If `traceparent` (W3C Trace Context) is given, the caller's trace is continued.
    */
   add(record: DownloadRecord, traceparent: string | undefined): void;
-  /** Sends what is left. */
+  /** Flushes the remaining spans. */
   close(): Promise<void>;
 }
 
 interface TraceExportOptions {
-  /** OTLP over HTTP: `http://collector:4318/v1/traces`. */
+  /** The OTLP over HTTP endpoint, such as `http://collector:4318/v1/traces`. */
   readonly endpoint: string;
-  /** Part of the downloads that are traced, 0 to 1. For a caller with a trace of its own, that trace decides. */
+  /**
+   * The fraction of downloads to trace, from 0 to 1. If the caller has its own trace, its sampling decision is used.
+   */
   readonly ratio: number;
   readonly resource: Readonly<Record<string, string>>;
   /** Called for each batch that the collector did not accept. */
@@ -38,11 +40,11 @@ const SEND_WITHIN_MS = 3000;
 const SEND_EVERY_MS = 2000;
 
 export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceExportOptions): TraceExport {
-  const url = URL.parse(endpoint); // the exporter reports an invalid one
-  // While a name server hangs, each batch would start another lookup, and those of Glance would wait behind them.
+  const url = URL.parse(endpoint); // the exporter reports an invalid URL
+  // If the DNS server hangs, the default lookup would run again for every batch, and Glance lookups would queue behind.
   const lookup = url ? createLookup(systemClock, urlToHttpOptions(url).hostname ?? '') : undefined;
   const tls = url?.protocol === 'https:' && { secureContext: secureContextOf({}) };
-  // The exporter's own timeout only begins when it is connected.
+  // Set a socket timeout, because the exporter's own timeout starts only once it is connected.
   const httpAgentOptions = { keepAlive: true, lookup, timeout: SEND_WITHIN_MS, ...tls };
   const exporter = new OTLPTraceExporter({ url: endpoint, timeoutMillis: SEND_WITHIN_MS, httpAgentOptions });
   const provider = new TracerProvider({
@@ -82,7 +84,7 @@ export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceEx
   };
 }
 
-/** The exporter, with the losses that the SDK does not report. */
+/** Wraps the exporter to report lost spans, which the SDK does not do. */
 function reportingLosses(exporter: SpanExporter, onLost: TraceExportOptions['onLost']): SpanExporter {
   return {
     export(spans, done) {

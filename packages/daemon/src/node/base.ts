@@ -3,7 +3,7 @@ import type { Role } from '@quarry/tracker';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 
-/** The parts that every part of the daemon uses. */
+/** The basic dependencies that every component of the daemon uses. */
 export interface Base {
   readonly config: Config;
   readonly role: Role;

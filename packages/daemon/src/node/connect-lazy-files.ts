@@ -1,4 +1,4 @@
-/** Gives the package `files` the settings, images and metrics of this daemon. */
+/** Wires the `files` package to this daemon's settings, images and metrics. */
 import { writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { openLazyFiles } from '@quarry/files';
@@ -32,8 +32,8 @@ export async function connectLazyFiles(parts: Parts, lifecycle: Lifecycle): Prom
 }
 
 /**
- * The daemon that has made Nova's lazy files completes them, also after the operator has removed `[nova]`. Another
- * daemon on the same machine leaves them alone.
+ * Returns the lazy file directories that this daemon is responsible for. The daemon that created Nova's lazy files
+ * completes them, even if the operator has since removed `[nova]`. Other daemons on the same host leave them alone.
  */
 async function findDirectories({ config, logger }: Core['base']): Promise<string[]> {
   const { dataDirectory } = config.node;

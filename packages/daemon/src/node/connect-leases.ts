@@ -1,4 +1,4 @@
-/** Gives the leases of private images the seeders, the downloads and the data directory of this daemon. */
+/** Wires the private image leases to this daemon's seeders, downloads and data directory. */
 import { join } from 'node:path';
 import { moveToFront, readSaved, replaceFile } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -16,7 +16,7 @@ interface LeaseParts {
   readonly imageLifecycle: LeasesDeps['images'];
 }
 
-/** Background downloads can wait for ever for a source, so they must not keep an image. */
+/** Background downloads can wait indefinitely for a source, so they must not prevent an image's deletion. */
 const BACKGROUND_VIAS: readonly string[] = ['prefetch', 'lazy', 'seed'];
 
 export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Promise<Leases> {

@@ -1,4 +1,4 @@
-/** Gives the package `pins` the cache, the hosts, the limits and the metrics of this daemon. */
+/** Wires the `pins` package to this daemon's cache, host list, limits and metrics. */
 import { imageOfRawImage, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
@@ -19,7 +19,7 @@ interface PinParts {
   readonly disk: Disk;
   readonly operator: OperatorState;
   readonly cluster: Cluster;
-  /** Deletes an image on this host. */
+  /** Deletes an image from this host. */
   readonly forget: (image: ImageRef) => Promise<unknown>;
   readonly recordKey: RecordKey;
   readonly freeBytes: () => Promise<number>;
@@ -35,13 +35,14 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   const nova = novaSectionOf(base.config);
   const { swarm, metrics } = cluster;
   const isSeeder = self.role === 'seeder';
-  /** A reload of the configuration changes them. */
+  /** A mutable copy, which is updated when the configuration is reloaded. */
   const pinLimits = { ...pinLimitsOf(base.config) };
   const otherSeeders = (): PeerId[] => swarm.members().flatMap(({ role, peer }) => (role === 'seeder' ? peer : []));
   const { pins, requestPins } = await openPins(
     {
       ...cluster.fileDeps,
-      // So a base file is not read a second time when its chunks are taken.
+      // Reuse the base file's known digests, so that it is not read a second time when its chunks are added to the
+      // cache.
       compute: { ...disk.compute, digestRanges: baseDigests.digestRanges },
       linkBytesPerSecond: cluster.linkBytesPerSecond,
       hasLostRecords: disk.hasLostRecords,
@@ -85,7 +86,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
     pins,
     requestPins,
     pinLimits,
-    /** A seeder on a compute host asks itself, too. */
+    /** A seeder that runs on a compute host also sends the pin request to itself. */
     pinLazyRawImage: createLazyPins(
       {
         ...base,
@@ -103,11 +104,11 @@ function hasValidSignature(record: ImageRecord): boolean {
     verifyImageRecord(record);
     return true;
   } catch {
-    return false; // the pin is refused with that reason
+    return false; // the caller refuses the pin and reports the reason
   }
 }
 
-/** The warning of a seeder whose pins keep deleted images. Undefined without such pins. */
+/** Returns the warning for a seeder whose pins retain deleted images, or undefined if there are no such pins. */
 export function describeOutlived(
   pins: readonly { readonly image: ImageRef; readonly requester: string }[],
   names: ReadonlyMap<string, string>,

@@ -1,4 +1,7 @@
-/** Connects what a seeder does for shelved snapshots: their pins on compute hosts, and the count of the ready ones. */
+/**
+ * Wires up a seeder's handling of shelved snapshots: pinning replicas on compute hosts, and tracking which snapshots
+ * are ready.
+ */
 import { deriveImageSecret, imageRef, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
@@ -29,15 +32,15 @@ interface ShelvedParts {
 }
 
 export interface Shelved {
-  /** Begins the work. The watcher knows the images of the origin. */
+  /** Starts replication and readiness tracking. `watcher` provides the origin's image list. */
   start(watcher: Pick<Watcher, 'table' | 'summary' | 'backgroundReads'>): void;
   /** See `ShelvedReplicas.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
-  /** See `findGroupObstacle`. Each host may have a public image. */
+  /** See `findGroupObstacle`. Any host is allowed to store a public image. */
   readonly findObstacle: (record: ImageRecord, chosen: ChosenHost) => string | undefined;
   /** See `isOnHosts`. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
-  /** Undefined on a node, and while the first count runs. Never rejects. */
+  /** Resolves to undefined on a node, and until the first evaluation has finished. Never rejects. */
   readiness(): Promise<Readiness | undefined>;
 }
 
@@ -54,7 +57,7 @@ const refusalSchema = v.object({
   detail: v.optional(v.string()),
 });
 
-/** No image has this key, so no host gets its secret. */
+/** No real image has this key, so the secret derived from it is never given to a host. */
 const PLACEMENT_SEED = { ref: imageRef('lottery'), imageBytes: 0, hash: undefined };
 
 export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Promise<Shelved> {
@@ -80,7 +83,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
       isStarted = true;
       const facts = {
         ...cluster.fileDeps,
-        // Nova's snapshots of disks in Ceph have no hash, and no host downloads them.
+        // Skip snapshots without a hash: Nova's snapshots of Ceph-backed disks have none, and no host downloads them.
         snapshots: () => watched.images().filter(({ name, hash }) => isShelvedName(name) && hash !== undefined),
         describe: (image: ImageRef) => watched.find(image),
         isMakingRawImage: (image: ImageRef) => parts.rawImageMaker?.isMaking(image) === true,
@@ -121,7 +124,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         isDeciding: () => swarm.tracker()?.peer === self.peer,
         reportOffer(offer) {
           const tracker = swarm.tracker();
-          // Otherwise the seeder that decides finds the pin in its next list of that host.
+          // If no report is sent, the deciding seeder discovers the pin the next time it lists that host's pins.
           if (tracker?.isTrusted) report(tracker.peer, 'offer', offer);
         },
         reportRefusal: (refusal) => otherSeeders().forEach((seeder) => report(seeder, 'refusal', refusal)),
@@ -137,7 +140,8 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         copies?.noteRefusal(v.parse(refusalSchema, refusal));
         return true;
       });
-      // The answer names only snapshots that the asking host has reported or uploaded.
+      // Safe to serve to all members: the report lists only snapshots that the requesting host has reported or
+      // uploaded.
       const reportMoves = (host: PeerId) => copies && { ...copies.movesFrom(host), ...copies.hostStates() };
       cluster.memberReports.provide('moves', (_, { peer }) => reportMoves(peer), { isForAll: true });
       const running = copies.run(lifecycle);
@@ -159,7 +163,10 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
   };
 }
 
-/** A host that does not answer may read either form. */
+/**
+ * Asks which form of a snapshot each host reads (the raw image or Glance's file). A host that does not respond is
+ * assumed to read either form.
+ */
 async function requestForms(
   { swarm, clock }: Pick<Cluster, 'swarm'> & Pick<Base, 'clock'>,
   hosts: readonly PeerId[],

@@ -1,6 +1,6 @@
 /**
- * Keeps this program away from a data directory that a later version has changed. A version that writes anything there
- * which its predecessor would misread must first raise the format of the cache, or the `version` of that file.
+ * Prevents this version from using a data directory that a newer version has modified. Before a version writes anything
+ * there that its predecessor would misread, it must increment the cache format or that file's `version` field.
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -10,22 +10,22 @@ import type { findNewerFormat } from '@quarry/cache';
 import * as v from 'valibot';
 import { version } from '../version.ts';
 
-/** Names the version of Quarry that used the directory last. */
+/** Records the version of Quarry that last used the directory. */
 const VERSION_FILE = 'last-version';
-/** The folders with state files that have a field `version`. */
+/** The directories that contain state files with a `version` field. */
 const STATE_FOLDERS = ['.', 'watch'];
 const STATE_VERSION = 1;
 /**
- * The state that refers to packs or images in the cache. Lazy files are not in this list: guests still read them, and
- * their state has its own record and manifest.
+ * The state that refers to packs or images in the cache. Lazy files are not included, because guests still read them
+ * and their state contains its own record and manifest.
  */
 const STATE_OF_CACHE = ['watch'];
 
 type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 
 /**
- * The message for the operator if the cache or a state file is newer than this program. Only reads. Errors of the disk
- * are left to the parts that use the files.
+ * Returns an error message for the operator if the cache or a state file has a newer format than this version supports.
+ * Modifies nothing, and leaves disk errors to the components that use the files.
  */
 export async function explainNewerData(directory: string, newerCache: NewerFormat): Promise<string | undefined> {
   const newer = newerCache ?? (await findNewerState(directory));
@@ -38,25 +38,25 @@ export async function explainNewerData(directory: string, newerCache: NewerForma
   );
 }
 
-/** Call it with the lock of the cache, when a cache of an older format has been emptied. */
+/** Call this while holding the cache lock, after a cache in an older format has been emptied. */
 export async function removeStateOfCache(directory: string): Promise<void> {
   for (const name of STATE_OF_CACHE) await rm(join(directory, name), { recursive: true, force: true });
   await syncDirectory(directory);
 }
 
-/** Call it with the lock of the cache. The file only improves an error message, so a failure is ignored. */
+/** Call this while holding the cache lock. Failures are ignored, because the file only improves an error message. */
 export async function saveVersion(directory: string): Promise<void> {
   const path = join(directory, VERSION_FILE);
   const text = `${version}\n`;
-  if ((await readOrEmpty(path)) !== text) await replaceFile(path, text).catch(() => {}); // the next start tries again
+  if ((await readOrEmpty(path)) !== text) await replaceFile(path, text).catch(() => {}); // retried on the next start
 }
 
 async function findNewerState(directory: string): Promise<NewerFormat> {
   for (const folder of STATE_FOLDERS) {
-    // A folder may be missing. The part that owns it reports other errors.
+    // The directory may not exist. Other errors are reported by the component that owns it.
     const names = await readdir(join(directory, folder)).catch(() => []);
     for (const path of names.filter((name) => name.endsWith('.json')).map((name) => join(directory, folder, name))) {
-      // The owner of a damaged file reports it.
+      // A corrupt file is reported by the component that owns it.
       const found = tryJson(v.object({ version: v.number() }), await readOrEmpty(path))?.version ?? 0;
       if (found > STATE_VERSION) return { path, found, known: STATE_VERSION };
     }
@@ -64,7 +64,7 @@ async function findNewerState(directory: string): Promise<NewerFormat> {
   return undefined;
 }
 
-/** The part that owns a file reports why it cannot be read. */
+/** Ignores errors, because the component that owns a file reports why it cannot be read. */
 function readOrEmpty(path: string): Promise<string> {
   return readFile(path, 'utf8').catch(() => ''); // a new data directory has no such file
 }

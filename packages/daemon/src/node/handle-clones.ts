@@ -3,12 +3,12 @@ import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
 const TOPIC = 'clone';
-/** The warning of a seeder ends after this time without a sign of the other host. */
+/** A seeder's clone warning expires if the other host has not been seen for this long. */
 const WARNING_MS = 600_000;
 
 /**
- * What this host does when another one runs with its identity. Only a seeder can certify a new identity, so the node
- * that started later leaves the cluster until its restart. Seeders only warn.
+ * Handles another host running with this host's identity. Only a seeder can certify a new identity, so the node that
+ * started later leaves the cluster until it is restarted. Seeders only raise a warning.
  */
 export function handleClones(
   { config, self, warnings, logger }: Pick<Base & Disk, 'config' | 'self' | 'warnings' | 'logger'>,

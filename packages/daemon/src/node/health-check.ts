@@ -3,7 +3,8 @@ import type { HealthCheck } from '../control/control-server.ts';
 import type { Core } from './node.ts';
 
 /**
- * Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason.
+ * Handles `GET /healthz` for load balancers and monitoring. Returns 200 if this node is healthy, and otherwise 503 with
+ * the reason.
  */
 export function createHealthCheck({ base, operator, cluster, images }: Core): HealthCheck {
   const { swarm } = cluster;

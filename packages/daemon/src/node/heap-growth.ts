@@ -4,25 +4,25 @@ import type { Clock } from '@quarry/runtime';
 const SMALL_HEAP = '--optimize-for-size';
 
 /**
- * While this host receives or ingests an image, the heap may triple before V8 collects everything. V8 counts each buffer that comes
- * from a socket or a thread as growth, so with the usual limit it would collect all the time.
+ * While this host is receiving or ingesting an image, the heap is allowed to triple between full garbage collections.
+ * V8 counts every buffer from a socket or thread as heap growth, so with the default limit it would collect constantly.
  */
 const BUSY_FLAGS = ['--no-optimize-for-size', '--heap-growing-percent=200'];
 
-/** Time after the last call. */
+/** The idle flags are restored after this long without a call. */
 const QUIET_MS = 10_000;
 
 /**
- * The returned function lets the heap grow. Call it every few seconds while an image passes.
- * V8 reads these flags whenever it decides how often to collect
- * (Heap::ShouldOptimizeForMemoryUsage, MemoryController::GrowingFactor).
+ * Returns a function that temporarily lets the heap grow. Call it every few seconds while an image is being
+ * transferred. V8 reads these flags each time it decides how often to collect (Heap::ShouldOptimizeForMemoryUsage,
+ * MemoryController::GrowingFactor).
  */
 export function createHeapGrowth(
   deps: { readonly clock: Clock },
   { execArgv, setFlags = setFlagsFromString }: { execArgv: readonly string[]; setFlags?: (flags: string) => void },
 ): () => void {
   const { clock } = deps;
-  // A node that waits is a guest on the hypervisor, so its heap gets its usual size again.
+  // An idle node shares the hypervisor's memory with instances, so its heap returns to the normal size.
   const idleFlags = [...execArgv.filter((flag) => flag === SMALL_HEAP), '--heap-growing-percent=0'];
   let isBusy = false;
   let lastAtMs = 0;

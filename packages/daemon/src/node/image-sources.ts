@@ -1,6 +1,6 @@
 /**
- * Opens the sources of images: the configured origin, Glance with the token of a caller, and files and directories
- * named by the user. The only place that knows all kinds of origin.
+ * Opens image sources: the configured origin, Glance with a caller's token, and files and directories specified by the
+ * user. This is the only module that knows about every kind of origin.
  */
 import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
@@ -27,7 +27,7 @@ import type { SkippedItems } from '../images/skipped-items.ts';
 
 type TokenSource = (refused?: string) => Promise<string>;
 
-/** Undefined if no credentials are configured. */
+/** Returns undefined if no credentials are configured. */
 function openKeystone(
   { credentialsFile, caFile, idleTimeoutMs }: Config['origin'],
   lifecycle: Lifecycle,
@@ -39,7 +39,7 @@ function openKeystone(
   return tokens;
 }
 
-/** Trusts the certificate authorities that the credentials name (`OS_CACERT`), where the configuration names none. */
+/** Falls back to the CA certificates specified in the credentials (`OS_CACERT`) if the configuration specifies none. */
 export function withCaCertificates(config: Config): Config {
   const { credentialsFile } = config.origin;
   const named = credentialsFile === '' ? undefined : caFileOf(credentialsFile, process.env);
@@ -47,12 +47,12 @@ export function withCaCertificates(config: Config): Config {
   return { ...config, origin: { ...config.origin, caFile } };
 }
 
-/** The files of a directory as images. The caller closes the origin. */
+/** Opens a directory as an origin whose files are images. The caller must close it. */
 export function openDirectory(directory: string): Origin {
   return createDirectoryOrigin({ clock: systemClock }, { directory });
 }
 
-/** `glance` is defined if the origin has the API of Glance, and `token` if that needs one. */
+/** Opens the configured origin. `glance` is set if it is Glance, and `token` if Glance requires one. */
 export function openOrigin(
   config: Config['origin'],
   lifecycle: Lifecycle,
@@ -84,8 +84,8 @@ export function openOrigin(
 }
 
 /**
- * Runs work on images without a daemon, a key or a data directory. Images are named as for seeding: with an origin, its
- * images (default: all that it lists); without one, files and directories.
+ * Runs `work` on images without a daemon, a key or a data directory. `what` has the same meaning as for seeding: with
+ * an origin, it selects the origin's images (by default, all of them); without one, it lists files and directories.
  */
 export async function withImages<T>(
   config: Config,
@@ -97,7 +97,7 @@ export async function withImages<T>(
   const lifecycle = createLifecycle();
   try {
     const { origin } = openOrigin(withCaCertificates(config).origin, lifecycle);
-    // This work publishes nothing, so it may read the files of Glance.
+    // Nothing is published here, so reading Glance's own files is allowed.
     const sources = await imageSources(what, origin, { lifecycle, signal, skipped, guard: (opened) => opened });
     const compute = createCompute();
     lifecycle.onClose('compute threads', () => compute.close());
@@ -128,11 +128,11 @@ interface SourceOptions {
   readonly lifecycle: Lifecycle;
   readonly signal?: AbortSignal | undefined;
   readonly skipped: SkippedItems;
-  /** Wraps the origins that are opened for files and directories. */
+  /** Wraps each origin that is opened for a file or directory. */
   readonly guard: (origin: Origin) => Origin;
 }
 
-/** With an origin, `what` names its images (default: all). Without one, it names files and directories. */
+/** With an origin, `what` selects its images (by default, all of them). Without one, it lists files and directories. */
 export async function seedSources(
   what: readonly string[],
   origin: Origin | undefined,
@@ -154,7 +154,7 @@ export async function seedSources(
         details: { path },
       });
     });
-    // a link that the user names is followed, wherever it leads
+    // Follow a symbolic link that the user specified explicitly, wherever it points.
     const file = found.isDirectory() ? undefined : await realpath(path);
     const directory = openDirectory(file ? dirname(file) : path);
     lifecycle.onClose(`the directory ${path}`, () => directory.close());
@@ -169,7 +169,7 @@ export async function seedSources(
   return await eachOrSkipped(what, (path) => path, sourcesAt, skipped);
 }
 
-/** Collects the sources of all items, and skips items that fail. If all fail, rejects with the first error. */
+/** Collects the sources for all items, skipping items that fail. If all of them fail, rejects with the first error. */
 async function eachOrSkipped<Item, Source>(
   items: readonly Item[],
   nameOf: (item: Item) => string,
@@ -192,7 +192,7 @@ async function eachOrSkipped<Item, Source>(
   return sources;
 }
 
-/** Offers one file of a directory under the name of a link to it. */
+/** Exposes one file in a directory under the name of a symbolic link to it. */
 function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
   if (ref === name) return origin;
   return {
@@ -205,8 +205,9 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
 }
 
 /**
- * The Keystone token for Glance. With credentials it comes from `keystone`; otherwise the file is read for each
- * request, so that a renewed token needs no restart. Undefined with credentials but without `keystone`.
+ * Returns the source of Keystone tokens for Glance. With credentials, tokens come from `keystone`. Otherwise the token
+ * file is read for every request, so that a renewed token takes effect without a restart. Returns undefined if there is
+ * neither `keystone` nor a token file.
  */
 export function tokenFrom({ tokenFile }: Config['origin'], keystone?: KeystoneTokens): TokenSource | undefined {
   if (keystone) return (refused) => keystone.token(refused);

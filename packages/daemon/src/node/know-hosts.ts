@@ -1,4 +1,4 @@
-/** What this daemon knows about the hosts of its cluster: their list, their names, and which of them need an operator. */
+/** This daemon's view of the cluster's hosts: the host list, their names, and which of them need operator attention. */
 import type { Network } from '@quarry/network';
 import type { Member } from '@quarry/tracker';
 import { createHostList } from '../cluster/host-list.ts';
@@ -31,23 +31,23 @@ export function knowHosts({ self, operator, swarm, network }: KnowHostsDeps) {
   const names = new Map<string, string>();
   return {
     hostList,
-    /** Names of all hosts by peer id, also of hosts that left or are banned. */
+    /** Returns the names of all hosts by peer ID, including hosts that have left or are banned. */
     hostNames: (): ReadonlyMap<string, string> => {
       if (names.size > MAX_NAMES) names.clear();
       for (const { peer, host } of swarm.absentMembers()) if (!names.has(peer)) names.set(peer, host);
-      // An earlier name stays only if it is the listed one with a port.
+      // Keep a previously assigned name only if it is the listed name followed by a port.
       for (const { peer, name } of operator.hosts.entries.values())
         if (!names.get(peer)?.startsWith(`${name}:`)) names.set(peer, name);
       for (const [peer, name] of hostNames([{ ...self, addresses: network.addresses() }, ...swarm.members()]))
         names.set(peer, name);
       return names;
     },
-    /** Without banned hosts, which have a warning of their own. */
+    /** Excludes banned hosts, which have their own warning. */
     outages: () =>
       findOutages({
         connected: [self, ...swarm.members()],
         absent: swarm.absentMembers().filter(({ peer }) => !operator.banned.has(peer)),
-        // Without its entry, a seeder may not know yet that a host has the cluster key.
+        // Require a signed entry, because without one a seeder may not know yet that a host has the cluster key.
         waiting: hostList
           .all()
           .flatMap(({ peer, name, state }) =>

@@ -27,7 +27,7 @@ interface ClusterParts {
 
 const RATE_SECONDS = 5;
 
-/** The network, the swarm that works over it, and everything that records these transfers. */
+/** The network, the swarm that runs on top of it, and the components that record its transfers. */
 export type Cluster = Awaited<ReturnType<typeof openCluster>>;
 
 export async function openCluster({ base, disk, operator, metricSpecs }: ClusterParts, lifecycle: Lifecycle) {
@@ -116,28 +116,28 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   });
   const { compute, cacheLoss, maxDescriptors } = disk;
   return {
-    /** What `openImageFile` and `findManifest` need. Everything that fills or reads an image passes it on. */
+    /** The dependencies of `openImageFile` and `findManifest`, shared by everything that fills or reads an image. */
     fileDeps: { clock, random, logger, cache, catalog, compute, cacheLoss, maxDescriptors, swarm, trust },
-    /** Configured, or reported by the system. Undefined: unknown. */
+    /** The configured link speed, or else the one reported by the system. Undefined if unknown. */
     linkBytesPerSecond,
     swarm,
     network,
-    /** Traffic of the last seconds. */
+    /** Transfer rates over the last few seconds. */
     rates,
-    /** The running and the recent downloads of this host. */
+    /** This host's active and recent downloads. */
     downloads,
     dailyTotals,
     ownStats,
     memberReports,
     metrics,
-    /** Lets the heap grow for some seconds. */
+    /** Lets the heap grow for a few seconds. */
     growHeap,
     trust,
     /** Whether the peer is a seeder. */
     trustsPeer,
     peerOfKey: peerOfPublicKey,
     ...known,
-    /** Null while this host is looking for a tracker. */
+    /** Returns null while this host is searching for a tracker. */
     trackerSummary: (): TrackerSummary | null => {
       const peer = swarm.tracker()?.peer;
       if (peer === undefined) return null;

@@ -1,4 +1,7 @@
-/** The keys of this host. A node gets them from `quarry join`. A host that has the cluster key certifies itself. */
+/**
+ * Loads this host's keys. A node obtains them with `quarry join`, and a host that has the cluster key signs its own
+ * certificate.
+ */
 import { access, readdir, rename } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
@@ -22,9 +25,9 @@ import type { Base } from './base.ts';
 const SAVE_AGAIN_MS = 5000;
 
 /**
- * Rejects with SWARM_BAD_IDENTITY, or with the error of the disk.
+ * Rejects with SWARM_BAD_IDENTITY, or with the underlying disk error.
  * @param options.openDirectory creates the data directory
- * @param options.mayBeUnsaved whether a new identity may stay in memory while the disk is full or read-only
+ * @param options.mayBeUnsaved whether a new identity can be kept in memory only, while the disk is full or read-only
  */
 export async function openCredentials(
   deps: Base,
@@ -38,7 +41,7 @@ export async function openCredentials(
     await openDirectory();
   } catch (error) {
     if (!isTolerated(error)) throw error;
-    directoryFault = error; // A host whose disk is full or read-only can still read its keys.
+    directoryFault = error; // a host with a full or read-only disk can still read its keys
   }
   const joined = role === 'node' ? await loadHostKey(hostKeyFileOf(config)) : undefined;
   if (joined && joined.certificate.zone !== config.node.zone)
@@ -75,7 +78,7 @@ function notJoined(config: Config, role: Role): SwarmError {
   return new SwarmError('SWARM_BAD_IDENTITY', message, { details: { path } });
 }
 
-/** Replaces a damaged identity. A host that had an identity before gets a warning with its new id. */
+/** Loads the identity, replacing it if it is corrupt. If a previous identity was lost, warns with the new peer ID. */
 async function openIdentity({ config, random, warnings }: Base): Promise<Identity> {
   const path = identityFileOf(config);
   const names = await readdir(config.node.dataDirectory);
@@ -91,12 +94,12 @@ async function openIdentity({ config, random, warnings }: Base): Promise<Identit
   return identity;
 }
 
-/** The identity of a host whose disk is full or read-only at its first start. It is saved as soon as possible. */
+/** Creates an identity for a host whose disk is full or read-only on first start, and keeps retrying to save it. */
 async function createUnsavedIdentity(deps: Base, lifecycle: Lifecycle): Promise<Identity> {
   const path = identityFileOf(deps.config);
   const identity = await createIdentity(deps.random);
   const save = (): void => {
-    // The warning below is logged once, and not for each attempt.
+    // Retry silently, so that the warning below is logged once rather than on every attempt.
     if (!lifecycle.signal.aborted) saveIdentity(path, identity).catch(() => deps.clock.after(SAVE_AGAIN_MS, save));
   };
   deps.logger.warn('cannot save the identity of this host yet. If the daemon stops now, it gets a new one', { path });

@@ -15,36 +15,41 @@ import type { Base } from './base.ts';
 import { explainNewerData, removeStateOfCache, saveVersion } from './data-version.ts';
 import { openCredentials } from './open-credentials.ts';
 
-// The removal of Quarry reads a cache that no daemon has open.
+// Re-exported for uninstallation, which reads the cache while no daemon has it open.
 export { readImageDirectories, readPinReasons } from '@quarry/cache';
 
 const MIN_HANG_MS = 3000;
-/** An open image takes about 220 KiB for each pack. So one image gets a little more than half of the memory limit. */
+/**
+ * An open image uses about 220 KiB per pack, so this lets one image use slightly more than half of the memory limit.
+ */
 const LIMIT_BYTES_PER_DESCRIPTOR = 400 * 1024;
 
-/** The keys and the cache in the data directory, and the threads that hash and copy. */
+/** The keys and the cache in the data directory, plus the worker threads that hash and copy data. */
 export type Disk = Awaited<ReturnType<typeof openDisk>>;
 
-/** `isCacheOptional`: the daemon serves Nova, so it starts and continues if the disk is full or fails. */
+/**
+ * `isCacheOptional` is set for a daemon that serves Nova, which must start and keep running even if its disk is full or
+ * failing.
+ */
 export async function openDisk(base: Base, { isCacheOptional = false }, lifecycle: Lifecycle) {
   const { config, role, clock, warnings } = base;
   const { dataDirectory } = config.node;
-  // A download waits for the swarm for the same time.
+  // This matches the time that a download waits for the swarm.
   const hangMs = Math.max(MIN_HANG_MS, config.gateway.stallMs / 3);
   await refuseNewerData(clock, dataDirectory, hangMs);
   const keyOptions = { openDirectory: () => openDirectory(dataDirectory), mayBeUnsaved: isCacheOptional };
   const credentials = await openCredentials(base, keyOptions, lifecycle);
   const { identity, certificate } = credentials;
-  // A node also signs records, but these are only offers to the seeders.
+  // A node also signs records, but without the cluster key they are only offers to the seeders.
   const clusterKey = role === 'seeder' ? credentials.clusterKey : undefined;
   const cacheDirectory = join(dataDirectory, 'cache');
   const options = {
     directory: cacheDirectory,
-    // The index has the lock, so each name of the directory must lead to the same index.
+    // The index holds the lock, so every path to the directory must resolve to the same index.
     spareIndex: sparePath(join(await realpath(dataDirectory).catch(() => dataDirectory), 'cache')),
     keepsDescriptors: role === 'seeder',
     reservePart: config.cache.minFree,
-    // Idle files of the cache must not take the file descriptors that connections to Nova and Glance need.
+    // Idle cache files must not use up the file descriptors needed for connections to Nova and Glance.
     maxOpenFiles: Math.min(cacheDefaults.maxOpenFiles, Math.floor((openFileLimit() ?? Infinity) / 16)),
   };
   const onFault = (fault: string | undefined): void =>
@@ -77,16 +82,18 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     credentials,
     self: { peer: identity.peerId, zone: certificate.zone, role, host: certificate.name },
     signer: { ...identity, authority: clusterKey },
-    /** Undefined on a node. */
+    /** Set only on a seeder. */
     clusterKey,
     cacheDirectory,
-    /** The free space below which the cache writes nothing. */
+    /** The cache stops writing when free space drops below this. */
     reserveBytes: cacheDefaults.reserveBytes,
     writer,
     fileNames,
     cache: cache.packs,
     catalog: cache.images,
-    /** Whether records of images were lost with the index of the cache: some packs then belong to no known image. */
+    /**
+     * Whether image records were lost along with the cache index, in which case some packs belong to no known image.
+     */
     hasLostRecords: (): boolean => cache.indexDamage !== undefined || optional?.loss().aborted === true,
     cacheLoss: optional?.loss,
     isCacheFailing: (): boolean => optional?.isFailing() === true,
@@ -96,7 +103,10 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   };
 }
 
-/** A cache that hangs must not stop the start. It checks its format again when it opens. */
+/**
+ * Rejects if a newer version wrote the data. A hung cache must not block startup, so the check times out; the cache
+ * checks its format again when it opens.
+ */
 async function refuseNewerData(clock: Clock, directory: string, hangMs: number): Promise<void> {
   const checking = findNewerFormat(join(directory, 'cache')).then((newer) => explainNewerData(directory, newer));
   const message = await within(clock, hangMs, undefined, (options) => unlessAborted(checking, options)).catch(

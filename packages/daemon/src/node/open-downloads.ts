@@ -1,4 +1,4 @@
-/** Connects the table of downloads with its files, the metrics and the traces. */
+/** Wires the download table to its state files, the metrics and the trace exporter. */
 import { join } from 'node:path';
 import { createDailyTotals, createDownloadTable, createRecordWriter } from '@quarry/download/records';
 import { parseSavedTotals, readRecords, type HostFacts } from '@quarry/download/records';
@@ -10,7 +10,7 @@ import { openTraceExport } from '../metrics/open-trace-export.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
-/** A crash loses the bytes from the store of this time. */
+/** The daily totals are saved within this time, which bounds how many Glance store reads go uncounted after a crash. */
 const SAVE_TOTALS_MS = 10_000;
 
 export async function openDownloads(

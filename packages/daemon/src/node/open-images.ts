@@ -1,12 +1,12 @@
 /**
- * Opens the parts in `images/`.
- *   openstack-files   keeps the files of Glance and Nova out of the public domain
- *   image-lifecycle   finds and deletes images
- *   leases            deletes the private images that no seeder renews
- *   offers            offers the images that this node has cut to the seeders
- *   retired-packs     decides how long a seeder knows the packs of a deleted public image
+ * Opens the components in `images/`:
+ *   openstack-files   keeps Glance and Nova files out of the public dedup scope
+ *   image-lifecycle   looks up and deletes images
+ *   leases            deletes private images whose lease no seeder renews
+ *   offers            offers the images that this node has chunked to the seeders
+ *   retired-packs     decides how long a seeder retains the pack descriptors of a deleted public image
  *   cache-budget      evicts images when the cache is too large
- *   image-names, image-demand, list-images, purge-images: what operators see and command
+ *   image-names, image-demand, list-images, purge-images: support operator commands
  */
 import { isOfImage } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
@@ -36,7 +36,7 @@ import { connectPins } from './connect-pins.ts';
 import { connectShelved } from './connect-shelved.ts';
 
 /**
- * What this node knows of images and does with them: their origin, names and requests, and which it keeps for others.
+ * This node's image services: the origin, image names, request counts, and the images that it retains for other hosts.
  */
 export type Images = Awaited<ReturnType<typeof openImages>>;
 
@@ -60,7 +60,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     { ...config.cache, minFreeBytes: disk.reserveBytes },
   );
   lifecycle.onClose('the cache budget', () => cacheBudget.close());
-  /** Evicts images after a download, or before another program writes `neededBytes`. Never rejects. */
+  /** Enforces the cache budget after a download, or before another program writes `neededBytes`. Never rejects. */
   const stayWithinBudget = (neededBytes?: number): Promise<void> =>
     cacheBudget.keep(neededBytes).catch((error: unknown) => logger.error('eviction failed', { error }));
   const freeBytes = (otherBytes?: number): Promise<number> => cacheBudget.freeBytes(otherBytes);
@@ -100,7 +100,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     ...(isSeeder && glance && { mayDownload: createTokenCheck(base, lifecycle) }),
     onSecret: recordKey,
     async findOwnTokens() {
-      // The origin needs the same token, and reports why there is none.
+      // Ignore the error, because the origin needs the same token and reports why it is unavailable.
       return glance && { authToken: await token?.().catch(() => undefined) };
     },
     onTombstoned(ref, key, publishers, { isPurge }) {
@@ -134,7 +134,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     imageLifecycle,
     leases,
     labels,
-    // The parts of a seeder are undefined on a node.
+    // The seeder components are undefined on a node.
     signing: seeder?.signing,
     seeding: seeder?.seeding,
     rawImageMaker: seeder?.rawImageMaker,
@@ -151,18 +151,18 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     noteRequested: (ref: ImageRef): void => demand.note(ref),
     expectsPeers: config.network.bootstrap.length > 0,
     ...explainIsolation(cluster, base),
-    /** What `createDownload` needs: the parts of an image file, and the limits on reads from the origin. */
+    /** The dependencies of `createDownload`: those of an image file, plus the origin read limits. */
     downloadDeps,
-    /** The parts that a host needs to offer an image to the seeders, and to wait for its signature. */
+    /** The dependencies for offering an image to the seeders and waiting for its signature. */
     offersDeps: { ...downloadDeps, signer: disk.signer, leases, cacheBudget },
     peers: () => swarm.members().length,
   };
 }
 
-/** The origin within the limit, and the files that `quarry seed` names. */
+/** Opens the rate-limited origin, and provides access to the files specified in `quarry seed`. */
 function openSources({ config, logger }: Base, { swarm }: Cluster, lifecycle: Lifecycle) {
   const { origin: opened, glance, token } = openOrigin(config.origin, lifecycle);
-  /** Every origin of the daemon passes here. Without Glance, all its images are public. */
+  /** Applied to every origin that the daemon opens. All images from an origin other than Glance are public. */
   const guard = (source: Origin): Origin => withoutRawImageNames(glance ? source : withoutOpenStackFiles(source));
   const origin = opened && limitedOrigin(guard(opened), swarm);
   const skipped = createSkippedItems((item, place) =>
@@ -182,7 +182,7 @@ function isFromOneOf(publishers: readonly Uint8Array[], { publisher }: ImageReco
   return publishers.some((other) => Buffer.compare(other, publisher) === 0);
 }
 
-/** Why this host has no peers. */
+/** Explains why this host has no peers. */
 function explainIsolation({ network }: Cluster, { config }: Base) {
   return {
     isolationReason: (): string | undefined => {

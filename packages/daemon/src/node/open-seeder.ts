@@ -1,4 +1,4 @@
-/** Connects the parts of the package `seeder` that every seeder has: signing, raw images and `quarry seed`. */
+/** Wires up the parts of the `seeder` package that every seeder runs: signing, raw images and `quarry seed`. */
 import { rm } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { parseAddress, peerOfAddress } from '@quarry/network';
@@ -22,7 +22,7 @@ interface SeederDeps extends Pick<Parameters<typeof createSigning>[0], 'originRe
   readonly freeBytes: RawImageMakerDeps['freeBytes'];
 }
 
-/** Time after its start for which a seeder waits for the other seeders, so that it can adopt their manifests. */
+/** How long a newly started seeder waits to connect to the other seeders, so that it can adopt their manifests. */
 const MEET_MS = 5000;
 const POLL_MS = 50;
 
@@ -53,7 +53,7 @@ export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
   };
 }
 
-/** The parts that a seeder needs to take the manifest of another one. */
+/** The dependencies that a seeder needs to adopt another seeder's manifest. */
 function adoptDepsOf({ disk, cluster, hasPeers }: SeederDeps) {
   return { ...cluster.fileDeps, signer: disk.signer, downloads: cluster.downloads, hasPeers };
 }
@@ -77,12 +77,12 @@ export function createPeerCheck({ base, disk, cluster }: Pick<SeederDeps, 'base'
   };
 }
 
-/** Undefined on a seeder that makes no raw images. */
+/** Resolves to undefined if raw images are disabled on this seeder. */
 async function openRawImages(deps: SeederDeps, lifecycle: Lifecycle): Promise<RawImageMaker | undefined> {
   const { base, disk, cluster } = deps;
   const { config } = base;
   const directory = resolve(config.node.dataDirectory, 'converting');
-  await rm(directory, { recursive: true, force: true }); // a crash leaves it
+  await rm(directory, { recursive: true, force: true }); // may be left over from a crash
   if (!config.seeder.rawImages) return undefined;
   const { originReads } = deps;
   return openRawImageMaker(

@@ -1,4 +1,4 @@
-/** The events in a seeder's audit log: joins, approvals, removals, and each host that got the key of a private image. */
+/** Events in a seeder's audit log: joins, approvals, removals, and each private image key issued to a host. */
 import type { ImageRef, PeerId } from '@quarry/content';
 import { peerOfPublicKey } from '@quarry/network';
 import { setRecent } from '@quarry/runtime';
@@ -8,11 +8,14 @@ import type { HostList } from '../cluster/host-list.ts';
 import type { HostTable } from '../cluster/host-table.ts';
 import type { AuditEvent, AuditLog } from '../control/audit-log.ts';
 
-/** Hosts repeat their requests. The log has the same host, image and reason only once in this time. */
+/** Hosts repeat their requests, so the same host, image and reason is logged only once in this period. */
 const REPEAT_AFTER_MS = 86_400_000;
 const MAX_REMEMBERED = 16_384;
 
-/** The event for a setting that is not in the table yet. Undefined if only a host's version has changed. Pure. */
+/**
+ * Returns the audit event for a setting that is not yet in the host table, or undefined if only the host's version has
+ * changed.
+ */
 export function eventOfSetting(
   setting: ClusterSetting,
   { entries }: Pick<HostTable, 'entries'>,
@@ -20,7 +23,7 @@ export function eventOfSetting(
   const { change } = setting;
   if (!('name' in change)) return undefined;
   const who = { via: 'swarm', peer: peerOfPublicKey(setting.issuer) } as const;
-  // A seeder that was away or restored learns of the change later.
+  // Record the signing time, because a seeder that was offline or restored from backup learns of the change later.
   const about = { host: change.name, peer: change.peer, signedAt: new Date(setting.issuedAtMs).toISOString() };
   if (change.kind === 'approval') return { action: 'approve', who, what: { ...about, group: change.group } };
   if (change.kind === 'removal') return { action: 'remove', who, what: { ...about, reason: change.reason } };
@@ -38,7 +41,9 @@ interface KeyRecorderDeps {
   readonly clock: Clock;
 }
 
-/** `reason` is `token`, `upload`, or the owner of a pin. Never rejects. */
+/**
+ * Logs that an image's key was issued to a peer. `reason` is `token`, `upload`, or the owner of a pin. Never rejects.
+ */
 export type RecordKey = (peer: PeerId, image: ImageRef, reason: string) => Promise<void>;
 
 export function createKeyRecorder({ self, audit, hostList, nameOf, clock }: KeyRecorderDeps): RecordKey {

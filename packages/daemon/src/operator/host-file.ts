@@ -1,4 +1,4 @@
-/** The signed list of hosts, as this host has saved it. `SettingsClient` verifies it, and exchanges it with the others. */
+/** This host's persisted copy of the signed host list. `SettingsClient` verifies it and syncs it with other hosts. */
 import { join } from 'node:path';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { createHostTable } from '../cluster/host-table.ts';
@@ -7,22 +7,22 @@ import type { Warnings } from '../common/warnings.ts';
 import { openSignedFile } from './signed-file.ts';
 
 export interface HostFile extends HostTable {
-  /** Resolves when all changes so far are on the disk. Rejects with DAEMON_DIRECTORY_UNUSABLE. */
+  /** Resolves once all changes so far are on disk. Rejects with DAEMON_DIRECTORY_UNUSABLE. */
   save(): Promise<void>;
 }
 
 interface HostFileDeps {
-  /** The public half of the cluster key. */
+  /** The cluster's public key. */
   readonly cluster: Uint8Array;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly warnings: Warnings;
 }
 
-/** A new host receives hundreds of entries at once, and writes them together. */
+/** Writes are batched, because a new host receives hundreds of entries in a burst. */
 const SAVE_AFTER_MS = 500;
 
-/** A change applies at once, also if the disk is full. */
+/** Changes take effect in memory immediately, even if the disk is full. */
 export async function openHostFile(directory: string, deps: HostFileDeps, lifecycle: Lifecycle): Promise<HostFile> {
   const { cluster, clock, logger, warnings } = deps;
   const loss = 'the other hosts send the list of hosts again';

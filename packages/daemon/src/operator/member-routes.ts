@@ -12,11 +12,14 @@ import { textOf } from '../control/control-call.ts';
 import type { Body, Caller, ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 
-/** Maximum time to wait for a change on another host. It may still happen later. */
+/** How long to wait for a change on another host. The change may still be applied after the timeout. */
 const ANSWER_MS = 30_000;
 const MAX_FOR_LENGTH = 200;
 
-/** Sends the request to another node if `node` names one. `findPeer` returns its peer id. */
+/**
+ * Wraps a route so that a request with a `node` argument is forwarded to that host. `findPeer` resolves it to a peer
+ * ID.
+ */
 export function forwarding(
   route: ControlRoute,
   deps: {
@@ -39,7 +42,7 @@ export function forwarding(
   };
 }
 
-/** Makes a control call on another host. The result is not checked. Rejects with CONTROL_REMOTE or CONTROL_LOST. */
+/** Makes a control call on another host, without validating the result. Rejects with CONTROL_REMOTE or CONTROL_LOST. */
 export async function callMember(
   node: PeerId,
   { path, body, caller }: { readonly path: string; readonly body: Body; readonly caller: Caller },
@@ -75,7 +78,7 @@ export async function callMember(
   }
 }
 
-/** Answers requests of seeders, and refuses others. The audit log records what they change. */
+/** Handles control requests from seeders and refuses those from other hosts. Changes are recorded in the audit log. */
 export function createMemberAnswerer(deps: {
   readonly routes: readonly ControlRoute[];
   readonly trusts: (peer: string) => boolean;
@@ -96,7 +99,7 @@ export function createMemberAnswerer(deps: {
         'CONTROL_UNAUTHORIZED',
         'this host accepts commands only from seeders. Run the command on a seeder, or on this host',
       );
-      // the name of its caller is not trusted either
+      // The peer is untrusted, so the caller name that it reports is not logged.
       if (found) deps.audit.refused({ action: actionOf(found.route.path), who: { via: 'swarm', peer }, error });
       throw error;
     }

@@ -13,13 +13,13 @@ import { createAuditLog } from '../control/audit-log.ts';
 import { openHostFile } from './host-file.ts';
 import { openSignedFile } from './signed-file.ts';
 
-/** What operators set in earlier runs, and the log of what they change. */
+/** Operator changes that persist across restarts, and the audit log that records them. */
 export type OperatorState = Awaited<ReturnType<typeof openOperatorState>>;
 
 export async function openOperatorState(
   deps: {
     readonly config: Config;
-    /** The public half of the cluster key. */
+    /** The cluster's public key. */
     readonly cluster: Uint8Array;
     readonly self: { readonly peer: PeerId };
     readonly clock: Clock;
@@ -55,29 +55,29 @@ export async function openOperatorState(
   return {
     banned,
     hosts,
-    /** Whether the whole cluster has banned or removed the peer. */
+    /** Whether the peer has been banned or removed cluster-wide. */
     isExpelled: (peer: string): boolean => hosts.removed.has(peer) || settings.isBanned(peer as PeerId),
     audit,
     state,
     settings,
-    /** The configured limits, or the budget that an operator set for the whole cluster. */
+    /** The configured limits, overridden by the cluster-wide budget if an operator has set one. */
     get limits(): Config['limits'] {
       if (!settings.budget) return configured;
       const { bytesPerSecond, reads } = settings.budget;
       return { ...configured, originBytesPerSecond: bytesPerSecond ?? Infinity, originReads: reads ?? Infinity };
     },
     configured: () => limitsOf(configured),
-    /** Replaces the configured limits. The caller applies them. */
+    /** Replaces the configured limits. The caller is responsible for applying them. */
     configure: (limits: Config['limits']): void => void (configured = limits),
     summary: (): ControlSummary => summaryOf(state.value, settings),
   };
 }
 
-/** Saved over restarts. */
+/** State that persists across restarts. */
 export interface SavedState {
   readonly isPaused: boolean;
   readonly isDraining: boolean;
-  /** Set if the host drains because of `quarry hosts remove`: its peer id at that time. */
+  /** If the host is draining because of `quarry hosts remove`, its peer ID at the time of that command. */
   readonly removedPeer?: string | undefined;
 }
 
@@ -88,8 +88,8 @@ export function summaryOf({ isPaused, isDraining }: SavedState, { budget }: Sett
 export type BannedPeers = Awaited<ReturnType<typeof loadBannedPeers>>;
 
 /**
- * Peers that sent a wrong byte. They stay banned after a restart. The file is JSON, so that an operator can read it,
- * and can remove a peer while the daemon is stopped.
+ * Loads the peers that were banned for sending corrupt data. Bans persist across restarts. The file is JSON, so that an
+ * operator can read it, and can remove a peer from it while the daemon is stopped.
  * @throws DaemonError DAEMON_DIRECTORY_UNUSABLE
  */
 async function loadBannedPeers(
@@ -98,7 +98,7 @@ async function loadBannedPeers(
 ) {
   const file = await openStateFile<readonly BannedPeer[]>(path, {
     absent: [],
-    // An operator may have added a peer by hand, without a time.
+    // An operator may have added a peer by hand, without a timestamp.
     schema: v.array(v.looseObject({ peer: v.string(), reason: v.string(), sinceMs: v.fallback(v.number(), 0) })),
     loss: 'no host is banned now. Quarry bans hosts that send wrong data again by itself. For the others, run "quarry ban" again',
     warnings: deps.warnings,
@@ -114,7 +114,7 @@ async function loadBannedPeers(
       all.push({ peer, reason, host, sinceMs: Math.floor(deps.clock.wallMs()) });
       save().catch((error: unknown) => deps.logger.error('cannot save the list of banned hosts', { path, error }));
     },
-    /** Resolves when the file is written, to whether the peer was banned. Rejects if the file cannot be written. */
+    /** Lifts a ban. Resolves, once the file is written, to whether the peer was banned. Rejects if the write fails. */
     async remove(peer: string): Promise<boolean> {
       const at = all.findIndex((banned) => banned.peer === peer);
       if (at < 0) return false;
@@ -124,7 +124,7 @@ async function loadBannedPeers(
     },
     /** Rejects if the last change could not be written. */
     saved: (): Promise<void> => lastWrite,
-    /** Resolves when the last write has ended, also if it failed. */
+    /** Resolves when the last write has finished, even if it failed. */
     settled: (): Promise<void> => lastWrite.catch(() => {}), // `saved` reports the error
   };
 }
@@ -132,8 +132,8 @@ async function loadBannedPeers(
 export type SettingFile = Awaited<ReturnType<typeof openSettingFile>>;
 
 /**
- * Saves the signed cluster settings, so that after a restart this host still follows them and passes them on. Those of
- * another cluster do not count.
+ * Persists the signed cluster settings, so that this host still applies and propagates them after a restart. Settings
+ * from a different cluster are ignored.
  */
 async function openSettingFile(directory: string, cluster: Uint8Array, warnings: Warnings) {
   const loss = 'this host uses its configuration until the tracker sends it the settings of the cluster again';
@@ -143,19 +143,19 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
     get all(): readonly ClusterSetting[] {
       return [...all.values()];
     },
-    /** The budget of the cluster. Undefined: each host uses the one of its configuration. Null stands for no limit. */
+    /** The cluster-wide budget, or undefined if each host uses its configured one. A null field means no limit. */
     get budget(): NonNullable<ControlSummary['clusterBudget']> | undefined {
       const change = [...all.values()].find((setting) => setting.change.kind === 'budget')?.change;
       if (change?.kind !== 'budget') return undefined;
       return { bytesPerSecond: finiteOrNull(change.budget.bytesPerSecond), reads: finiteOrNull(change.budget.reads) };
     },
-    /** The limit that a seeder has signed last. Undefined: this host has never reached a seeder. */
+    /** The limit most recently signed by a seeder. Undefined if this host has never reached a seeder. */
     get seederBudget(): OriginLimit | undefined {
       const change = [...all.values()].find((setting) => setting.change.kind === 'seederBudget')?.change;
       return change?.kind === 'seederBudget' ? change.budget : undefined;
     },
     isBanned: (peer: PeerId): boolean => all.get(subjectOf({ change: { kind: 'unban', peer } }))?.change.kind === 'ban',
-    /** Replaces the earlier setting on the same subject. */
+    /** Saves a setting, replacing any earlier setting on the same subject. */
     async keep(setting: ClusterSetting): Promise<void> {
       const next = new Map(all).set(subjectOf(setting), setting);
       await file.write(() => next.values());

@@ -1,4 +1,7 @@
-/** Each seeder logs the keys that it gives out itself. So the answer to "where has this disk been?" needs all of them. */
+/**
+ * Searches the audit logs of all seeders. Each seeder logs only the keys that it issues itself, so all logs are needed
+ * to find every host that a disk has been on.
+ */
 import type { Abortable, Logger } from '@quarry/runtime';
 import * as v from 'valibot';
 import type { HostList, KnownHost } from '../cluster/host-list.ts';
@@ -17,7 +20,7 @@ export interface SearchDeps {
   readonly logger: Logger;
 }
 
-/** A report of another host has at most 1 MiB. */
+/** Bounded because a report from another host is limited to 1 MiB. */
 const MAX_REMOTE_ENTRIES = 1000;
 
 /** See `searchAudit`. */

@@ -4,15 +4,15 @@ import * as v from 'valibot';
 import { openStateFile } from '../common/state-file.ts';
 import type { Warnings } from '../common/warnings.ts';
 
-/** A file with signed cluster settings. */
+/** A file that stores signed cluster settings. */
 export interface SignedFile {
-  /** The content at the start, without the settings of another cluster. */
+  /** The settings that were loaded at startup, excluding those from a different cluster. */
   readonly saved: readonly ClusterSetting[];
-  /** Replaces the content. Calls `settings` when earlier writes have ended. */
+  /** Replaces the file's contents. `settings` is called once earlier writes have finished. */
   write(settings: () => Iterable<ClusterSetting>): Promise<void>;
 }
 
-/** `cluster` is the public half of the cluster key. See `openStateFile` for the other options and the errors. */
+/** `cluster` is the cluster's public key. See `openStateFile` for the other options and the errors. */
 export async function openSignedFile(
   path: string,
   { cluster, loss, warnings }: { readonly cluster: Uint8Array; readonly loss: string; readonly warnings: Warnings },
@@ -27,11 +27,11 @@ export async function openSignedFile(
   };
 }
 
-/** Returns undefined for text that is not a signed setting in base64. */
+/** Returns undefined if the text is not a base64-encoded signed setting. */
 function readSetting(signed: string): ClusterSetting | undefined {
   try {
     return decodeSetting(Buffer.from(signed, 'base64'));
   } catch {
-    return undefined; // the file is damaged, or a later version has written it
+    return undefined; // the file is corrupt or was written by a newer version
   }
 }

@@ -1,20 +1,23 @@
 import type { Clock } from '@quarry/runtime';
 import { Interrupted } from '../cli/exit-codes.ts';
 
-/** How long closing files and connections may take. */
+/** The time allowed for closing files and connections. */
 const CLOSE_WITHIN_MS = 2000;
 
 interface CleanStop {
-  /** Aborts when the process is asked to stop. */
+  /** Aborted when the process is asked to stop. */
   readonly signal: AbortSignal;
-  /** Ctrl-C or SIGTERM has come. The second one ends the process at once. */
+  /** Handles Ctrl-C or SIGTERM. A second signal terminates the process immediately. */
   readonly stop: (name: string) => void;
-  /** Extends the time limit of the stop. The time counts from the signal, or from now if the stop has begun. */
+  /**
+   * Extends the shutdown timeout. The time is measured from the signal, or from now if shutdown has already started.
+   */
   readonly allow: (ms: number) => void;
 }
 
 /**
- * Ends the process in order: the work sees the signal first, and `end` is called only if it does not finish in time.
+ * Coordinates a graceful shutdown. Running work is first notified through the abort signal, and `end` is called only if
+ * the work does not finish in time.
  */
 export function createCleanStop(clock: Clock, end: () => void): CleanStop {
   const controller = new AbortController();
@@ -22,7 +25,7 @@ export function createCleanStop(clock: Clock, end: () => void): CleanStop {
   let cancelEnd = (): void => {};
   const endLater = (): void => {
     cancelEnd();
-    // If a step hangs with no open handle, Node.js would otherwise exit without a message.
+    // Keep the process alive, or Node.js would exit silently if a step hangs with no open handle.
     cancelEnd = clock.after(allowedMs + CLOSE_WITHIN_MS, end, { keepsAlive: true });
   };
   return {

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { allCommands, fullName } from '../cli/command-help.ts';
 
-/** Scripts that complete the command line in a shell. The packages install them. */
+/** Generators for the shell completion scripts, which the distribution packages install. */
 export const completionScripts: Readonly<Record<string, (program: Command) => string>> = {
   bash: bashScript,
   zsh: zshScript,
@@ -12,7 +12,7 @@ function optionsOf(command: Command): Command['options'] {
   return command.options.filter(({ hidden, long }) => !hidden && typeof long === 'string');
 }
 
-/** Two `case` lists: one finds the command that was typed, the other has what can follow it. */
+/** Builds two shell `case` lists: one identifies the command typed so far, and the other lists what can follow it. */
 function caseLists(program: Command): { readonly names: string; readonly words: string } {
   const commands = allCommands(program);
   const wordsOf = (command: Command): string =>

@@ -4,10 +4,10 @@ import { codesOf, isCodedError, isDiskFault } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 
-/** How long a daemon waits for another one that uses the same data directory. */
+/** How long a daemon waits for another daemon to release the same data directory. */
 const LOCKED_MS = 8000;
 
-/** Tries again while another process has the cache: the daemon before this one may still be stopping. */
+/** Retries while another process holds the cache lock, because the previous daemon may still be shutting down. */
 export async function whileLocked<T>(
   { clock, signal, terminal }: Pick<CliContext, 'clock' | 'signal' | 'terminal'>,
   attempt: () => Promise<T>,
@@ -32,11 +32,11 @@ function lockHolderOf(error: unknown): string {
 }
 
 /**
- * Refuses to run a daemon as root in a directory where another user has left links, through which it would write.
- * Rejects with DAEMON_DIRECTORY_UNUSABLE.
+ * Refuses to run a daemon as root in a directory where another user has planted symbolic links, because root would
+ * write through them. Rejects with DAEMON_DIRECTORY_UNUSABLE.
  */
 export async function refusePlantedLinks(directory: string): Promise<void> {
-  // A new directory has no links. If the disk fails, the start of the daemon reports that.
+  // A directory that does not exist yet has no links, and a disk failure is reported during daemon startup.
   const owner = (await stat(directory).catch(() => undefined))?.uid;
   if (process.getuid?.() !== 0 || owner === 0 || owner === undefined) return;
   const refuse = (danger: string, cause?: unknown): DaemonError =>
@@ -47,7 +47,7 @@ export async function refusePlantedLinks(directory: string): Promise<void> {
     );
   const entries = await readdir(directory, { recursive: true, withFileTypes: true }).catch((cause: unknown) => {
     if (isDiskFault(cause)) return [];
-    // The owner can make the search fail, for example with a very long path.
+    // The owner can make the scan fail deliberately, for example with a very long path.
     throw refuse('root cannot search it for links', cause);
   });
   for (const entry of entries) {
@@ -58,8 +58,8 @@ export async function refusePlantedLinks(directory: string): Promise<void> {
 }
 
 /**
- * Makes root the owner of the data directory when root runs a daemon by hand. When the service starts later, systemd
- * notices the wrong owner and gives all files in the directory back to the service's user.
+ * Makes root the owner of the data directory when root runs a daemon manually. When the service is started later,
+ * systemd detects the wrong owner and changes all files in the directory back to the service user.
  */
 export async function ownAsRoot(directory: string): Promise<void> {
   if (process.getuid?.() === 0 && (await stat(directory)).uid !== 0) await chown(directory, 0, 0);

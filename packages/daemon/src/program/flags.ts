@@ -1,4 +1,4 @@
-/** Options that commands share: settings, and the daemon to talk to. */
+/** Options shared by commands: the configuration flags, and the selection of the daemon to connect to. */
 import type { Command } from 'commander';
 import { configKeys, settingOf } from '../catalogs.ts';
 import { collect } from '../cli/command-help.ts';
@@ -11,12 +11,12 @@ import { createControlClient } from '../control/control-client.ts';
 import type { ControlClient } from '../control/control-client.ts';
 import { loadConfig } from '../load-config.ts';
 
-/** Settings that a command needs to find the daemon of this host. */
+/** The settings that a command needs in order to find this host's daemon. */
 export const clientKeys: readonly ConfigKey[] = ['node.dataDirectory', 'control.socket'];
 
 /**
- * Gives the command `--config` and a flag for each of `keys`. `--help` lists the flags of `displayed` only.
- * A command that takes all settings also has `--set`.
+ * Adds `--config` and one flag for each of `keys` to a command. `--help` lists only the flags in `displayed`. A command
+ * that accepts all settings also accepts `--set`.
  */
 export function addConfigFlags(command: Command, keys: readonly ConfigKey[], displayed: readonly ConfigKey[]): void {
   command.option(
@@ -30,18 +30,18 @@ export function addConfigFlags(command: Command, keys: readonly ConfigKey[], dis
 }
 
 /**
- * Without --config, the packaged configuration of this host is used, if there is one.
+ * Loads the configuration for a command. Without --config, this host's packaged configuration is used if it exists.
  * @throws ConfigError
  */
 export function configOf(command: Command): Config {
   const { config, set } = command.opts<{ config?: string; set?: readonly string[] }>();
   const role = isForSeeder(command) ? 'seeder' : 'node';
-  // `quarry join` creates the file.
+  // The file may not exist yet for `quarry join`, which creates it.
   const file = command.name() === 'join' && config !== undefined ? findConfig(config) : config;
   return loadConfig({ file: file ?? findPackagedConfig(role), flags: flagsOf(command), set });
 }
 
-/** A machine can have a seeder and a node. Commands that only a seeder answers then talk to the seeder. */
+/** A host can run both a seeder and a node. In that case, seeder-only commands must connect to the seeder. */
 function isForSeeder(command: Command): boolean {
   const { show, revoke, image, host } = command.opts();
   if (command.name() === 'audit') return image !== undefined || host !== undefined;
@@ -50,7 +50,8 @@ function isForSeeder(command: Command): boolean {
 }
 
 /**
- * The settings that the command line names. Lists are split, as in a configuration file. Nothing else is parsed yet.
+ * Returns the settings given on the command line. Lists are split into arrays, as in a configuration file, but no other
+ * values are parsed yet.
  */
 export function flagsOf(command: Command): GivenSettings {
   const flags: Partial<Record<ConfigKey, unknown>> = {};
@@ -61,7 +62,7 @@ export function flagsOf(command: Command): GivenSettings {
   return flags;
 }
 
-/** The client for the daemon of this host. */
+/** Creates a client for this host's daemon. */
 export function clientOf(command: Command): ControlClient {
   return createControlClient(configOf(command).control.socket);
 }

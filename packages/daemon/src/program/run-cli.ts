@@ -18,7 +18,8 @@ import { addConfigFlags, clientKeys, clientOf, configOf, flagsOf } from './flags
 import { runDaemon } from './run-daemon.ts';
 
 /**
- * Runs a command, prints errors in one line, and returns the exit code. `stopLater` allows a clean stop to take longer.
+ * Runs a command, prints any error on one line, and returns the exit code. `stopLater` extends the timeout for a
+ * graceful shutdown.
  */
 export async function runCli(
   words: readonly string[],
@@ -33,13 +34,13 @@ export async function runCli(
     return typeof process.exitCode === 'number' ? process.exitCode : exitCodes.ok.code;
   } catch (thrown) {
     if (thrown instanceof CommanderError) return thrown.exitCode === 0 ? exitCodes.ok.code : exitCodes.usage.code;
-    // a connection that ended because of Ctrl-C says "reset": the user must see the reason instead
+    // A connection closed by Ctrl-C fails with "reset", so report the interruption instead.
     const error: unknown = signal.aborted && !isCodedError(thrown) ? signal.reason : thrown;
     return reportError(error, terminal());
   }
 }
 
-/** Creates all commands with their help. The manual page is made from them, too. */
+/** Creates all commands and their help text. The man page is generated from them too. */
 export function createProgram(context: CliContext): Command {
   const program = new Command('quarry');
   program
@@ -72,14 +73,14 @@ export function createProgram(context: CliContext): Command {
   return program;
 }
 
-/** Prints an error to standard error, and returns its exit code. */
+/** Prints an error to stderr and returns the corresponding exit code. */
 export function reportError(error: unknown, { isJson }: { readonly isJson: boolean }): number {
   const code = codesOf(error)[0] ?? (error instanceof Interrupted ? 'INTERRUPTED' : 'INTERNAL');
   const message = messageOf(error);
   const details = isCodedError(error) ? error.details : {};
   const isInternal = exitCodeFor(error) === exitCodes.internal.code && error instanceof Error;
   const stack = isInternal ? (error.stack?.replace(message, '').split('\n') ?? []) : [];
-  // A message is one line, because it may quote foreign text. An error lists what follows it in `details.lines`.
+  // The message is kept on one line, because it may quote untrusted text. Additional lines go in `details.lines`.
   const more = Array.isArray(details.lines) ? details.lines.map((line) => `  ${String(line)}`) : [];
   const text = printableLines(
     isJson

@@ -1,4 +1,7 @@
-/** The life of a daemon as a process: its start, reloads, and a clean stop. `compose.ts` opens its parts. */
+/**
+ * The daemon's process lifecycle: startup, configuration reloads and graceful shutdown. `compose.ts` opens its
+ * components.
+ */
 import { existsSync } from 'node:fs';
 import { isDiskFault, untilAborted } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
@@ -15,7 +18,7 @@ import type { Config } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
 import { startWithGateway, type GatewayStartOptions } from './start-with-gateway.ts';
 
-/** Interval at which the log reports why a seeder has not stopped yet. */
+/** How often a draining seeder logs why it has not stopped yet. */
 const LOG_LEAVING_MS = 5000;
 
 /** See `Session.runDaemon`. */
@@ -35,7 +38,7 @@ export async function runDaemon(
     await onReady?.(daemon);
     await untilAborted(context.signal);
   } finally {
-    // Downloads and uploads in progress at the gateway may end first.
+    // Give the gateway's in-flight downloads and uploads time to finish.
     const drainMs = !isSeeder && config.gateway.glance !== '' ? config.gateway.drainMs : 0;
     void service.stopping(drainMs);
     if (drainMs > 0) context.stopLater(drainMs);
@@ -45,7 +48,10 @@ export async function runDaemon(
   }
 }
 
-/** The first seeder of a cluster creates its key. A host with other members in its configuration must get theirs. */
+/**
+ * The first seeder in a cluster generates the cluster key. A host that has bootstrap peers must obtain their key
+ * instead.
+ */
 async function createMissingKey({ network }: Config, logger: Logger): Promise<void> {
   if (network.bootstrap.length > 0 || existsSync(network.clusterKeyFile)) return;
   const { writeClusterKey } = await import('../cluster/open-network.ts');
@@ -54,8 +60,8 @@ async function createMissingKey({ network }: Config, logger: Logger): Promise<vo
 }
 
 /**
- * Starts a daemon that outlives errors which no caller handles, because its end would break the downloads of Nova. For
- * systemd it counts as alive if it answers, whatever its disk does.
+ * Starts a daemon that survives uncaught exceptions, because exiting would break Nova's downloads. The systemd watchdog
+ * considers it alive as long as it responds, regardless of the state of its disk.
  */
 async function startService(
   context: CliContext,
@@ -79,8 +85,8 @@ async function startService(
 }
 
 /**
- * Waits until nodes hold enough copies of what this seeder gave them. Never rejects, so that the daemon is closed in
- * order.
+ * Waits until nodes hold enough replicas of the data that this seeder provided. Never rejects, so that the daemon is
+ * always closed cleanly.
  */
 async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, context: CliContext): Promise<void> {
   context.stopLater(timeoutMs);
@@ -123,8 +129,8 @@ function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal
 }
 
 /**
- * Loads the configuration again when SIGHUP arrives (`systemctl reload`). In a terminal, SIGHUP ends the daemon as
- * usual. Call this before the daemon announces that it is ready, because SIGHUP kills a process without a handler.
+ * Reloads the configuration on SIGHUP (`systemctl reload`). In a terminal, SIGHUP terminates the daemon as usual. Call
+ * this before the daemon reports that it is ready, because SIGHUP kills a process that has no handler.
  */
 function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
   if (process.stderr.isTTY) return;

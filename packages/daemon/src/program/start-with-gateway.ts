@@ -18,15 +18,15 @@ export interface GatewayStartOptions extends Omit<StartOptions, 'gateway'> {
   readonly hasStandby?: boolean | undefined;
 }
 
-/** A start that takes longer is reported as waiting for the disk. */
+/** If startup takes longer than this, the daemon reports that it is waiting for the disk. */
 const SLOW_START_MS = 30_000;
 const MAX_PAUSE_MS = 5000;
 const WAITING = 'Quarry waits for its disk, so Nova gets its images from Glance';
 
 /**
- * Opens the gateway before the rest of the daemon is loaded, because a node without a standby must listen at once.
- * A daemon must not join the cluster without its keys and bans. While the disk cannot read them, or a later
- * version has written them, requests pass to Glance, and the start is repeated.
+ * Opens the gateway before loading the rest of the daemon, because a node without a standby must start listening
+ * immediately. A daemon must not join the cluster without its keys and bans. While these cannot be read from disk, or
+ * if a newer version wrote them, requests are forwarded to Glance and startup is retried.
  */
 export async function startWithGateway(
   context: CliContext,
@@ -37,7 +37,7 @@ export async function startWithGateway(
   await refusePlantedLinks(config.node.dataDirectory);
   const { openGateway } = await import('../gateway/open-gateway.ts');
   const { credentialsFile } = config.origin;
-  // the credentials may name the certificate authorities of Glance
+  // The credentials may specify the CA certificates for Glance.
   const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withCaCertificates(config);
   const gateway = await openGateway(named, { clock: systemClock, logger, warnings }, { hasStandby });
   const waiting = createLifecycle();
@@ -49,8 +49,8 @@ export async function startWithGateway(
     if (!isFirst) return;
     gateway.stopWaiting();
     logger.warn(WAITING, { reason });
-    void service.ready('waiting for the disk'); // otherwise systemd would end the daemon
-    explainToCommands(config, () => problem ?? '', waiting).catch(() => {}); // the log has the reason too
+    void service.ready('waiting for the disk'); // otherwise systemd would kill the daemon
+    explainToCommands(config, () => problem ?? '', waiting).catch(() => {}); // the reason is also logged
   };
   const slow = `the start has taken more than ${SLOW_START_MS / 1000} s. Check ${config.node.dataDirectory}`;
   const cancelSlow = context.clock.after(SLOW_START_MS, () => report(slow));
@@ -84,7 +84,10 @@ function isProblemOfDisk(error: unknown): boolean {
   return hasDamagedKey || isDiskFault(error) || codesOf(error).includes('CACHE_VERSION');
 }
 
-/** Answers `quarry status` with the problem. All other commands ask for the status first. */
+/**
+ * Responds to `quarry status` with the startup problem. This covers all other commands too, because they request the
+ * status first.
+ */
 async function explainToCommands(config: Config, problem: () => string, lifecycle: Lifecycle): Promise<void> {
   const { createRouteTable } = await import('../control/answer-control.ts');
   const { serveControl } = await import('../control/control-server.ts');

@@ -1,12 +1,14 @@
 import type { BigIntStats } from 'node:fs';
 import { fileState, type Abortable } from '@quarry/runtime';
 
-/** The usual size of a qcow2 cluster, and a multiple of each block size of XFS. */
+/** The usual qcow2 cluster size, and a multiple of every XFS block size. */
 export const BLOCK_BYTES = 65_536;
-/** Maximum number of blocks in one call. The kernel locks both files while it shares them, so Glance may wait. */
+/**
+ * Maximum number of blocks per call. The kernel locks both files while it deduplicates them, which can block Glance.
+ */
 export const CALL_BLOCKS = 64;
 
-/** One version of a file in the directory. */
+/** Identifies one version of a file in the directory. */
 export interface FileVersion {
   readonly name: string;
   /** See `stampOf`. */
@@ -14,33 +16,39 @@ export interface FileVersion {
 }
 
 export interface BlockPosition extends FileVersion {
-  /** The number of a block in the file. */
+  /** Block number within the file. */
   readonly block: number;
 }
 
 export interface Block {
   /** See `shortDigestAt`. */
   readonly digest: number;
-  /** The offset on the disk, in bytes. Absent for a hole. */
+  /** Physical offset on the disk, in bytes. Absent for a hole. */
   readonly address?: number;
-  /** The space that only this block takes. */
+  /** Disk space used by this block that is not shared with any other. */
   readonly exclusiveBytes: number;
 }
 
 /**
- * The files of one directory, as blocks. Laws:
- * - No call changes the content, the inode, the mtime or the ctime of a file, whatever its arguments are.
- * - No file stays open between calls, so the space of a deleted image is free at once.
- * - A call rejects with ENOENT if a file is deleted, with EBUSY if it has changed or is open for writing, and else with the
- *   `code` of the system.
+ * Block-level access to the files in one directory. Implementations must guarantee the following:
+ * - No call changes a file's contents, inode, mtime or ctime, regardless of its arguments.
+ * - No file stays open between calls, so the space of a deleted image is freed immediately.
+ * - A call rejects with ENOENT if a file has been deleted, with EBUSY if it has changed or is open for writing, and
+ *   otherwise with the system error's `code`.
  */
 export interface BlockFiles {
   read(from: BlockPosition, count: number, options: Abortable): Promise<readonly Block[]>;
-  /** Without a source, blocks of zeros become a hole. Resolves to the measured gain of free space, in bytes. */
+  /**
+   * Makes the target blocks share storage with the source blocks. Without a source, turns zero blocks into a hole.
+   * Resolves to the measured increase in free space, in bytes.
+   */
   share(source: BlockPosition | undefined, target: BlockPosition, count: number, options: Abortable): Promise<number>;
 }
 
-/** A restore from a backup changes the stamp, because it undoes all sharing. A `chown` does not. */
+/**
+ * Identifies a file version. Restoring a file from a backup undoes all block sharing, so it changes the stamp. A
+ * `chown` does not.
+ */
 export function stampOf(stats: BigIntStats): string {
   return `${fileState(stats)}-${stats.birthtimeNs}`;
 }

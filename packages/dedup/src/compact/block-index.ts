@@ -1,20 +1,24 @@
 /**
- * Remembers which files have which blocks, in a fixed amount of memory: a set-associative table. When a set is full, blocks
- * of several files outlast those of one. A sample of all blocks outlasts both, and leads to its neighbours. Source of
- * that idea: Lillibridge et al., "Sparse Indexing", FAST 2009.
+ * Maps block digests to their locations in files, using a set-associative table of fixed size. When a set is full,
+ * blocks that occur in several files take priority over blocks that occur in only one. A sample of all blocks takes
+ * priority over both, because a hit on a sampled block also locates its neighbors. The idea is from Lillibridge et al.,
+ * "Sparse Indexing", FAST 2009.
  */
 
 export interface Place {
-  /** A whole number from 1. An older file has a lower one. */
+  /** File ID, a positive integer. Older files have lower IDs. */
   readonly file: number;
   readonly block: number;
 }
 
-/** A full set evicts the lowest kind first. A spare place is for the day on which Glance deletes the first file. */
+/**
+ * Entry priorities. A full set evicts the lowest first. A `fallback` entry is an additional location of a shared block,
+ * for when Glance deletes the first file that contained it.
+ */
 export const kinds = { spare: 0, single: 1, shared: 2 } as const;
 type Kind = (typeof kinds)[keyof typeof kinds];
 
-/** An entry has a digest of 8 bytes, then the file with the kind in its low bits, and then the block. */
+/** An entry consists of an 8-byte digest, the file ID with the entry's kind in its low bits, and the block number. */
 export const ENTRY_BYTES = 16;
 const DOUBLES = ENTRY_BYTES / Float64Array.BYTES_PER_ELEMENT;
 const WORDS = ENTRY_BYTES / Uint32Array.BYTES_PER_ELEMENT;
@@ -24,15 +28,18 @@ const KIND_BITS = 2;
 const KIND_MASK = 2 ** KIND_BITS - 1;
 const EMPTY = 0;
 const SET_ENTRIES = 16;
-/** Maximum number of files for one digest. A further one replaces the newest, because old snapshots seldom return. */
+/**
+ * Maximum number of files per digest. Beyond that, a new file replaces the newest one, because old snapshots are rarely
+ * unshelved.
+ */
 const MAX_PLACES = 4;
-/** One in this many digests belongs to the sample. That is one for each 16 MiB, or 4 million in 60 TiB. */
+/** One in this many digests is sampled, which is one per 16 MiB, or 4 million for 60 TiB. */
 const SAMPLE_EVERY = 256;
 const SAMPLE_RANK = kinds.shared + 1;
 const BATCH_ENTRIES = 65_536;
 
 export class BlockIndex {
-  /** Two views of the same entries. */
+  /** `#digests` and `#words` are two views of the same memory. */
   readonly #digests: Float64Array;
   readonly #words: Uint32Array;
   readonly #sets: number;
@@ -45,12 +52,12 @@ export class BlockIndex {
     this.#words = new Uint32Array(memory);
   }
 
-  /** The size of all that `batches` yields. */
+  /** Total size of the data that `batches` yields. */
   get usedBytes(): number {
     return this.#size * ENTRY_BYTES;
   }
 
-  /** The place of a digest in the oldest of the files that `isUsable` accepts. */
+  /** Returns the location of a digest in the oldest file that `isUsable` accepts. */
   find(digest: number, isUsable: (file: number) => boolean): Place | undefined {
     let found: Place | undefined;
     const first = this.#firstOfSet(digest);
@@ -63,7 +70,10 @@ export class BlockIndex {
     return found;
   }
 
-  /** `digest` is above 0. A file has one place for each digest. A full set may refuse the entry. */
+  /**
+   * Adds a location for a digest, which must be positive. Only one location per file is stored for each digest. A full
+   * set may ignore the entry.
+   */
   add(digest: number, place: Place, kind: Kind): void {
     const first = this.#firstOfSet(digest);
     let victim = first;
@@ -90,7 +100,10 @@ export class BlockIndex {
     else if (victimRank <= rankOf(digest, kind)) this.#write(victim, digest, place, kind);
   }
 
-  /** Yields all entries for `addBatch`, in the byte order of this machine. A batch is valid until the next one. */
+  /**
+   * Serializes all entries for `addBatch`, in native byte order. Each batch is valid only until the next one is
+   * yielded.
+   */
   *batches(): Generator<Uint8Array> {
     const batch = new Uint32Array(WORDS * BATCH_ENTRIES);
     const end = this.#sets * SET_ENTRIES;
@@ -106,7 +119,7 @@ export class BlockIndex {
     }
   }
 
-  /** Adds the entries of the files that `isKept` accepts. `batch` begins at a multiple of 8 in its buffer. */
+  /** Loads the entries of the files that `isKept` accepts. `batch` must be 8-byte aligned within its buffer. */
   addBatch(batch: Uint8Array, isKept: (file: number) => boolean): void {
     const count = Math.floor(batch.length / ENTRY_BYTES);
     const digests = new Float64Array(batch.buffer, batch.byteOffset, DOUBLES * count);
@@ -127,7 +140,7 @@ export class BlockIndex {
     this.#words[WORDS * entry + BLOCK_WORD] = block;
   }
 
-  /** The low bits of a digest choose its set, and the high ones decide whether it belongs to the sample. */
+  /** The low bits of a digest select its set, while the high bits determine whether it is sampled. */
   #firstOfSet(digest: number): number {
     return ((digest >>> 0) % this.#sets) * SET_ENTRIES;
   }

@@ -1,4 +1,7 @@
-/** Gets what `quarry compact` needs before its first change: XFS, the owner's rights and a lock. Or says what is missing. */
+/**
+ * Checks and acquires what `quarry compact` needs before it changes anything: XFS, the image owner's permissions and a
+ * lock. Reports whatever is missing.
+ */
 import { access, constants } from 'node:fs/promises';
 import { errorCode } from '@quarry/runtime';
 import { callLibc } from '@quarry/runtime/linux';
@@ -16,7 +19,10 @@ export const fileSystems = {
 const LOCK_EX = 2;
 const LOCK_NB = 4;
 
-/** Why sharing blocks frees no space on a file system, or undefined if it does. Calls `hasReflinks` only for XFS. */
+/**
+ * Returns the reason why block sharing cannot free space on a file system, or undefined if it can. Calls `hasReflinks`
+ * only for XFS.
+ */
 export function findObstacle(type: number, hasReflinks: () => boolean): string | undefined {
   switch (type) {
     case fileSystems.xfs:
@@ -40,7 +46,8 @@ export function refusal(directory: string, reason: string): CompactError {
 }
 
 /**
- * The lock ends when the caller closes `fd`, a descriptor of the directory.
+ * Checks that the directory is writable, and locks it. The lock is released when the caller closes `fd`, the
+ * directory's file descriptor.
  * @throws CompactError COMPACT_UNUSABLE, COMPACT_LOCKED
  */
 export async function lockForWriting(directory: string, fd: number): Promise<void> {
@@ -57,8 +64,9 @@ export async function lockForWriting(directory: string, fd: number): Promise<voi
 }
 
 /**
- * Makes this process run as the owner of the images, for good. An NFS server may have no name for that user.
- * @throws CompactError COMPACT_UNUSABLE if it runs as another user than root or the owner
+ * Permanently switches this process to the user who owns the images. Takes numeric IDs, because that user may have no
+ * name on an NFS server.
+ * @throws CompactError COMPACT_UNUSABLE if the process is running as neither root nor the owner
  */
 export async function becomeOwner(directory: string, uid: number, gids: readonly [number, ...number[]]): Promise<void> {
   if (process.getuid?.() === uid) return;

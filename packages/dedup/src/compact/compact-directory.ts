@@ -1,4 +1,7 @@
-/** `quarry compact`: lets the files of Glance's store share their equal blocks. Glance does not need Quarry afterwards. */
+/**
+ * Implements `quarry compact`, which deduplicates identical blocks across the files in the Glance store. Glance does
+ * not depend on Quarry afterwards.
+ */
 import type { BigIntStats } from 'node:fs';
 import { constants, lstat, open, readdir, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -21,22 +24,23 @@ export interface CompactOptions extends Abortable, Progressing {
 export interface CompactReport extends Readonly<CompactCounts> {
   readonly isDryRun: boolean;
   readonly isStopped: boolean;
-  /** The number of all files, and of those that earlier runs have finished. */
+  /** Total number of files. `earlierFiles` is the number that previous runs have already finished. */
   readonly files: number;
   readonly earlierFiles: number;
-  /** The sum of the sizes of all files. A backup knows nothing of shared blocks. */
+  /** Total size of all files, which is the space that a restore needs because backups do not preserve block sharing. */
   readonly restoreBytes: number;
-  /** Of the whole file system, after the run. */
+  /** Used and total space of the entire file system after the run. */
   readonly usedBytes: number;
   readonly totalBytes: number;
 }
 
-/** The state lies beside the images, so that the timer and the operator use the same one. Glance ignores it. */
+/** The state file is stored next to the images, so that scheduled and manual runs share it. Glance ignores it. */
 const STATE_FILE = '.quarry-index';
 
 /**
- * `directory` is absolute. If this process runs as root, it becomes the owner of the images.
- * @throws CompactError; Error with the `code` of the system
+ * Compacts `directory`, which must be an absolute path. If the process is running as root, it switches to the user who
+ * owns the images.
+ * @throws CompactError; system errors with their `code`
  */
 export async function compactDirectory(
   clock: Clock,
@@ -88,7 +92,10 @@ export async function compactDirectory(
   };
 }
 
-/** The regular files with a whole block and without a leading dot, the oldest first. Hard links count once. */
+/**
+ * Lists the regular files that are at least one block long, oldest first. Skips dotfiles, and lists hard-linked files
+ * only once.
+ */
 async function listFiles(directory: string): Promise<(ListedFile & { readonly stats: BigIntStats })[]> {
   const byInode = new Map<bigint, ListedFile & { readonly stats: BigIntStats }>();
   for (const name of await readdir(directory)) {

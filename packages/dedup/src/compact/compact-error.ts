@@ -1,13 +1,13 @@
 import { CodedError } from '@quarry/runtime';
 
 type CompactErrorCode =
-  /** `quarry compact` cannot work with this file system, this kernel or these rights. It has changed no image. */
+  /** `quarry compact` cannot run with this file system, kernel or set of permissions. No image was changed. */
   | 'COMPACT_UNUSABLE'
-  /** Another `quarry compact` works on this directory. */
+  /** Another `quarry compact` is running on this directory. */
   | 'COMPACT_LOCKED'
-  /** The file system is so full that it cannot record shared blocks, or the index. */
+  /** The file system is too full to record shared blocks or to save the index. */
   | 'COMPACT_DISK_FULL'
-  /** The process that reads the images for `quarry compact` has ended. */
+  /** The worker process that reads the images for `quarry compact` has exited. */
   | 'COMPACT_WORKER_LOST';
 
 export class CompactError extends CodedError<CompactErrorCode> {}

@@ -1,4 +1,7 @@
-/** Goes through the files that are not done, window by window. It reads each block once, and at most two others for it. */
+/**
+ * Deduplicates the unfinished files one window at a time. Each block is read once, and causes at most two reads of
+ * candidate blocks in other files.
+ */
 import { errorCode, messageOf, type Abortable, type RateLimit } from '@quarry/runtime';
 import type { Progressing } from '../progress.ts';
 import { ZEROS } from '../short-digest.ts';
@@ -11,7 +14,7 @@ import type { Plan, Run, Source } from './plan-window.ts';
 
 export interface CompactDeps {
   readonly disk: BlockFiles;
-  /** Limits the bytes that are read. */
+  /** Limits the read rate. */
   readonly limit: Pick<RateLimit, 'take'>;
   readonly save: () => Promise<void>;
 }
@@ -22,25 +25,28 @@ export interface FileFailure {
 }
 
 export interface CompactCounts {
-  /** The number of files that this run has finished. */
+  /** Number of files that this run has finished. */
   compactedFiles: number;
   readBytes: number;
-  /** The space that sharing should free, and the space that it has freed. */
+  /** Space that sharing is expected to free. `freedBytes` is the space that it actually freed. */
   duplicateBytes: number;
   freedBytes: number;
-  /** The names of the files that are being written. */
+  /** Names of files that were skipped because they are being written. */
   readonly busyFiles: string[];
   readonly failures: FileFailure[];
 }
 
-/** The state is saved after reads of this many times its size. A kill loses at most that work. */
+/**
+ * The state is saved each time the run has read this multiple of the state's size. A kill loses at most that much work.
+ */
 const READS_PER_SAVE = 200;
-/** If the limit on extents costs more than this part of a window, a second plan is worth its reads. */
+/** If the extent limit excludes more than this fraction of a window, a second plan is worth the extra reads. */
 const MAX_DROPPED_PART = 1 / 16;
 
 /**
- * Updates `state`. A file that fails is left for the next run. When the signal aborts, it resolves to the counts so far.
- * @throws CompactError; Error ENOSPC or EDQUOT; the errors of `save`
+ * Compacts the files and updates `state`. A file that fails is left for the next run. If the signal is aborted,
+ * resolves to the counts so far.
+ * @throws CompactError; Error ENOSPC or EDQUOT; errors from `save`
  */
 export async function compactFiles(
   deps: CompactDeps,
@@ -99,7 +105,10 @@ class Pass {
     return !this.#failed.has(file);
   }
 
-  /** Resolves to false if the signal has aborted, or if one more file is no longer usable. That may be a source. */
+  /**
+   * Deduplicates one window. Resolves to false if the signal was aborted or another file has become unusable, which can
+   * be either the target file or a source file.
+   */
   async tryWindow(window: Run): Promise<boolean> {
     const { index } = this.#state;
     const blocks = await this.#read(window);
@@ -147,7 +156,7 @@ class Pass {
     return sources;
   }
 
-  /** Ends at the end of the file. Undefined after a failure. */
+  /** Reads a run of blocks, stopping at the end of the file. Returns undefined if the read fails. */
   async #read({ file, block: first, count }: Run): Promise<Block[] | undefined> {
     const options = { signal: this.#signal };
     const end = Math.min(first + count, this.#fileOf(file).blocks);
@@ -175,14 +184,14 @@ class Pass {
       this.counts.freedBytes += await this.#deps.disk.share(from, this.#positionOf(target), target.count, options);
       return true;
     } catch (error) {
-      // The error does not say which of the two files has failed.
+      // The error does not identify which of the two files failed, so probe the source with a read.
       const isSourceWell = source === 'hole' || (await this.#read({ ...source, count: 1 })) !== undefined;
       if (isSourceWell) this.#noteFailure(target.file, error);
       return false;
     }
   }
 
-  /** Throws the errors that all other files would have too. */
+  /** Marks a file as failed. Rethrows errors that would affect every other file too. */
   #noteFailure(file: number, error: unknown): void {
     if (this.#signal.aborted) return;
     if (error instanceof CompactError || isDiskFull(error)) throw error;

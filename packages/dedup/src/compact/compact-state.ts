@@ -1,6 +1,6 @@
 /**
- * What a run leaves for the next one: how far each file is done, and the index. The file has the length of a header in
- * four bytes, that header as JSON, and the index's entries. It has only hints, so its loss costs only time.
+ * The state that persists between runs: each file's progress, and the block index. The state file consists of a 4-byte
+ * header length, a JSON header, and the index entries. It contains only hints, so losing it costs only time.
  */
 import { open, rm, type FileHandle } from 'node:fs/promises';
 import { errorCode, replaceFile } from '@quarry/runtime';
@@ -15,22 +15,22 @@ export interface ListedFile extends FileVersion {
 export interface TrackedFile extends FileVersion {
   /** See `Place.file`. */
   readonly id: number;
-  /** The number of whole blocks. A shorter one at the end is never shared. */
+  /** Number of complete blocks. A partial block at the end of the file is never shared. */
   readonly blocks: number;
   doneBlocks: number;
 }
 
 export interface CompactState {
-  /** By id. The oldest file comes first. */
+  /** Keyed by file ID, oldest file first. */
   readonly files: ReadonlyMap<number, TrackedFile>;
   readonly index: BlockIndex;
-  /** Whether the saved state is damaged, or has digests of files that no longer exist. */
+  /** Whether the saved state is corrupt, or contains digests of files that no longer exist. */
   readonly isOutdated: boolean;
 }
 
-/** Enough for the sample of 60 TiB, and for 500 GiB of blocks that several files have. */
+/** Large enough for the sampled digests of 60 TiB, plus 500 GiB of blocks that occur in several files. */
 const MAX_INDEX_BYTES = 192 * 2 ** 20;
-/** A smaller index has this many entries for each block, so that few sets overflow. */
+/** Below its maximum size, the index has this many entries per block, so that few sets overflow. */
 const ENTRIES_PER_BLOCK = 4;
 const LENGTH_BYTES = 4;
 const READ_BYTES = 2 ** 20;
@@ -43,9 +43,9 @@ const header = v.pipe(
 );
 
 /**
- * Combines the files that exist now, the oldest first, with the state at `path`. A state that is missing, damaged or
- * another user's counts as empty.
- * @throws Error with the `code` of the system
+ * Merges the current file list, which must be sorted oldest first, with the state saved at `path`. A state file that is
+ * missing, corrupt or owned by another user is treated as empty.
+ * @throws system errors with their `code`
  */
 export async function loadState(
   path: string,
@@ -72,8 +72,9 @@ export async function loadState(
 }
 
 /**
- * XFS writes its log in order. So after a crash, a state on the same file system never counts a lost change as done.
- * @throws Error with the `code` of the system. The old state stays then.
+ * Saves the state. XFS writes its log in order, so after a crash a state file on the same file system never records a
+ * lost change as done.
+ * @throws system errors with their `code`, in which case the previous state file is retained
  */
 export async function saveState(path: string, { files, index }: CompactState): Promise<void> {
   const saved = Array.from(files.values(), ({ stamp, id, doneBlocks }) => ({ stamp, id, doneBlocks }));
@@ -87,12 +88,12 @@ export async function saveState(path: string, { files, index }: CompactState): P
   try {
     await replaceFile(path, parts());
   } catch (error) {
-    await rm(`${path}.new`, { force: true }); // it may have taken the last free space
+    await rm(`${path}.new`, { force: true }); // it may have used up the remaining free space
     throw error;
   }
 }
 
-/** Undefined if the header is damaged. */
+/** Returns undefined if the header is corrupt. */
 async function readHeader(file: FileHandle): Promise<v.InferOutput<typeof header>['files'] | undefined> {
   const length = (await file.read(Buffer.alloc(LENGTH_BYTES))).buffer.readUInt32LE();
   if (length > (await file.stat()).size) return undefined;

@@ -1,6 +1,6 @@
 /**
- * The only process of `quarry compact` that opens images. It runs in the sandbox, in the directory of the images. It
- * answers each line of JSON on stdin with one on stdout.
+ * The worker process, which is the only part of `quarry compact` that opens images. It runs in the sandbox, in the
+ * image directory. It reads one JSON request per line from stdin, and writes one JSON response per line to stdout.
  */
 import { closeSync, constants, fstatSync, openSync, readSync, writeFileSync } from 'node:fs';
 import { createCompute } from '@quarry/image';
@@ -41,7 +41,7 @@ async function read(from: BlockPosition, count: number): Promise<readonly Block[
   const hole: Block = { digest: ZEROS, exclusiveBytes: 0 };
   if (extents.length === 0) return Array.from({ length: count }, () => hole);
 
-  // The kernel would otherwise read ahead, beyond the rate limit.
+  // Disable kernel read-ahead, which would exceed the rate limit.
   callLibc('int posix_fadvise(int, long, long, int)', fd, 0, 0, POSIX_FADV_RANDOM);
   if (readSync(fd, buffer, 0, length, position) < length) throw new CodedError('EIO', 'EIO: a read has ended early');
   const chunks = Array.from({ length: count }, (_, at) => buffer.subarray(at * BLOCK_BYTES, (at + 1) * BLOCK_BYTES));
@@ -72,7 +72,10 @@ async function answer(request: WorkerRequest): Promise<WorkerAnswer> {
   }
 }
 
-/** Undefined at the end of stdin. Node's own streams need system calls that the sandbox denies. */
+/**
+ * Reads the next request, or returns undefined at the end of stdin. Avoids Node.js streams, which need system calls
+ * that the sandbox denies.
+ */
 function receive(): WorkerRequest | undefined {
   for (let length = 0; ; ) {
     const bytesRead = readSync(STDIN, buffer.subarray(length));

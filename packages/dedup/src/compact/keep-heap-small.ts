@@ -1,8 +1,9 @@
 import { setFlagsFromString } from 'node:v8';
 
 /**
- * Each block makes a few short-lived objects. On a large machine, V8 would let hundreds of MiB of them gather. Daemons
- * get such flags from their units, but an operator starts this command by hand.
+ * Limits V8 heap growth. Each block allocates a few short-lived objects, and on a large machine V8 would let hundreds
+ * of MiB of them accumulate. The daemons get such flags from their systemd units, but operators run this command
+ * manually.
  */
 export function keepHeapSmall(): void {
   setFlagsFromString('--semi-space-growth-factor=1');

@@ -1,17 +1,17 @@
-/** Decides which blocks of a window, a part of one file, share which blocks of other files. Pure. */
+/** Pure functions that plan which blocks of a window (a range of one file) to share with blocks of other files. */
 import { ZEROS } from '../short-digest.ts';
 import { BLOCK_BYTES, CALL_BLOCKS, type Block } from './block-files.ts';
 import type { Place } from './block-index.ts';
 
-/** 64 MiB. The page cache must keep a window and its sources until the kernel has compared them. */
+/** 64 MiB. A window and its source blocks must stay in the page cache until the kernel has compared them. */
 export const WINDOW_BLOCKS = 1024;
-/** Maximum number of extents that sharing adds to a window. Each costs a hard disk one seek. */
+/** Maximum number of extents that sharing can add to a window. Each extent costs one seek on a hard disk. */
 export const MAX_CUTS = 128;
 
-/** A block of another file, as it was just read. */
+/** A candidate block in another file, freshly read from disk. */
 export interface Source extends Block, Place {}
 
-/** What can replace a block. Undefined: no equal block is known. */
+/** What a block can be replaced with. Undefined if no identical block is known. */
 export type Match = Source | 'hole' | undefined;
 
 export interface Run extends Place {
@@ -19,25 +19,29 @@ export interface Run extends Place {
 }
 
 export interface Share {
-  /** The first block, counted from the start of the window. */
+  /** Index of the first block, relative to the start of the window. */
   readonly at: number;
   readonly source: Place | 'hole';
   count: number;
-  /** The space that it should free. */
+  /** Space that this operation is expected to free. */
   gainBytes: number;
 }
 
 export interface Plan {
   readonly matches: readonly Match[];
   readonly shares: readonly Share[];
-  /** The number of blocks that end as a part of their match, and of those that `MAX_CUTS` leaves out. */
+  /**
+   * Number of blocks that end up sharing storage with their match. `droppedBlocks` counts the matches that
+   * `MAX_NEW_EXTENTS` excludes.
+   */
   readonly chosenBlocks: number;
   readonly droppedBlocks: number;
 }
 
 /**
- * The runs of other files to compare with a window: at most one block for each of its own. `hits` has the index's answer
- * for each block. A block without an answer is expected beside the source of the closest block that has one.
+ * Returns the runs of other files to compare with a window, at most one candidate block per window block. `hits` holds
+ * the index lookup result for each block. A block without a hit is assumed to be at the same relative position as the
+ * nearest block that has one.
  */
 export function guessSources(blocks: readonly Block[], hits: readonly (Place | undefined)[]): Run[] {
   const known = hits.flatMap((hit, at) => (hit ? { hit, at } : []));
@@ -61,8 +65,9 @@ export function guessSources(blocks: readonly Block[], hits: readonly (Place | u
 }
 
 /**
- * The hits of a snapshot can alternate between an image and one that was derived from it, which makes many extents. The
- * derived one alone has all these blocks. It is the newer of the two files with the most hits.
+ * A snapshot's index hits can alternate between an image and another image derived from it, which produces many
+ * extents, although the derived image contains all of those blocks by itself. Returns that derived image, taken to be
+ * the newer of the two files with the most hits.
  */
 export function findDerivedFile(hits: readonly (Place | undefined)[]): number | undefined {
   const byFile = Map.groupBy(
@@ -73,7 +78,10 @@ export function findDerivedFile(hits: readonly (Place | undefined)[]): number | 
   return first && second && Math.max(first[0], second[0]);
 }
 
-/** Finds an equal source for each block. Prefers the one that continues an extent, and then the first in `sources`. */
+/**
+ * Finds an identical source block for each block. Prefers a source that continues an extent, and otherwise takes the
+ * first match in `sources`.
+ */
 function matchBlocks(blocks: readonly Block[], sources: readonly Source[]): Match[] {
   const firstByDigest = new Map(sources.map(({ digest }, index) => [digest, index] as const).reverse());
   let last: number | undefined;
@@ -86,7 +94,10 @@ function matchBlocks(blocks: readonly Block[], sources: readonly Source[]): Matc
   });
 }
 
-/** The longest extents come first, until the window has `MAX_CUTS`. Blocks that are already shared get no call. */
+/**
+ * Plans the share operations for a window, choosing the longest extents first until `MAX_NEW_EXTENTS` is reached.
+ * Blocks that are already shared are skipped.
+ */
 export function planWindow(blocks: readonly Block[], sources: readonly Source[]): Plan {
   const matches = matchBlocks(blocks, sources);
   const extents: { readonly from: number; to: number }[] = [];
@@ -119,7 +130,9 @@ export function planWindow(blocks: readonly Block[], sources: readonly Source[])
   return { matches, shares, chosenBlocks, droppedBlocks: matchedBlocks - chosenBlocks };
 }
 
-/** Blocks of different files can be one extent, because those files share blocks too. */
+/**
+ * Compares physical addresses, because blocks from different files can form one extent if those files share blocks too.
+ */
 function isNextOnDisk(before: Match, next: Match): boolean {
   if (before === 'hole' || next === 'hole') return before === next;
   return before?.address !== undefined && before.address + BLOCK_BYTES === next?.address;

@@ -1,4 +1,7 @@
-/** Starts the worker in the sandbox. There it cannot write, rename or delete an image, although its user owns them. */
+/**
+ * Runs the worker in a sandbox that prevents it from writing, renaming or deleting images, even though its user owns
+ * them.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { statfsSync } from 'node:fs';
@@ -13,16 +16,17 @@ import { BLOCK_BYTES, CALL_BLOCKS, stampOf, type BlockFiles, type BlockPosition 
 import { CompactError } from './compact-error.ts';
 import type { WorkerAnswer, WorkerRequest } from './compact-worker.ts';
 
-/** A file that is one hole. Zeros that share it take no space. */
+/** A fully sparse file. Zero blocks that are deduplicated against it take no space. */
 const ZEROS_FILE = '.quarry-zeros';
-/** Glance comes first. */
+/** Run at a lower priority than Glance. */
 const NICENESS = 10;
 const IS_SOURCE = import.meta.url.endsWith('.ts');
 const WORKER = join(import.meta.dirname, `compact-worker.${IS_SOURCE ? 'ts' : 'js'}`);
 
 /**
- * Takes one call at a time. A call that has begun ignores its signal, because it is short and its gain must count.
- * Calls also reject with CompactError COMPACT_UNUSABLE or COMPACT_WORKER_LOST.
+ * Opens a directory through the sandboxed worker, which handles one call at a time. A call that has started ignores its
+ * abort signal, because it is short and the space it frees must be counted. Calls can also reject with CompactError
+ * COMPACT_UNUSABLE or COMPACT_WORKER_LOST.
  */
 export function openSandboxedFiles(directory: string): BlockFiles & AsyncDisposable {
   const worker = startWorker(directory);
@@ -41,12 +45,13 @@ export function openSandboxedFiles(directory: string): BlockFiles & AsyncDisposa
       const request = { kind: 'share', source: source ?? (await findZeros()), target, count } as const;
       const before = measureFreeBytes();
       await worker.send(request, options);
-      // Glance writes and deletes images meanwhile. So each call is measured alone, and counts at most its own size.
+      // Glance writes and deletes images concurrently, so measure each call separately and cap the result at the call's
+      // size.
       return Math.max(0, Math.min(count * BLOCK_BYTES, measureFreeBytes() - before));
     },
     async [Symbol.asyncDispose]() {
       await worker.stop();
-      if (zeros) await rm(join(directory, ZEROS_FILE)).catch(() => {}); // it takes no space, and a later run replaces it
+      if (zeros) await rm(join(directory, ZEROS_FILE)).catch(() => {}); // takes no space; the next run replaces it
     },
   };
 }
@@ -60,13 +65,14 @@ async function createZeros(directory: string): Promise<BlockPosition> {
 }
 
 function startWorker(directory: string) {
-  // In its own session, the worker does not get the terminal's Ctrl-C. It still ends with this process.
+  // Run the worker in its own session so that it does not receive the terminal's Ctrl-C. It still exits with this
+  // process.
   const child = spawn(process.execPath, inSandbox(directory, [WORKER]), { cwd: directory, env: {}, detached: true });
   const ended = Promise.all([once(child, 'close'), text(child.stderr)]).then(
     ([[code, signal], stderr]) => explainEnd(code, stderr.trim() || `signal ${signal}`),
     (error: unknown) => explainEnd(undefined, messageOf(error)),
   );
-  child.stdin.on('error', () => {}); // `ended` has the reason
+  child.stdin.on('error', () => {}); // `ended` reports the cause
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   return {
     async send(request: WorkerRequest, { signal }: Abortable): Promise<WorkerAnswer> {
@@ -85,7 +91,7 @@ function startWorker(directory: string) {
   };
 }
 
-/** The arguments with which Node.js runs `words` so that it can read only `directory` and Quarry's code. */
+/** Returns the Node.js arguments that run `args` in a sandbox that can read only `directory` and Quarry's code. */
 export function inSandbox(directory: string, words: readonly string[]): readonly string[] {
   const code = resolve(import.meta.dirname, IS_SOURCE ? '../../..' : '..');
   const [modules = code] = /^.*\/node_modules/.exec(createRequire(import.meta.url).resolve('koffi')) ?? [];

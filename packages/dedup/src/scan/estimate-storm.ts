@@ -1,36 +1,36 @@
 import type { ScanReport } from './scan-tally.ts';
 
-/** Unshelves that all begin at once, each of an image taken at random. */
+/** An unshelve storm in which all unshelves start simultaneously, each with a randomly chosen image. */
 export interface StormPlan {
   readonly unshelves: number;
   readonly hosts: number;
-  /** Speed of the link of each host. */
+  /** Network bandwidth of each host. */
   readonly linkBytesPerSecond: number;
-  /** Speed of the link of the image store. */
+  /** Network bandwidth of the Glance store. */
   readonly originBytesPerSecond: number;
 }
 
 export interface StormCase {
-  /** What leaves the image store. With Quarry, an upper limit. */
+  /** Bytes read from the Glance store. With Quarry, this is an upper bound. */
   readonly storeBytes: number;
-  /** Time that the slowest link needs for it. */
+  /** Transfer time on the bottleneck link. */
   readonly seconds: number;
 }
 
 export interface StormEstimate extends StormPlan {
-  /** Without Quarry: each unshelve reads its whole image from the store. */
+  /** Without Quarry, where every unshelve reads its entire image from the Glance store. */
   readonly today: StormCase;
-  /** With Quarry, if no host has any data. */
+  /** With Quarry and empty caches on all hosts. */
   readonly cold: StormCase;
-  /** With Quarry, if all hosts have the public data that images share. */
+  /** With Quarry, when every host has already cached the public data that images share. */
   readonly baseCached: StormCase;
 }
 
 type Scanned = Pick<ScanReport, 'images' | 'readBytes' | 'zeroBytes' | 'uniqueBytes' | 'ownBytes'>;
 
 /**
- * Estimates a storm from the averages of a scan. Upper bound for several images: all shared data once, plus the own
- * data of each image.
+ * Estimates the cost of an unshelve storm from a scan's averages. The upper bound on the data needed for several images
+ * is all shared data once, plus the data that is unique to each image.
  */
 export function estimateStorm(scanned: Scanned, plan: StormPlan): StormEstimate {
   const { images, readBytes, zeroBytes, uniqueBytes, ownBytes } = scanned;

@@ -9,7 +9,7 @@ import { createDigestTable, createScanTally } from './scan-tally.ts';
 import type { DigestTable, ScanFailure, ScanReport } from './scan-tally.ts';
 import { shortDigestAt, ZEROS } from '../short-digest.ts';
 
-/** An image that is to be scanned, and where it is read from. */
+/** An image to scan, and the origin to read it from. */
 export interface ScanSource {
   readonly origin: Origin;
   readonly image: OriginImage;
@@ -22,24 +22,24 @@ export interface ScanDeps {
 }
 
 export interface ScanOptions extends Progressing {
-  /** Part of the images to read, each whole; above 0, at most 1. */
+  /** Fraction of the images to read, greater than 0 and at most 1. Each selected image is read in full. */
   readonly sample?: number;
   readonly maxChunks?: number;
   readonly concurrent?: number;
   readonly bytesPerSecond?: number;
-  /** When it aborts, the images that were read completely are the result. */
+  /** If aborted, the scan reports on the images that it has read completely. */
   readonly signal?: AbortSignal;
 }
 
-/** Maximum number of chunks to compare. They take up to 200 MB of memory. */
+/** Maximum number of chunks to track, which takes up to 200 MB of memory. */
 const MAX_CHUNKS = 2 ** 18;
-/** One image is read while another one is cut. */
+/** Lets one image be read while another is being chunked. */
 const CONCURRENT = 2;
 
 /**
- * Reads images and counts what Quarry would save. They are read in random order, so that a scan that is stopped has
- * seen a fair sample. Images that cannot be read are listed and left out; a refused token ends the scan. Rejects only
- * if nothing could be read, with the first error.
+ * Reads images and measures how much Quarry would save by deduplicating them. Images are read in random order, so that
+ * a scan that is stopped early still has an unbiased sample. Unreadable images are reported and excluded, but a
+ * rejected token stops the scan. Rejects, with the first error, only if no image could be read.
  */
 export async function scanImages(
   deps: ScanDeps,
@@ -99,16 +99,16 @@ export async function scanImages(
       firstError ??= error;
       const message = messageOf(error);
       failures.push({ image: image.ref, code: errorCode(error) ?? 'INTERNAL', message });
-      // all remaining images would fail with the same error
+      // All remaining images would fail with the same error.
       if (codesOf(error).includes('ORIGIN_UNAUTHORIZED')) stop.abort(error);
     }
   };
   const places = createSemaphore(concurrent);
-  // `scanOne` records its errors. Only the wait for a place rejects, when the scan is stopped.
+  // `scanOne` records its own errors. Only waiting for a slot can reject, which happens when the scan is stopped.
   const all = chosen.map((source, number) => places.run(() => scanOne(source, number), { signal }).catch(() => {}));
-  // Keeps the process alive while all reads wait for the rate limit.
+  // Keep the process alive while all reads are waiting for the rate limiter.
   const over = new AbortController();
-  clock.sleep(Infinity, { signal: over.signal }).catch(() => {}); // rejects when it is ended below
+  clock.sleep(Infinity, { signal: over.signal }).catch(() => {}); // rejects when aborted below
   await Promise.all(all);
   over.abort();
   if (tally.images === 0) {
@@ -118,13 +118,13 @@ export async function scanImages(
   return tally.finish({ failures, chosen: chosen.length, seconds: (clock.now() - startedAtMs) / 1000 });
 }
 
-/** Keeps half of the chunks, also of the images that were read before. */
+/** Halves the chunk sampling rate, for the current image and for all images read before it. */
 function thinOut(table: DigestTable, list: Map<number, number>): void {
   table.raise();
   for (const digest of list.keys()) if (!table.keeps(digest)) list.delete(digest);
 }
 
-/** Adds the chunks that the table keeps to `list`, size by digest. Returns the bytes of the batch. */
+/** Adds the batch's sampled chunks to `list`, which maps digests to sizes. Returns the total size of the batch. */
 function collect(
   { chunks, digests }: DigestedBatch,
   table: DigestTable,

@@ -6,27 +6,30 @@ export interface ScanFailure {
   readonly message: string;
 }
 
-/** The result of a scan. Bytes are uncompressed. */
+/** The result of a scan. All sizes are uncompressed. */
 export interface ScanReport {
-  /** Numbers of images that exist, that were selected, and that were read. */
+  /** Number of images that were found, selected for the scan, and read. */
   readonly images: { readonly found: number; readonly chosen: number; readonly read: number };
-  /** Bytes of all images, and of those that were read. */
+  /** Total size of all images found. `readBytes` covers only the images that were read. */
   readonly foundBytes: number;
   readonly readBytes: number;
   readonly zeroBytes: number;
-  /** Chunks that are not zeros. */
+  /** Number of chunks that are not all zeros. */
   readonly chunks: number;
   readonly fixedImages: number;
-  /** Bytes that Quarry would cache for the images read, and the sampling error at 95 % confidence. */
+  /**
+   * Bytes that Quarry would cache for the images that were read. `uniqueBytesError` is the sampling error at 95%
+   * confidence.
+   */
   readonly uniqueBytes: number;
   readonly uniqueBytesError: number;
-  /** The part of `uniqueBytes` that only one image has. */
+  /** The portion of `uniqueBytes` that belongs to only one image. */
   readonly ownBytes: number;
-  /** The same as `uniqueBytes` for all images. A range if not all were read. */
+  /** Like `uniqueBytes`, but for all images found. This is a range if only some of them were read. */
   readonly allUniqueBytes: { readonly least: number; readonly most: number };
-  /** Content that several private images have but may not share. */
+  /** Duplicate data in private images, which are not allowed to share it. */
   readonly behindBordersBytes: number;
-  /** Sampling interval: one in n chunks is counted, chosen by its digest. */
+  /** Sampling interval: one in this many chunks is counted, selected by digest. */
   readonly keptOneIn: number;
   readonly scopes: readonly ScopeReport[];
   readonly failures: readonly ScanFailure[];
@@ -38,7 +41,7 @@ interface ScopeReport {
   readonly images: number;
   readonly imageBytes: number;
   readonly zeroBytes: number;
-  /** Chunks of the images of this domain. Public chunks count only in the public domain. */
+  /** Deduplicated size of the images in this dedup scope. Public chunks count only toward the public scope. */
   readonly uniqueBytes: number;
 }
 
@@ -46,11 +49,11 @@ interface Tallied {
   readonly zeroBytes: number;
   readonly chunks: number;
   readonly chunker: string;
-  /** Size of each chunk, by digest. */
+  /** Chunk sizes, keyed by digest. */
   readonly list: ReadonlyMap<number, number>;
 }
 
-/** Sums up images, each when it was read whole. */
+/** Accumulates scan results. Each image is added after it has been read in full. */
 export function createScanTally(
   table: DigestTable,
   options: {
@@ -106,7 +109,7 @@ export function createScanTally(
         chunks,
         fixedImages,
         uniqueBytes: unique * stands,
-        // chunks are sampled independently: variance = (1 - p) / p² × the sum of the squared sizes in the sample
+        // Chunks are sampled independently, so variance = (1 - p) / p² × the sum of the squared sizes in the sample.
         uniqueBytesError: 1.96 * Math.sqrt(squares * (stands - 1) * stands),
         ownBytes: own.reduce((sum, bytes) => sum + bytes, 0),
         allUniqueBytes: { least: unique * stands, most: unique * stands + mostOfOthers(own, options.all.length) },
@@ -121,14 +124,14 @@ export function createScanTally(
 }
 
 /**
- * Upper bound (97.5 %) for the data that unread images add. On average, an unread image adds at most as much as the
- * images that were read do not share.
+ * Returns an upper bound, at 97.5% confidence, for the data that the unread images add. On average, an unread image
+ * adds no more than the unshared data of an image that was read.
  */
 function mostOfOthers(own: readonly number[], all: number): number {
   const others = all - own.length;
   if (others === 0 || own.length === 0) return 0;
   const mean = own.reduce((sum, bytes) => sum + bytes, 0) / own.length;
-  if (own.length === 1) return others * 2.96 * mean; // one image says nothing of the others
+  if (own.length === 1) return others * 2.96 * mean; // a single sample has no variance estimate
   const variance = own.reduce((sum, bytes) => sum + (bytes - mean) ** 2, 0) / (own.length - 1);
   return others * (mean + 1.96 * Math.sqrt((variance / own.length) * (1 - own.length / all)));
 }
@@ -154,21 +157,21 @@ function scopeReports(
 
 interface TableEntry {
   readonly bytes: number;
-  /** The first image of the domain that had it. */
+  /** The first image in the dedup scope that contained the chunk. */
   readonly image: number;
-  /** Images that use this copy: one, unless it is public. */
+  /** Number of images that use this cached chunk, which is 1 unless the chunk is public. */
   readonly images: number;
-  /** Another private image has the same chunk, and this one may not use it. */
+  /** True if another private image contains the same chunk, but this image is not allowed to share it. */
   readonly isBehindBorder: boolean;
 }
 
-/** A domain that has a chunk. */
+/** A dedup scope that contains a chunk. */
 interface Holder {
   readonly dedupScope: number;
   readonly image: number;
   last: number;
   images: number;
-  /** Another domain with the same chunk. */
+  /** The next dedup scope that contains the same chunk. */
   next: Holder | undefined;
 }
 
@@ -177,11 +180,13 @@ const PUBLIC = 0;
 export type DigestTable = ReturnType<typeof createDigestTable>;
 
 /**
- * The chunks that a scan has seen. When there are too many, the table keeps only half of the digests, chosen by their
- * last bits, then a quarter, and so on. Every occurrence of a kept chunk is counted, so figures times 2^level are
- * unbiased. A chunk counts once for each private image that has it, as in the cache, unless it is public.
- * `dedupScopeOf` returns a small number for the domain of an image. 0 is the public domain. A chunk counts once towards
- * `maxChunks` for each domain that has it.
+ * Tracks the chunks that a scan has seen. When there are too many, the table samples only half of the digests, selected
+ * by their low bits, then a quarter, and so on. Every occurrence of a sampled chunk is counted, so multiplying a total
+ * by 2^level gives an unbiased estimate. As in the cache, a chunk that is not public counts once for each private image
+ * that contains it.
+ *
+ * `dedupScopeOf` maps an image to a small number that identifies its dedup scope, where 0 is the public scope. A chunk
+ * counts toward `maxChunks` once for each dedup scope that contains it.
  */
 export function createDigestTable(maxChunks: number, dedupScopeOf: (image: number) => number) {
   const chunks = new Map<number, Holder & { readonly bytes: number }>();
@@ -197,9 +202,9 @@ export function createDigestTable(maxChunks: number, dedupScopeOf: (image: numbe
     }
   };
   return {
-    /** Whether chunks of this digest are kept now. */
+    /** Whether chunks with this digest are currently sampled. */
     keeps,
-    /** Adds a chunk of an image. All chunks of an image are added before those of the next. */
+    /** Adds a chunk of an image. All chunks of one image must be added before those of the next. */
     add(digest: number, bytes: number, image: number): void {
       if (!keeps(digest)) return;
       const dedupScope = dedupScopeOf(image);
@@ -216,13 +221,13 @@ export function createDigestTable(maxChunks: number, dedupScopeOf: (image: numbe
       else chunks.set(digest, { bytes, dedupScope, image, last: image, images: 1, next: undefined });
       while (holderCount > maxChunks) raise();
     },
-    /** Keeps half as many from now on. */
+    /** Halves the sampling rate. */
     raise,
-    /** Each figure of kept chunks stands for 2^level of all. */
+    /** Each sampled chunk represents 2^level chunks. */
     get level(): number {
       return level;
     },
-    /** Every chunk that Quarry would cache, once if it is public, and otherwise once for each image. */
+    /** Yields every chunk that Quarry would cache: once if it is public, and otherwise once per image. */
     *entries(): IterableIterator<TableEntry> {
       for (const first of chunks.values()) {
         const holders: Holder[] = [];

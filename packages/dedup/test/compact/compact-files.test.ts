@@ -1,4 +1,4 @@
-// With an index of a fixed size, nearly all equal blocks are shared, and each block causes few reads.
+// Checks that compaction with a fixed-size index shares nearly all identical blocks, with few reads per block.
 import { mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -38,7 +38,7 @@ test.for([1, 4, 20])(
     const { run, list, countDuplicateBytes, path } = await start(bases, maxIndexBytes);
     const { freedBytes, readBytes } = await run(160);
     const found = freedBytes / countDuplicateBytes(list(160));
-    // With 20 base images, the index has room for only a tenth of the shared blocks.
+    // With 20 base images, only a tenth of the shared blocks fit in the index.
     expect(found).toBeGreaterThan(bases === 1 ? 0.98 : 0.7);
     expect(readBytes).toBeLessThanOrEqual(2 * 160 * FILE_BYTES);
     expect((await stat(path)).size).toBeLessThan(maxIndexBytes + 160 * 50);
@@ -52,7 +52,7 @@ test('new snapshots go on sharing while each night’s files are deleted two nig
   for (let night = 1; night < 10; night += 1) {
     for (let file = 0; file < 8 * (night - 1); file += 1) deleted.add(`${file}`);
     const { freedBytes, readBytes } = await run(8 * (night + 1));
-    expect(freedBytes).toBeGreaterThan(0.68 * 8 * FILE_BYTES); // three quarters are unchanged
+    expect(freedBytes).toBeGreaterThan(0.68 * 8 * FILE_BYTES); // 75% of each file is unchanged
     expect(readBytes).toBeLessThanOrEqual(2 * 8 * FILE_BYTES);
   }
 });

@@ -1,23 +1,26 @@
-// A store of Glance without data: each digest is computed from the number of its file and of its block.
+// A synthetic Glance store with no real data. Each block's digest is computed from its file number and block number.
 import { CodedError } from '@quarry/runtime';
 import { BLOCK_BYTES, type Block, type BlockFiles } from '../../src/compact/block-files.ts';
 import type { ListedFile } from '../../src/compact/compact-state.ts';
 
 interface StoreShape {
   readonly blocksPerFile: number;
-  /** Snapshots use the base images in turn, so similar ones are as far apart as possible. No base image is a file. */
+  /**
+   * Number of base images. Snapshots use them round-robin, so that similar snapshots are as far apart as possible. The
+   * base images themselves are not in the store.
+   */
   readonly bases: number;
 }
 
-/** A guest changes a quarter of these regions, each of 2 MiB. */
+/** Files are divided into 2 MiB regions, and the guest modifies a quarter of them. */
 const REGION_BLOCKS = 32;
 const CHANGED_EVERY = 4;
-/** The tables at the start of a file have up to this many blocks, and move all others. */
+/** The tables at the start of a file take up to this many blocks, which shifts all other blocks. */
 const MAX_SHIFT = 16;
 
 export function inventStore({ blocksPerFile, bases }: StoreShape) {
   const deleted = new Set<string>();
-  /** The number of the block in the base image. Undefined if the guest has changed it. */
+  /** Returns the corresponding block number in the base image, or undefined if the guest has modified the block. */
   const baseBlockOf = (file: number, block: number): number | undefined => {
     const inBase = block - (mix(file, -1) % MAX_SHIFT);
     const isChanged = inBase < 0 || mix(file, Math.floor(inBase / REGION_BLOCKS)) % CHANGED_EVERY === 0;
@@ -53,7 +56,7 @@ export function inventStore({ blocksPerFile, bases }: StoreShape) {
       Array.from({ length: count }, (_, file) => `${file}`)
         .filter((name) => !deleted.has(name))
         .map((name) => ({ name, stamp: name, bytes: blocksPerFile * BLOCK_BYTES })),
-    /** The space that is freed if each block of these files is stored once. */
+    /** Returns the space that perfect deduplication of these files would free. */
     countDuplicateBytes: (files: readonly ListedFile[]): number => {
       const isSeen = new Uint8Array(bases * blocksPerFile);
       let duplicates = 0;

@@ -1,4 +1,4 @@
-// The sandbox of `quarry compact` can read an image of its own user, and cannot harm it.
+// Checks that the `quarry compact` sandbox can read an image that its user owns, but cannot damage it.
 import { execFile } from 'node:child_process';
 import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

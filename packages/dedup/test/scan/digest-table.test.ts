@@ -9,7 +9,7 @@ interface Image {
   readonly chunks: readonly number[];
 }
 
-/** Few chunks, so that images and projects meet; chunk number n has n + 1 bytes. */
+/** Use few distinct chunks, so that images and projects overlap. Chunk n is n + 1 bytes long. */
 const images = fc.array(fc.record({ dedupScope: fc.nat(3), chunks: fc.array(fc.nat(15), { maxLength: 12 }) }), {
   maxLength: 8,
 });
@@ -19,7 +19,8 @@ function addAll(table: DigestTable, store: readonly Image[]): void {
 }
 
 /**
- * The rule, computed slowly: content of a public image may be shared with all, other content with no image.
+ * A naive reference implementation of the sharing rule: chunks of a public image can be shared with every image, and
+ * other chunks cannot be shared at all.
  */
 function cachedBy(store: readonly Image[]): string[] {
   const publicChunks = new Set(store.flatMap(({ dedupScope, chunks }) => (dedupScope === 0 ? chunks : [])));

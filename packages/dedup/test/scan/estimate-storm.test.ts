@@ -16,7 +16,7 @@ function scanned(images: Images) {
   const chunks = images.flat();
   return {
     images: { found: images.length, chosen: images.length, read: images.length },
-    readBytes: sum(chunks) + images.length, // each image has one byte of zeros
+    readBytes: sum(chunks) + images.length, // each image also has one zero byte
     zeroBytes: images.length,
     uniqueBytes: unionBytes(images),
     ownBytes: sum(chunks.filter((chunk) => chunks.indexOf(chunk) === chunks.lastIndexOf(chunk))),

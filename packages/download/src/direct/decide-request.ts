@@ -1,43 +1,57 @@
 /**
- * Decides whether a host reads through bytes that it does not need, or sends another request. A request costs Glance
- * 18 ms on files, and seconds on Cinder, which attaches a volume for it. So all requests together may take only as long
- * as the bytes that they skip would have taken, plus `SPARE_MS`. This is the rule of the ski rental problem.
+ * Decides whether to read through unneeded bytes on an open origin request or to send a new range request. A request
+ * costs Glance 18 ms with the file store, and several seconds with Cinder, which attaches a volume for each request.
+ * This is the ski rental problem: the total latency of all requests must not exceed the time saved by the bytes they
+ * skip, plus `LATENCY_ALLOWANCE_MS`.
  */
 import type { ImageRange } from '@quarry/image';
 import { stateDefaults } from '../states.ts';
 
-/** The results of the requests for one image so far. */
+/** The outcome of the origin requests sent so far for one image. */
 export interface RequestHistory {
-  /** Whether the origin can begin in the middle. Undefined before the first request for a range. */
+  /** Whether the origin supports range requests. Undefined until the first range request. */
   readonly hasRanges: boolean | undefined;
-  /** Total time that the origin took to begin its answers. */
+  /** Total time to first byte, summed over all requests. */
   readonly waitedMs: number;
-  /** The part of each answered request that has arrived. */
+  /** The byte range received so far for each request that the origin responded to. */
   readonly received: readonly ImageRange[];
 }
 
 const SPARE_MS = 1000;
-/** A request that is closed early loses the bytes in the buffers of its connection. They are fewer than this. */
+/**
+ * Minimum distance worth skipping. Closing a request early wastes the data in its connection buffers, which is less
+ * than this.
+ */
 const MIN_JUMP_BYTES = 32 * 2 ** 20;
 
-/** Whether a new request for byte `at` should replace an open one, which has reached byte `receivedTo`. */
+/**
+ * Whether to replace an open request, which has reached byte `receivedTo`, with a new request starting at byte `at`.
+ */
 export function shouldJump(history: RequestHistory, receivedTo: number, at: number): boolean {
   return history.hasRanges === true && at - receivedTo >= MIN_JUMP_BYTES && canAfford(history, at);
 }
 
-/** The range of a new request. If a further one would cost too much, it covers all that may be needed later. */
+/**
+ * Chooses the range for a new request. If a later request would exceed the latency budget, the range is extended to
+ * cover everything that may still be needed.
+ */
 export function rangeToRequest(history: RequestHistory, needed: ImageRange, imageBytes: number): ImageRange {
   const { from } = needed;
   if (history.hasRanges === false) return { from, to: imageBytes };
   return { from, to: Math.min(canAfford(history, from) ? needed.to : imageBytes, nextReceived(history, from)) };
 }
 
-/** Whether a new request for byte `at` should also bring all missing bytes before it, so that it is the last one. */
+/**
+ * Whether a new request for byte `at` should also cover all missing bytes before it, so that no further request is
+ * needed.
+ */
 export function shouldBeLast(history: RequestHistory, at: number): boolean {
   return history.hasRanges === false || !canAfford(history, at);
 }
 
-/** The start of the next range after byte `at` that the origin has sent already. Infinity if there is none. */
+/**
+ * Returns the start of the next range after byte `at` that the origin has already sent, or Infinity if there is none.
+ */
 export function nextReceived({ received }: RequestHistory, at: number): number {
   return received.reduce((next, { from }) => (from > at ? Math.min(next, from) : next), Infinity);
 }

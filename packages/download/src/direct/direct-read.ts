@@ -4,7 +4,7 @@ import type { Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { differs } from './verified-steps.ts';
 
-/** The origin of an image whose manifest is known. The download shares its requests with the fetch. */
+/** The origin of an image whose manifest is known. Direct reads share their origin requests with the chunk fetch. */
 export interface KnownOrigin {
   /** See `readDirectly`. */
   read(range: ImageRange, options: Abortable): Promise<VerifiedStep>;
@@ -13,15 +13,18 @@ export interface KnownOrigin {
 export interface DirectReadDeps {
   readonly origin: LimitedOrigin;
   readonly image: OriginImage;
-  /** Checks the bytes against its manifest, and caches them. Without it they are passed on as the origin sends them. */
+  /** Verifies the data against the manifest and caches it. If undefined, the origin's data is forwarded unverified. */
   readonly known: KnownOrigin | undefined;
-  /** Called with the number of further bytes received without `known`, including those that are skipped. */
+  /**
+   * Reports each increment of bytes received from the origin, including skipped bytes. Only called if `known` is
+   * undefined.
+   */
   readonly onBytes: (bytes: number) => void;
-  /** Called when `take` has something new. */
+  /** Called when a block has arrived or the read has ended, so that the caller can call `take` again. */
   readonly onChange: () => void;
 }
 
-/** Reads the origin while the download asks for a block, and ends at the first error. */
+/** Reads blocks from the origin on demand, and stops at the first error. */
 export class DirectRead {
   readonly #deps: DirectReadDeps;
   readonly #closing = new AbortController();
@@ -29,7 +32,7 @@ export class DirectRead {
   #block: VerifiedStep | undefined;
   #isReading = false;
   #wantedAt = 0;
-  /** The first byte that has not arrived. */
+  /** Offset of the first byte that has not been received yet. */
   position: number;
   hasBytes = false;
   isQueued = false;
@@ -42,7 +45,9 @@ export class DirectRead {
     this.#blocks = deps.known ? this.#readKnown(deps.known, range) : this.#open(range);
   }
 
-  /** Returns the block with byte `at` if it has arrived. Otherwise it reads on, and drops the blocks before it. */
+  /**
+   * Returns the block containing byte `at` if it has arrived. Otherwise continues reading and discards earlier blocks.
+   */
   take(at: number): VerifiedStep | undefined {
     if (this.position > at) return this.#block;
     this.#wantedAt = at;
@@ -50,7 +55,7 @@ export class DirectRead {
     return undefined;
   }
 
-  /** Whether byte `at` was dropped. */
+  /** Whether the block containing byte `at` has already been discarded. */
   hasPassed(at: number): boolean {
     return (this.#block?.offset ?? 0) > at;
   }
@@ -80,7 +85,9 @@ export class DirectRead {
     for (;;) yield await known.read({ from: this.#wantedAt, to }, this.#closing);
   }
 
-  /** Holds the last block back until the stream has ended: some origins report a changed image only then. */
+  /**
+   * Withholds the last block until the stream ends, because some origins only report then that the image has changed.
+   */
   async *#open({ from, to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
     const { origin, image, onBytes } = this.#deps;
     const count = (bytes: number): void => {

@@ -1,15 +1,18 @@
 import type { ImageReads, Origin, OriginImage, OriginRead } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
-/** The part of an origin that a download uses. */
+/** The subset of the `Origin` interface that a download uses. */
 export type OriginReader = Pick<Origin, 'kind' | 'open' | 'canRange'> & Pick<LimitOptions, 'caller'>;
 
 interface LimitOptions extends AbortOptions {
-  /** Identifies the client for which the origin is read. Clients take turns. */
+  /** Identifies the client on whose behalf the origin is read. Waiting clients are served round-robin. */
   readonly caller?: string | undefined;
-  /** Called when the read begins to wait for the limit, and when it stops waiting. */
+  /** Called when the read starts or stops waiting on the origin rate limit. */
   readonly onQueued?: ((isQueued: boolean) => void) | undefined;
-  /** Called when the read has a slot. After `release` the stream stays open, and its next bytes wait for a new slot. */
+  /**
+   * Called when the read acquires a slot in the limiter. Calling `release` frees the slot but keeps the stream open,
+   * and the next bytes then wait for a new slot.
+   */
   readonly onSlot?: ((release: () => void) => void) | undefined;
 }
 
@@ -19,8 +22,8 @@ export interface LimitedOrigin extends OriginReader {
 }
 
 /**
- * Applies the cluster's limit and the operator's pause to every byte of an origin, including bytes that the origin
- * skips to reach an offset. An origin that is limited already is returned as it is.
+ * Wraps an origin so that the cluster-wide rate limit and the operator's pause apply to every byte, including bytes
+ * that the origin skips to reach an offset. An origin that is already limited is returned unchanged.
  */
 export function limitedOrigin<Opened extends OriginReader>(
   origin: Opened,
@@ -35,7 +38,7 @@ export function limitedOrigin<Opened extends OriginReader>(
   return { ...origin, isLimited: true, open };
 }
 
-/** Opens a stream from an origin when the limit allows one more read, and passes it on as fast as the limit allows. */
+/** Opens an origin stream once the limiter grants a read slot, and forwards the data at the permitted rate. */
 export async function* limitedBytes(
   reads: Pick<ImageReads, 'openOriginRead'>,
   { signal, onQueued, onSlot, caller }: LimitOptions,

@@ -3,14 +3,17 @@ import type { Abortable } from '@quarry/runtime';
 import { nextReceived, rangeToRequest, shouldBeLast, shouldJump, type RequestHistory } from './decide-request.ts';
 import { OriginRequest, type OriginRequestDeps } from './origin-request.ts';
 
-/** Maximum number of answers in a row that break off. Without ranges, each of them sends the same bytes again. */
+/**
+ * Maximum number of consecutive interrupted responses. Without range support, every retry downloads the same bytes
+ * again.
+ */
 const MAX_BROKEN_ANSWERS = 4;
 
-/** Reads ranges of an image from its origin, one at a time. Ranges in the order of the file share requests. */
+/** Reads ranges of an image from its origin, one at a time. Ranges that are read in file order can share a request. */
 export class OriginCursor {
   readonly #deps: OriginRequestDeps;
   #request: OriginRequest | undefined;
-  /** The history without the current request. */
+  /** The request history, excluding the current request. */
   #earlier: RequestHistory = { hasRanges: undefined, waitedMs: 0, received: [] };
   #brokenAnswers = 0;
 
@@ -26,30 +29,34 @@ export class OriginCursor {
     return this.#request?.isReading === true;
   }
 
-  /** Whether a read waits for the limit. */
+  /** Whether a read is waiting on the origin rate limit. */
   get isQueued(): boolean {
     return this.isReading && this.#request?.isQueued === true;
   }
 
-  /** The bytes that can be read without a new request. */
+  /** The range that can still be read without sending a new request. */
   get rest(): ImageRange | undefined {
     const request = this.#request;
     return request && !request.isClosed ? { from: request.position, to: request.range.to } : undefined;
   }
 
-  /** The first byte that the origin would send for a read of this range. */
+  /** Returns the offset of the first byte that the origin would send in order to serve this range. */
   startFor(range: ImageRange): number {
     return this.#requestFor(range)?.position ?? (shouldBeLast(this.#history(), range.from) ? 0 : range.from);
   }
 
-  /** Where a read that begins at `from` must end, so that the origin sends no byte twice. */
+  /**
+   * Returns the offset at which a read starting at `from` must stop so that the origin does not send any byte twice.
+   */
   endFor(from: number): number {
     return this.#requestFor({ from, to: from + 1 })?.range.to ?? nextReceived(this.#history(), from);
   }
 
   /**
-   * `findEnd` is called for a new request. It returns the end of the bytes that the caller will read next.
-   * @throws as `OriginRequest.read`; ImageError IMAGE_STALLED; ORIGIN_NO_RANGE once, after which the caller tries again
+   * Reads a range, reusing the open request if possible. If a new request is needed, `findEnd` is called and must
+   * return the end offset of the data that the caller will read next.
+   * @throws the errors of `OriginRequest.read`; ImageError IMAGE_STALLED; ORIGIN_NO_RANGE once, after which the caller
+   *   retries
    */
   async read(range: ImageRange, findEnd: () => number | Promise<number>, { signal }: Abortable): Promise<Uint8Array> {
     const current = this.#requestFor(range);

@@ -10,25 +10,25 @@ export interface OriginRequestDeps {
   readonly image: OriginImage;
   readonly clock: Clock;
   readonly tuning: Pick<DownloadTuning, 'originStallMs' | 'idleTimeoutMs'>;
-  /** Called with the number of further bytes received, including those that are skipped. */
+  /** Reports each increment of bytes received from the origin, including skipped bytes. */
   readonly onBytes: (bytes: number) => void;
 }
 
-/** One request to the origin. It receives only while a read waits, and stays open between reads. */
+/** A single request to the origin. It receives data only while a read is pending, and stays open between reads. */
 export class OriginRequest {
   readonly range: ImageRange;
-  /** The first byte that can still be read. */
+  /** Offset of the first byte that can still be read. */
   position: number;
-  /** The first byte that has not arrived. */
+  /** Offset of the first byte that has not been received yet. */
   receivedTo: number;
-  /** Time that the origin took to begin its answer, without the wait for the limit. Undefined before the answer. */
+  /** The origin's time to first byte, excluding the wait on the rate limit. Undefined until the response starts. */
   answerMs: number | undefined;
-  /** Whether the request waits for the limit. */
+  /** Whether the request is waiting on the origin rate limit. */
   isQueued = false;
   readonly #deps: OriginRequestDeps;
   readonly #closing = new AbortController();
   readonly #stream: AsyncIterator<Uint8Array>;
-  /** The bytes from `position` to `receivedTo`. */
+  /** The buffered data from `position` to `receivedTo`. */
   readonly #buffers: Uint8Array[] = [];
   #receiving: Promise<void> | undefined;
   #sentAtMs: number | undefined;
@@ -62,8 +62,8 @@ export class OriginRequest {
   }
 
   /**
-   * Returns a copy of bytes at or after `position`, and drops those before them. An aborted read loses nothing. Any
-   * other error closes the request.
+   * Returns a copy of a range that starts at or after `position`, and discards the data before it. Aborting the read
+   * loses no data, but any other error closes the request.
    * @throws ImageError IMAGE_ORIGIN_MISMATCH; ORIGIN_STALLED; the origin's errors; the signal's reason
    */
   async read({ from, to }: ImageRange, { signal }: Abortable): Promise<Uint8Array> {
@@ -81,7 +81,9 @@ export class OriginRequest {
     return Buffer.concat(this.#buffers, to - from);
   }
 
-  /** Frees the request's slot in the limit until the next read. Closes a request that was not sent yet. */
+  /**
+   * Releases the request's limiter slot until the next read. A request that has not been sent yet is closed instead.
+   */
   pause(): void {
     if (this.#sentAtMs === undefined) this.close();
     else this.#releaseSlot();
@@ -91,7 +93,7 @@ export class OriginRequest {
     this.#closing.abort(reason);
     this.#cancelStall();
     this.#onReader();
-    this.#stream.return?.().catch(() => {}); // no read waits for the stream any more
+    this.#stream.return?.().catch(() => {}); // no read is waiting on the stream anymore
   }
 
   async #receive(): Promise<void> {
@@ -99,7 +101,8 @@ export class OriginRequest {
     try {
       const bytes = await this.#next();
       const end = this.receivedTo + (bytes?.length ?? 0);
-      // The end of the stream frees the slot. Some origins report a changed image only then.
+      // Read to the end of the stream: this releases the limiter slot, and some origins only report then that the image
+      // has changed.
       const isTooLong = end > to || (end === to && (await this.#next()) !== undefined);
       if (!bytes || isTooLong)
         throw differs({ ref: this.#deps.image.ref, offset: from, expected: to - from, actual: end - from });
@@ -138,7 +141,10 @@ export class OriginRequest {
     this.#watchStall();
   }
 
-  /** The limit is asked once before the request is sent, and then for each buffer that has arrived. */
+  /**
+   * The limiter is consulted once before the request is sent and then once per received buffer, so the second wait
+   * marks the start of the response.
+   */
   #noteQueued(isQueued: boolean): void {
     const nowMs = this.#deps.clock.now();
     this.isQueued = isQueued;

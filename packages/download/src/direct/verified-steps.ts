@@ -3,7 +3,8 @@ import { ImageError } from '@quarry/image';
 import type { ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
 
 /**
- * Yields each step with its bytes. Checks the runs of zeros, but not the chunks.
+ * Yields each step of the image together with its data. Verifies that zero runs contain only zeros, but does not verify
+ * chunk digests.
  * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `open`
  */
 export async function* gatheredSteps(
@@ -14,7 +15,7 @@ export async function* gatheredSteps(
   const first = steps[0];
   const last = steps.at(-1);
   if (!first || !last) return;
-  // Chunks can only be checked whole, but a run of zeros may reach far beyond the range.
+  // Chunks must be read in full to be verified. Zero runs are clipped, because they can extend far beyond the range.
   const from = first.parts.length === 0 ? range.from : first.offset;
   const to = Math.min(last.offset + last.length, last.parts.length === 0 ? range.to : Infinity);
   let index = 0;
@@ -38,7 +39,10 @@ export async function* gatheredSteps(
   }
 }
 
-/** `bytes` are those of the part's step. @throws ImageError IMAGE_ORIGIN_MISMATCH */
+/**
+ * Splits a step part into verified pieces. `bytes` is the data of the entire step.
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH
+ */
 export function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes: Uint8Array): VerifiedPiece[] {
   const { chunksPerPiece, offsets } = descriptor;
   const start = (offsets[firstChunk] ?? 0) - at;

@@ -1,9 +1,9 @@
-/** Finds where the missing chunks of a fetch lie in the file. */
+/** Maps the missing chunks of a fetch to their offsets in the image file. */
 import { addChunk, chunkLength, createChunkSet, hasChunk } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { imageSteps, type ImageRange } from '@quarry/image';
 
-/** Chunks of one piece that lie next to each other in the file. */
+/** Chunks that belong to the same piece and are contiguous in the file. */
 export interface ChunkRun extends ImageRange {
   readonly descriptor: PackDescriptor;
   readonly firstChunk: number;
@@ -11,12 +11,16 @@ export interface ChunkRun extends ImageRange {
 }
 
 /**
- * Maximum gap between two needed runs of one request. A separate request costs Glance 18 ms, in which a link of
- * 1 Gbit/s carries 2 MiB. This is an eighth of that, because a storm runs short of that link first.
+ * Maximum gap between two needed runs that share one request. A separate request costs Glance 18 ms, in which a 1
+ * Gbit/s link transfers 2 MiB. The gap is limited to an eighth of that, because this link is the first bottleneck
+ * during a storm.
  */
 const MAX_GAP_BYTES = 256 * 1024;
 
-/** The chunks of the ranges in the order of the file, each at its first place. @throws as `imageSteps` */
+/**
+ * Returns the chunks of the ranges in file order. A repeated chunk is listed only at its first occurrence.
+ * @throws the errors of `imageSteps`
+ */
 export async function chunkRuns(
   manifest: Manifest,
   descriptorOf: (pack: PackId) => PackDescriptor,
@@ -36,7 +40,7 @@ export async function chunkRuns(
   return runs;
 }
 
-/** The parts of a run whose chunks pass the test. `offset` is the place of the chunk in the file. */
+/** Returns the sub-runs whose chunks satisfy `isKept`. `offset` is the chunk's offset in the file. */
 export function filterRun(run: ChunkRun, isKept: (chunk: number, offset: number) => boolean): ChunkRun[] {
   const { descriptor, firstChunk, count } = run;
   const kept: ChunkRun[] = [];
@@ -53,7 +57,10 @@ export function filterRun(run: ChunkRun, isKept: (chunk: number, offset: number)
   return kept;
 }
 
-/** The first chunks of any list that the cache lacks, and that begin at or after `from`. Each list is in file order. */
+/**
+ * Returns the first run of uncached chunks, across all lists, that starts at or after `from`. Each list must be in file
+ * order.
+ */
 export function firstMissing(
   cache: Pick<PackCache, 'readable'>,
   lists: readonly (readonly ChunkRun[])[],
@@ -71,7 +78,7 @@ export function firstMissing(
   return lists.flatMap(findIn).sort(byOffset)[0];
 }
 
-/** The end of the missing chunks that follow byte `from` with only small gaps. */
+/** Returns the end offset of the missing chunks that follow byte `from` with gaps of at most `MAX_GAP_BYTES`. */
 export function endOfNeighbours(...[cache, lists, from]: Parameters<typeof firstMissing>): number {
   for (let end = from; ; ) {
     const next = firstMissing(cache, lists, end);

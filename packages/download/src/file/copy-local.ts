@@ -22,8 +22,8 @@ interface ReadCopy extends LocalCopy {
 }
 
 /**
- * Copies chunks from other packs of this host into a pack, piece by piece, and hashes them on the way. Returns the
- * chunks that were missing or damaged: they have to be fetched.
+ * Copies chunks from other local packs into a pack, one piece at a time, and verifies their digests. Returns the chunks
+ * that were missing or corrupt in the source pack and must be fetched instead.
  */
 export async function copyLocal(
   deps: CopyDeps,
@@ -48,7 +48,9 @@ export async function copyLocal(
   return failedChunks;
 }
 
-/** Reads adjacent chunks at once. If some were evicted since the plan was made, reads them one by one. */
+/**
+ * Reads adjacent chunks in a single call. If some were evicted after planning, falls back to reading them individually.
+ */
 async function readRun(
   deps: CopyDeps,
   descriptor: PackDescriptor,
@@ -75,7 +77,7 @@ async function readRun(
   }
 }
 
-/** Verifies the chunks as one piece. Damaged chunks are left out, and deleted from their source pack. */
+/** Verifies the chunks as one piece. Corrupt chunks are omitted from the result and deleted from their source pack. */
 async function verifyCopies(
   deps: CopyDeps,
   descriptor: PackDescriptor,
@@ -99,7 +101,10 @@ async function verifyCopies(
   return undefined;
 }
 
-/** Reads the chunk again by itself, because another host wrote the descriptor, and its lengths may be false. */
+/**
+ * Deletes a source chunk if it is corrupt. The chunk is first reread individually, because the descriptor came from
+ * another host and its chunk lengths may be incorrect.
+ */
 async function dropIfDamaged(
   { cache, logger }: CopyDeps,
   { pack, chunk }: ChunkLocation,

@@ -1,4 +1,4 @@
-/** The fetches of one `ImageFile`. */
+/** Runs the chunk fetches of one `ImageFile`. */
 import { asImage, publicScope } from '@quarry/content';
 import type { FetchPriority, PackId } from '@quarry/content';
 import { rangeNeeds, type ImageRange } from '@quarry/image';
@@ -13,7 +13,7 @@ import { planFetch } from './plan-fetch.ts';
 import { missingBytesOf, runFetch, type ChunkCounts } from './run-fetch.ts';
 
 export interface FileFetches {
-  /** Resolves when each chunk of the ranges was in the cache once. */
+  /** Resolves once every chunk of the ranges has been in the cache at some point. */
   fetch(
     ranges: readonly ImageRange[],
     priority: FetchPriority,
@@ -28,13 +28,13 @@ export function createFileFetches(
   pass: OriginPass | undefined,
 ): FileFetches {
   const { cache } = deps;
-  // The file references its packs, so it need not fetch the chunks of those that were discarded.
+  // The open file holds a reference to its packs, so chunks of discarded packs are still readable and need no fetch.
   const planningCache = { ...cache, present: (pack: PackId) => cache.readable(pack) };
   return {
     async fetch(ranges, priority, { onCounts, ...options }) {
       const preparing = packs.prepare(ranges, options);
       const failing = new AbortController();
-      // The fetch joins at once, so that the pass does not skip its chunks for those of a later call.
+      // Join the origin scan immediately, so that it does not skip this fetch's chunks to serve a later call.
       using origin = pass?.join({
         findRuns: async () => await chunkRuns(manifest, await preparing, ranges),
         onBytes: (bytes) => options.onBytes?.(bytes, true),
@@ -54,7 +54,7 @@ export function createFileFetches(
         label: asImage(record).ref,
         origin,
         onNoSource() {
-          // A seeder would read the bytes again that the origin sends to this host.
+          // If the origin is already sending the image to this host, a seeder would only read the same data again.
           if (!pass || (record.dedupScope === publicScope && pass.receivedBytes === 0))
             deps.swarm.reportNoSource(record);
         },
@@ -68,7 +68,10 @@ export function createFileFetches(
   };
 }
 
-/** The swarm counts a chunk as local if the origin has brought it without an assignment. */
+/**
+ * Corrects the per-source counts. The swarm counts a chunk as local if the origin delivered it without a tracker
+ * assignment.
+ */
 function withOriginBytes(counts: ChunkCounts, originBytes: number): ChunkCounts {
   const { local, origin } = counts.bytesBySource;
   const moved = Math.min(local, Math.max(0, originBytes - origin));

@@ -1,4 +1,7 @@
-/** What must be in the cache before the first chunk of a file: descriptors, the record, and the cache's file. */
+/**
+ * Sets up what must exist before an image's first chunk arrives: the pack descriptors, the image record and the cache
+ * file.
+ */
 import type { PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { beginCacheFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf, cacheFailure } from '@quarry/image';
 import { ImageError, type ImageRange } from '@quarry/image';
@@ -11,19 +14,19 @@ import type { ImageFileDeps, ImageFileOptions } from './file-port.ts';
 type DescriptorOf = (pack: PackId) => PackDescriptor;
 
 export interface FilePacks {
-  /** The descriptors that `describe` has found. */
+  /** The descriptors that `describe` has loaded so far. */
   readonly described: ReadonlyMap<PackId, PackDescriptor>;
-  /** Also finds the descriptor of a pack that is in the cache, and was not described. */
+  /** Returns a pack's descriptor, falling back to the cache if `describe` has not loaded it. */
   readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
-  /** Makes the image known to the catalog, once. */
+  /** Adds the image to the catalog. Only the first successful call has an effect. */
   list(options: Abortable): Promise<void>;
-  /** Gets the descriptors of the ranges, checks them against the manifest, and adds their packs to the cache. */
+  /** Loads the descriptors for the ranges, validates them against the manifest, and adds their packs to the cache. */
   describe(ranges: readonly ImageRange[], options: Abortable): Promise<DescriptorOf>;
-  /** Like `describe`. Afterwards chunks of the ranges may arrive. */
+  /** Like `describe`, but first creates the cache file, if any. Must be called before fetching chunks of the ranges. */
   prepare(ranges: readonly ImageRange[], options: Abortable): Promise<DescriptorOf>;
 }
 
-/** `closing` ends the work that several calls share. */
+/** `closing` aborts the work that is shared between calls. */
 export function createFilePacks(
   deps: ImageFileDeps,
   found: FoundManifest,
@@ -42,7 +45,10 @@ export function createFilePacks(
     await listImage(deps, found, closing);
     wasListed = true;
   });
-  /** Adding a discarded pack makes the cache keep and serve it again. That is wrong if this image was deleted. */
+  /**
+   * Omits discarded packs if the image was deleted, because adding them would make the cache store and serve them
+   * again.
+   */
   const withoutDeleted = async (descriptors: readonly PackDescriptor[], options: Abortable) => {
     const others = descriptors.filter(({ id }) => !isDiscarded(cache, id));
     if (!wasListed || others.length === descriptors.length) return descriptors;
@@ -64,7 +70,8 @@ export function createFilePacks(
     await list({ signal });
     return describedOf;
   };
-  // A pack whose first chunk arrived before this step would get a file of its own, and a second copy in `link`.
+  // This must run before any chunk arrives. Otherwise the chunk's pack would be stored in a separate file, and `link`
+  // would have to copy it.
   const beginFile = once(async () => {
     if (!cacheFile) return;
     await describe([rangeOf(manifest.imageBytes)], closing);
@@ -83,12 +90,12 @@ export function createFilePacks(
   };
 }
 
-/** Whether the pack is in the cache only for those that still read it. */
+/** Whether the pack was discarded and remains in the cache only for its existing readers. */
 export function isDiscarded(cache: Pick<PackCache, 'present' | 'readable'>, pack: PackId): boolean {
   return !cache.present(pack) && cache.readable(pack) !== undefined;
 }
 
-/** Returns a function that runs `work` until it has succeeded once. Calls that overlap share one run. */
+/** Returns a function that runs `work` on each call until one run succeeds. Concurrent calls share a run. */
 function once(work: () => Promise<void>): (options: Abortable) => Promise<void> {
   let running: Promise<void> | undefined;
   return (options) => {

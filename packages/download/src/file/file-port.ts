@@ -9,51 +9,59 @@ import type { OriginPass } from './origin-pass.ts';
 import type { ChunkCounts } from './run-fetch.ts';
 
 /**
- * An image, or its raw image, as a file that is filled on demand. Laws:
- * - A read returns bytes of the signed manifest, or fails. It gets a verified chunk when the cache announces it: within
- *   20 ms if the read is urgent, and otherwise within 500 ms.
- * - Chunks come from other packs of this host, then from other hosts, then from the origin if the file has one.
- * - Calls in the order of the file read each byte of the origin at most once. Without ranges that is one request.
- * - Calls may overlap, also on several files of one image. They share the streams of this host.
- * - No pack of the file is evicted before `close`.
- * - If the image is deleted, the chunks that have arrived stay readable. Only pinned packs get further chunks.
+ * An image, or its raw image, exposed as a file that is filled on demand. Contract:
+ * - A read either returns data that matches the signed manifest or fails. A verified chunk becomes readable when the
+ *   cache announces it: within 20 ms for urgent reads, and within 500 ms otherwise.
+ * - Chunks come from other local packs first, then from other hosts, and then from the origin if the file has one.
+ * - Calls made in file order read each byte of the origin at most once, in a single request if the origin does not
+ *   support ranges.
+ * - Calls can run concurrently, even on several files of the same image. They share this host's transfer streams.
+ * - The file's packs are not evicted until `close`.
+ * - If the image is deleted, chunks that have already arrived remain readable. Only pinned packs receive further
+ *   chunks.
  *
- * Ranges must lie inside the file. Each call can reject with ImageError IMAGE_UNKNOWN_LAYOUT, IMAGE_BAD_MANIFEST,
- * IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_NO_SPACE or IMAGE_CACHE_FAILED, with the errors of `Swarm.fetch`, and
- * with the signal's reason. The file can be used after an error.
+ * Ranges must be within the file. Any call can reject with ImageError IMAGE_UNKNOWN_LAYOUT, IMAGE_BAD_MANIFEST,
+ * IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_NO_SPACE or IMAGE_CACHE_FAILED, with the errors of `Swarm.fetch`, or with
+ * the signal's reason. The file remains usable after an error.
  */
 export interface ImageFile extends FoundManifest {
   /** Undefined if the file has no origin. */
   readonly originPass?: OriginPass | undefined;
   /**
-   * Yields the ranges in their order, in buffers of at most 1 MiB. If the cache fails, an urgent read yields the rest
-   * of a range in one buffer. The caller must not change the buffers.
+   * Yields the data of the ranges in the given order, in buffers of at most 1 MiB. If the cache fails, an urgent read
+   * yields the rest of a range as a single buffer. The caller must not modify the buffers.
    */
   read(ranges: readonly ImageRange[], options?: ReadOptions): AsyncGenerator<Uint8Array, void, undefined>;
   /**
-   * Like `read`, but the bytes stay in the files of the cache, which must have files. The descriptors are valid until
-   * the caller requests the next batch. A copy of a batch counts only if that request succeeds.
+   * Like `read`, but yields locations in the cache's files instead of data, so it requires a file-backed cache. The
+   * file descriptors are valid until the caller requests the next batch. Data copied from a batch can be trusted only
+   * if that next request succeeds.
    */
   readFiles(ranges: readonly ImageRange[], options?: FileReadOptions): AsyncGenerator<FileBatch, void, undefined>;
-  /** Resolves when each chunk of the ranges was in the cache once. Default: the whole file. */
+  /** Resolves once every chunk of the ranges has been in the cache at some point. Default: the entire file. */
   fill(ranges?: readonly ImageRange[], options?: FillOptions): Promise<ChunkCounts>;
   /**
-   * Fills and syncs the file, and resolves to a new name of it, with mode 0644. The caller renames or removes that name
-   * within a minute, and never writes to the file. Needs the option `cacheFile`.
+   * Fills and syncs the file, and resolves to the path of a new hard link to it, with mode 0644. The caller must rename
+   * or remove that path within a minute, and must never write to the file. Requires the `cacheFile` option.
    */
   link(options?: AbortOptions): Promise<string>;
   /**
-   * Gets and caches the descriptors of the packs in the ranges. The other calls do that too. Default: all packs. With
-   * the option `cacheFile` it always gets all of them, and begins the cache's file.
+   * Loads and caches the descriptors of the packs in the ranges (default: all packs). The other methods do this
+   * implicitly. With the `cacheFile` option, it always loads all descriptors and also creates the cache file.
    */
   describe(ranges?: readonly ImageRange[], options?: AbortOptions): Promise<(pack: PackId) => PackDescriptor>;
-  /** Whether the cache has the range. May be false for a part of a pack that was not described yet. */
+  /**
+   * Whether the range is fully cached. Can be a false negative for part of a pack whose descriptor is not loaded yet.
+   */
   has(range: ImageRange): boolean;
-  /** The bytes that this file has received, and those that its fill or long read still lacks. See `Downloads`. */
+  /**
+   * Returns the bytes received for this file, and the bytes that its fill or long read is still missing. See
+   * `Downloads`.
+   */
   progress(): DownloadProgress;
-  /** Reuses a buffer from `read`, or a part of one. Ignores other buffers, and those that were recycled before. */
+  /** Returns a buffer from `read`, or a slice of one, for reuse. Ignores foreign and already recycled buffers. */
   recycle(bytes: Uint8Array): void;
-  /** Ends all calls, and resolves when they no longer use the cache. Never rejects. */
+  /** Aborts all pending calls, and resolves once they no longer use the cache. Never rejects. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }
@@ -62,9 +70,12 @@ export interface ImageFileDeps extends BlockReaderDeps {
   readonly cache: PackCache;
   readonly catalog: Pick<ImageCatalog, 'findRecords' | 'putManifest' | 'putRecord'>;
   readonly swarm: Pick<Swarm, 'fetch' | 'findDescriptor' | 'reportNoSource'>;
-  /** Maximum number of descriptors that one file keeps in memory. More are IMAGE_TOO_LARGE. Default: no limit. */
+  /**
+   * Maximum number of descriptors that one file holds in memory. Exceeding it throws IMAGE_TOO_LARGE. Default: no
+   * limit.
+   */
   readonly maxDescriptors?: number | undefined;
-  /** The result is aborted while the cache is not open, or its disk hangs. */
+  /** Returns a signal that is aborted while the cache is not open or its disk is unresponsive. */
   readonly cacheLoss?: (() => AbortSignal) | undefined;
   readonly clock: Clock;
   readonly random: Random;
@@ -72,39 +83,40 @@ export interface ImageFileDeps extends BlockReaderDeps {
 
 interface FileOrigin {
   readonly reader: LimitedOrigin;
-  /** The origin's description of the file. */
+  /** The origin's metadata for the image. */
   readonly image: OriginImage;
   /** Default: `downloadDefaults`. */
   readonly tuning?: Pick<DownloadTuning, 'originStallMs' | 'idleTimeoutMs'>;
 }
 
 export interface ImageFileOptions {
-  /** The source of chunks that no host has. */
+  /** The fallback source for chunks that no host has. */
   readonly origin?: FileOrigin | undefined;
   /**
-   * Arriving chunks are written into a file, for `link`. `directory` is absolute, on any file system. The cache owns
-   * the names `*.image` and `*.taken` in it. Default: a directory of the cache. A file in another directory replaces
-   * one that its owner would write itself, so it may take the space that the cache leaves to other programs.
+   * Writes incoming chunks into a single image file, as required by `link`. `directory` is an absolute path on any file
+   * system, and defaults to a directory inside the cache. The cache owns the `*.image` and `*.taken` files in it. A
+   * file in an external directory replaces one that the directory's owner would otherwise write, so it is allowed to
+   * use the disk space that the cache reserves for other programs.
    */
   readonly cacheFile?: { readonly directory: string | undefined } | undefined;
-  /** Whether the record and the manifest go into the catalog of this host. Default: true. */
+  /** Whether to add the image record and the manifest to this host's catalog. Default: true. */
   readonly isListed?: boolean | undefined;
-  /** How long peers are asked for a descriptor, in milliseconds. */
+  /** How long to query peers for a pack descriptor, in milliseconds. */
   readonly searchMs?: number | undefined;
 }
 
 type SwarmListener = Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onSpread' | 'onQueued'>;
 
-/** No callback may throw. `Swarm.fetch` describes the others. */
+/** Progress callbacks of a fetch, which must not throw. The inherited callbacks are documented at `Swarm.fetch`. */
 export interface FetchListener extends SwarmListener {
-  /** Called with the number of further bytes received. Those of the origin include bytes that it sends on the way. */
+  /** Reports each increment of bytes received. For the origin, this includes unneeded bytes that are read through. */
   readonly onBytes?: ((bytes: number, isOrigin?: boolean) => void) | undefined;
-  /** Called when the fetch begins, and when chunks were cached. */
+  /** Called when the fetch starts and whenever chunks have been cached. */
   readonly onCounts?: ((counts: Readonly<ChunkCounts>) => void) | undefined;
 }
 
 export interface FillOptions extends AbortOptions, FetchListener {
-  /** No reader waits for the chunks, so all other fetches of this host come first. */
+  /** Indicates that no reader is waiting for the chunks, so all other fetches on this host take priority. */
   readonly isBackground?: boolean | undefined;
 }
 
@@ -112,10 +124,13 @@ export type FileReadOptions = Omit<ReadOptions, 'isUrgent'>;
 
 export interface ReadOptions extends AbortOptions, FetchListener {
   /**
-   * The ranges are short, and a guest or a client waits for each. Their chunks come before all others, and also arrive
-   * while the cache fails. Urgent reads that continue each other make the file read ahead.
+   * Indicates short ranges that a guest or client is blocked on. Their chunks have the highest priority and are
+   * delivered even if the cache is failing. Sequential urgent reads trigger readahead.
    */
   readonly isUrgent?: boolean | undefined;
-  /** The caller runs `fill` for these ranges. The read then fetches only chunks that it finds damaged. */
+  /**
+   * Indicates that the caller runs `fill` for these ranges, so the read only fetches chunks that it finds to be
+   * corrupt.
+   */
   readonly isFilled?: boolean | undefined;
 }

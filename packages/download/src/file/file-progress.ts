@@ -1,4 +1,4 @@
-/** Adds up the fetches of one file. The swarm counts an arriving chunk for only one of them. */
+/** Sums the progress of one file's fetches. The swarm attributes each received chunk to only one fetch. */
 import { NO_BYTES } from '@quarry/content';
 import type { BytesBySource, DownloadProgress, ProgressSource } from '@quarry/content';
 
@@ -7,7 +7,7 @@ export interface FileProgress extends ProgressSource {
 }
 
 interface CountedFetch extends Disposable {
-  /** Takes the totals of the fetch so far. Only a fill or a long read passes `missingBytes`. */
+  /** Records the fetch's running totals. Only fills and long reads pass `missingBytes`. */
   update(bytesBySource: BytesBySource, missingBytes?: number): void;
 }
 
@@ -26,7 +26,7 @@ export function createFileProgress(): FileProgress {
           counted = bytes;
           if (missing === undefined) return;
           missingOfRunning.set(fetch, missing);
-          // Long fetches of one file overlap, so their sum would count chunks twice.
+          // Use the maximum, because long fetches of one file overlap and their sum would count chunks twice.
           missingBytes = Math.max(...missingOfRunning.values());
         },
         [Symbol.dispose]: () => void missingOfRunning.delete(fetch),

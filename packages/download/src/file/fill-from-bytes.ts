@@ -9,9 +9,9 @@ interface RawFile {
 }
 
 /**
- * Like `fillFromCopy`, but through memory. That suits short ranges: it starts no thread, and interrupts no stream that
- * brings other chunks of the same pieces.
- * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `copy`, of `ImageFile.describe` and of the cache
+ * Like `fillFromCopy`, but copies the data through memory. This suits short ranges, because it does not start a thread
+ * or interrupt streams that are delivering other chunks of the same pieces.
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `copy`, `ImageFile.describe` and the cache
  */
 export async function fillFromBytes(
   { cache }: { readonly cache: PackCache },
@@ -27,7 +27,7 @@ export async function fillFromBytes(
       const missing = parts.filter(isMissing);
       if (missing.length === 0) continue;
       const buffer = new Uint8Array(length);
-      await copy.read(buffer, 0, length, offset); // after a short read, the chunks differ from their digests
+      await copy.read(buffer, 0, length, offset); // a short read is caught by the digest check
       const pieces = missing.flatMap((part) => piecesOf(part, buffer));
       await Promise.all(pieces.map((piece) => cache.writePiece(piece, { signal })));
     }

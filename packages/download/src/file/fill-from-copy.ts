@@ -8,21 +8,21 @@ import { stampOf, type Abortable, type FileRange } from '@quarry/runtime';
 import { createRangeCopier, type RangeCopier } from '@quarry/runtime/linux';
 import type { ImageFile, ImageFileDeps } from './file-port.ts';
 
-/** The places of some chunks of one pack in the copy, by their numbers. */
+/** Maps chunk indexes of one pack to their locations in the local raw file. */
 type Sources = ReadonlyMap<number, FileRange>;
 
 interface PlacedChunk {
   readonly descriptor: PackDescriptor;
   readonly chunk: number;
-  /** In the copy. */
+  /** Offset in the local raw file. */
   readonly position: number;
 }
 
 /**
- * Caches the missing chunks of these ranges from a raw file of this host that has them at the same offsets. They are
- * compared with their digests, and then cloned or copied. No byte passes this thread.
- * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of the copy, of `ImageFile.describe` and of the cache;
- * TypeError if the cache has no files
+ * Caches the missing chunks of the ranges from a local raw file that contains them at the same offsets. The chunks are
+ * verified against their digests and then cloned or copied, without any data passing through this thread.
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; I/O errors of the local file; the errors of `ImageFile.describe` and the
+ *   cache; TypeError if the cache is not file-backed
  */
 export async function fillFromCopy(
   { cache, compute }: Pick<ImageFileDeps, 'cache' | 'compute'>,
@@ -49,7 +49,7 @@ export async function fillFromCopy(
       };
       const stamp = await readStamp();
       let differing = await compare();
-      // The cache will trust these chunks, so the copy must not have changed since they were compared.
+      // The cache will trust these chunks, so verify them again if the local file has changed since the first check.
       const isStillRight = async (): Promise<boolean> => {
         if (stamp !== (await readStamp())) differing = await compare();
         return differing === undefined;
@@ -79,7 +79,7 @@ async function* inBatches(runs: ReturnType<typeof imageRuns>): AsyncGenerator<Pl
 interface CopyDeps {
   readonly chunkFiles: ChunkFiles;
   readonly copier: RangeCopier;
-  /** Called after the copy. False: the chunks stay absent. */
+  /** Called after copying. If it returns false, the chunks are not marked as present. */
   readonly isStillRight: () => Promise<boolean>;
 }
 
@@ -93,7 +93,7 @@ async function cacheChunks(
   for (const chunk of sources.keys()) addChunk(chunks, chunk);
   const first = Math.floor(Math.min(...sources.keys()) / chunksPerPiece) * chunksPerPiece;
   const end = Math.min(chunkCount, Math.ceil((Math.max(...sources.keys()) + 1) / chunksPerPiece) * chunksPerPiece);
-  // The write is short, so it ignores a recall of its files.
+  // The write finishes quickly, so it ignores the cache's requests to return the file descriptors early.
   const write = async ({ fds, positions, isWanted, isWritten }: WriteTarget): Promise<void> => {
     const wanted = [...sources].filter(([chunk]) => isWanted[chunk - first]);
     for (const [fd, ofFile] of Map.groupBy(wanted, ([chunk]) => fds[chunk - first] as number)) {

@@ -1,4 +1,4 @@
-/** See `ImageFile`. The idea is that of desync's sparse file, and of the blobs of stargz-snapshotter. */
+/** Implements `ImageFile`. The design follows desync's sparse file and stargz-snapshotter's blobs. */
 import type { FetchProgress } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import { imageDefaults, ImageError, isAllPresent, linkCacheFile, openBatch, openBlockReader } from '@quarry/image';
@@ -25,10 +25,15 @@ import { rememberDescriptors } from './remember-descriptors.ts';
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
 const MAX_READS_AHEAD = 8;
-/** `link` fetches chunks again that turn out to be damaged. A disk that damages them this often is broken. */
+/**
+ * `link` refetches chunks that turn out to be corrupt. A disk that corrupts them this many times is considered faulty.
+ */
 const MAX_LINK_ATTEMPTS = 4;
 
-/** The manifest must be signed by a seeder: the file is compared with its digests, and with no hash. */
+/**
+ * The manifest must be signed by a seeder, because data is verified only against its chunk digests, not against an
+ * image hash.
+ */
 export function openImageFile(deps: ImageFileDeps, found: FoundManifest, options: ImageFileOptions = {}): ImageFile {
   return new OpenFile({ ...deps, swarm: rememberDescriptors(deps.swarm) }, found, options);
 }
@@ -45,7 +50,7 @@ class OpenFile implements ImageFile {
   readonly #progress = createFileProgress();
   readonly #reference;
   readonly #buffers;
-  /** The calls that use the cache now. */
+  /** Pending calls that use the cache. */
   readonly #calls = new Set<Promise<unknown>>();
   #runs: readonly Run[] = [];
   #readsAhead = 0;
@@ -142,7 +147,7 @@ class OpenFile implements ImageFile {
     return this.#readWith(ranges, options, () => openBlockReader(this.#deps, this.manifest, reading));
   }
 
-  /** Calls `openReader` when the cache knows the packs of the ranges. */
+  /** Calls `openReader` once the packs of the ranges have been added to the cache. */
   async *#readWith<Block extends { readonly length: number }>(
     ranges: readonly ImageRange[],
     options: ReadOptions & Abortable,
@@ -173,7 +178,8 @@ class OpenFile implements ImageFile {
           yield block;
         }
       } catch (error) {
-        // The cache fails with many codes, also inside a fetch. A needless retry is better than a failed guest.
+        // Cache failures surface under many error codes, even from inside a fetch. Retry without the cache in almost
+        // all cases, because an unnecessary retry is better than an I/O error in the guest.
         if (signal.aborted || errorCode(error) === 'IMAGE_CHUNKS_ABSENT') throw error;
         if (from === range.to) continue;
         this.#deps.logger.debug('a read bypasses the cache', { image: this.record.ref, error });
@@ -218,8 +224,9 @@ function* chain(first: ImageRange, following: Iterable<ImageRange>): Generator<I
 }
 
 /**
- * A new megabyte for each block costs more than reading and hashing it. So blocks come from the shared pool as soon as
- * the caller has recycled one. A caller that never does would leave shared memory behind, which is freed late.
+ * Allocating a new megabyte for each block costs more than reading and hashing it, so blocks come from the shared pool
+ * once the caller has recycled a buffer. Callers that never recycle do not use the pool, because they would leave
+ * behind shared memory, which is slow to be freed.
  */
 function createBuffers({ compute }: ImageFileDeps) {
   const pool = compute?.blocks.openPool();
@@ -235,7 +242,7 @@ function createBuffers({ compute }: ImageFileDeps) {
       if (!inUse.delete(bytes.buffer)) return;
       isRecycling = true;
       pool?.give(bytes);
-      freeBytes(bytes); // at once, or each download that waits for the network would keep a megabyte
+      freeBytes(bytes); // free now, or each download waiting on the network would hold a megabyte
     },
   };
 }

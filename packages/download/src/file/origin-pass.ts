@@ -1,7 +1,7 @@
 /**
- * The one reader of a file's origin. The tracker assigns segments in the order of packs, but a store without ranges
- * sends only the whole file. So the pass reads in the order of the file, and caches each wanted chunk on its way to an
- * assigned one. An assignment that comes later then finds its chunks present.
+ * The origin scan is the only reader of a file's origin. The tracker assigns segments in pack order, but a Glance store
+ * without range support can only send the entire file. The scan therefore reads in file order and caches every wanted
+ * chunk that it encounters on the way to an assigned one, so later assignments find their chunks already cached.
  */
 import { hasChunk, maskedBytes, pieceMask } from '@quarry/content';
 import type { OriginSource, PackCache, VerifiedPiece } from '@quarry/content';
@@ -15,32 +15,35 @@ interface OriginPassDeps extends Omit<OriginRequestDeps, 'onBytes'> {
   readonly cache: Pick<PackCache, 'readable' | 'writePiece'>;
 }
 
-/** A running fetch of the file. */
+/** An active fetch of the file. */
 interface Fetch {
-  /** Called when the origin is needed for the first time. */
+  /** Called the first time that the origin is needed. */
   readonly findRuns: () => Promise<readonly ChunkRun[]>;
   readonly onBytes: (bytes: number) => void;
   readonly onCacheError: (error: unknown) => void;
 }
 
-/** Chunks that the tracker has assigned to the origin. */
+/** Chunks that the tracker has told this host to read from the origin. */
 interface Assignment extends PromiseWithResolvers<void> {
   readonly runs: readonly ChunkRun[];
   readonly onBytes: ((bytes: number) => void) | undefined;
 }
 
-/** Time after which an unused request frees its slot in the limit. Other reads could wait for it for ever. */
+/** Idle time after which a request releases its limiter slot, which could otherwise block other reads indefinitely. */
 const IDLE_MS = 3000;
-/** Maximum number of writes that wait for the disk. Further chunks of a direct read are not cached. */
+/** Maximum number of pending disk writes. Beyond this, chunks from a direct read are not cached. */
 const MAX_WRITES = 16;
 const REPLANNED = new Error('other chunks are needed from Glance');
 
 export class OriginPass {
   readonly cursor: OriginCursor;
-  /** Bytes that the origin has sent, and the part of them that was new to the cache. */
+  /** Total bytes received from the origin. `cachedBytes` is the portion that was not already in the cache. */
   receivedBytes = 0;
   cachedBytes = 0;
-  /** The file's only reader has the bytes before this offset. They are not read again, even if the cache lacks them. */
+  /**
+   * The file's only reader has consumed all data before this offset, so that data is not read again even if it is not
+   * cached.
+   */
   deliveredTo = 0;
   readonly #deps: OriginPassDeps;
   readonly #fetches = new Map<Fetch, Promise<readonly ChunkRun[]> | undefined>();
@@ -56,12 +59,12 @@ export class OriginPass {
     this.cursor = new OriginCursor({ ...deps, onBytes: (bytes) => this.#count(bytes) });
   }
 
-  /** Whether the origin is read for a fetch, because no host has some chunks. */
+  /** Whether the origin is being read on behalf of a fetch, because some chunks are not available from any host. */
   get isFilling(): boolean {
     return !this.#isDirect && (this.#assignments.size > 0 || this.cursor.isReading);
   }
 
-  /** Registers a fetch until the result is disposed. */
+  /** Registers a fetch with the scan until the returned object is disposed. */
   join(fetch: Fetch): OriginSource & Disposable {
     this.#fetches.set(fetch, undefined);
     this.#replan();
@@ -78,14 +81,14 @@ export class OriginPass {
     };
   }
 
-  /** While a download reads the origin directly, it alone moves the cursor. */
+  /** While a download reads directly from the origin, it has exclusive control of the cursor. */
   setDirect(isDirect: boolean): void {
     if (isDirect === this.#isDirect) return;
     this.#isDirect = isDirect;
     this.#replan();
   }
 
-  /** Caches chunks from the origin. Never rejects: an error of the cache ends the running fetches. */
+  /** Caches chunks read from the origin. Never rejects: a cache error aborts the active fetches instead. */
   async write(pieces: readonly VerifiedPiece[]): Promise<void> {
     const { cache } = this.#deps;
     if (this.#writes.size >= MAX_WRITES || this.#isClosed) return;
@@ -106,7 +109,7 @@ export class OriginPass {
     this.#writes.delete(writing);
   }
 
-  /** Resolves when the pass no longer uses the cache. Never rejects. */
+  /** Resolves once the scan no longer uses the cache. Never rejects. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#replan();
@@ -157,7 +160,7 @@ export class OriginPass {
       await this.write(piecesOf({ ...run, at: 0, length: bytes.length }, bytes));
       if (firstMissing(cache, [[run]], 0)) throw new CodedError('SWARM_NO_SOURCE', 'the cache takes no more chunks');
     }
-    // A read that was aborted can get its slot later.
+    // Pause repeatedly, because an aborted read can still acquire its limiter slot later.
     while (cursor.rest) {
       await clock.sleep(IDLE_MS, { signal });
       cursor.pause();
@@ -169,7 +172,8 @@ export class OriginPass {
     const { rest } = cursor;
     const findFrom = (lists: typeof wanted, from: number): ChunkRun | undefined =>
       firstMissing(this.#deps.cache, lists, Math.max(from, this.deliveredTo));
-    // Without ranges, a request does not wait for assignments: if a proxy closed it, the next would begin at byte 0.
+    // Without range support, keep reading instead of waiting for assignments. If a proxy closed the idle request, the
+    // next request would restart at byte 0.
     const ahead = rest && findFrom(cursor.canRange ? assigned : wanted, rest.from);
     const target = rest && ahead && ahead.to <= rest.to ? ahead : findFrom(assigned, 0);
     if (!target) return undefined;

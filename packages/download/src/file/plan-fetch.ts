@@ -15,36 +15,38 @@ import {
 import type { ChunkLocation, ChunkSet, PackDescriptor, PackId, PackCache, PackWant } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
-/** If a pack lacks more chunks than this, a sample is looked up first. See findElsewhere. */
+/** If a pack is missing more chunks than this, only a sample is looked up at first. See `findElsewhere`. */
 const SAMPLED_FROM = 512;
 const SAMPLE_STEP = 8;
 
-/** A chunk that another pack of this host holds under the same digest. */
+/** A chunk that another local pack already stores under the same digest. */
 export interface LocalCopy {
   readonly from: ChunkLocation;
   readonly chunk: number;
 }
 
-/** The chunks that a pack lacks and that other packs of this host have, in order of chunk. */
+/** The chunks that a pack is missing and that can be copied from other local packs, in chunk order. */
 export interface PackCopies {
   readonly pack: PackId;
   readonly copies: readonly LocalCopy[];
 }
 
-/** Bytes are plain bytes of chunks, each counted once. */
+/** Byte counts are uncompressed chunk sizes, with each chunk counted once. */
 export interface FetchPlan {
   readonly wantedBytes: number;
   readonly presentBytes: number;
   readonly copies: readonly PackCopies[];
-  /** For the swarm; packs in the order in which the image needs them. */
+  /** The chunks to fetch from the swarm, with packs in the order in which the image needs them. */
   readonly wants: readonly PackWant[];
 }
 
 /**
- * Decides for each chunk of an image whether it is here, can be copied from another pack of this host, or must be
- * fetched. Copies come only from public packs, and from private packs that the author of the pack may read too. Changes
- * nothing. The packs need not be in the cache yet.
- * `sameImage`: the packs of another manifest of the same image. Their readers may read these chunks, too.
+ * Classifies each needed chunk as already cached, copyable from another local pack, or to be fetched. Chunks are copied
+ * only from public packs, and from private packs that the target pack's author is also allowed to read. Planning has no
+ * side effects, and the packs do not have to be in the cache yet.
+ *
+ * `sameImage` lists the packs of another manifest of the same image. They are always valid sources, because their
+ * readers are allowed to read the same chunks.
  */
 export async function planFetch(
   deps: { readonly cache: Pick<PackCache, 'present' | 'findChunks' | 'access'> },
@@ -73,7 +75,7 @@ export async function planFetch(
   return { wantedBytes, presentBytes, copies, wants };
 }
 
-/** Adds chunks to a plan's wants that could not be copied after all. */
+/** Adds chunks whose local copy failed to the chunks that a plan fetches from the swarm. */
 export function withWants(
   wants: readonly PackWant[],
   pack: PackId,
@@ -89,9 +91,10 @@ export function withWants(
 }
 
 /**
- * Most packs share nothing with this host, and the first byte waits for the answer. So only a sample of chunks is
- * looked up first, and the rest only if one of the sample is found. Shared chunks usually lie together (Lillibridge et
- * al., Sparse Indexing, FAST 2009): a run as long as the sample's step is always found.
+ * Finds missing chunks in other local packs. Most packs share nothing with the local cache, and this lookup delays the
+ * first byte, so a sample is looked up first and the remaining chunks only if the sample has a hit. Duplicate chunks
+ * tend to be contiguous (Lillibridge et al., Sparse Indexing, FAST 2009), and a run of at least `SAMPLE_STEP` chunks is
+ * always found.
  */
 async function findElsewhere(
   cache: Pick<PackCache, 'findChunks' | 'access'>,

@@ -1,24 +1,24 @@
 import { fixed64k } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 
-/** Reads that continue each other, and the end of the bytes that were requested ahead of them. */
+/** A sequence of consecutive reads. `aheadTo` is the end of the readahead requested for it. */
 export interface Run extends ImageRange {
   readonly aheadTo: number;
 }
 
 const MIB = 2 ** 20;
-/** The kernel and qemu-img send several reads at the same time, so these arrive in any order. */
+/** Reordering window. The kernel and qemu-img issue several reads concurrently, so these can arrive in any order. */
 const REORDER_BYTES = 4 * MIB;
-/** A run of this length is a scan. */
+/** A run of at least this length is treated as a sequential scan. */
 const SCAN_FROM_BYTES = 2 * MIB;
-/** A scan reads ahead two segments, because hosts pass on only whole ones. */
+/** Readahead for a sequential scan is two segments, because hosts only forward complete segments. */
 const SCAN_AHEAD_BYTES = 32 * MIB;
 const MAX_RUNS = 16;
 
 /**
- * Adds a read to the runs of a file, latest first. `ahead` is the range that should be fetched because of this read. It
- * may reach beyond the end of the file. A run begins with a miss. Until it is a scan, it reads ahead half as much as it
- * has read, so at most a third of its bytes are wasted.
+ * Adds a read to a file's sequential runs, which are ordered most recent first. Returns the readahead range that this
+ * read triggers as `ahead`, which can extend past the end of the file. A run starts with a cache miss. Until it
+ * qualifies as a scan, its readahead is half of what it has read, so at most a third of the fetched bytes are wasted.
  */
 export function predictReads(
   runs: readonly Run[],
@@ -30,7 +30,7 @@ export function predictReads(
   const to = Math.max(read.to, before?.to ?? 0);
   const windowBytes = before && to > before.to ? windowOf(to - from) : 0;
   const aheadFrom = Math.max(to, before?.aheadTo ?? 0);
-  // One large fetch costs less than one for each read.
+  // Batch the readahead, because one large fetch is cheaper than a small fetch per read.
   const isDue = aheadFrom - to < windowBytes / 2;
   const ahead = isDue ? { from: aheadFrom, to: to + windowBytes } : undefined;
   const run = { from, to, aheadTo: ahead?.to ?? aheadFrom };

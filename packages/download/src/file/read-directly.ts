@@ -1,4 +1,4 @@
-/** A download takes its next block from the origin. That also works while the cache is full or hangs. */
+/** Reads a download's next block directly from the origin. This works even while the cache is full or unresponsive. */
 import type { Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { hasRun, imageSteps, type ImageRange, type ImageStep, type VerifiedStep } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
@@ -12,12 +12,12 @@ interface DirectDeps {
   readonly pass: OriginPass;
 }
 
-/** A request ends before this many bytes that the cache has. A new request costs Glance as much time as 4 MiB. */
+/** A request stops at a cached run of at least this size. A new request costs Glance as much time as sending 4 MiB. */
 const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
 
 /**
- * Returns the first block of the range, compared with its digests, and begins to cache it.
- * @throws ImageError IMAGE_ORIGIN_MISMATCH; as `OriginCursor.read` and `imageSteps`
+ * Returns the first block of the range, verified against its chunk digests, and caches it in the background.
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `OriginCursor.read` and `imageSteps`
  */
 export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal }: Abortable): Promise<VerifiedStep> {
   const { cache, manifest, descriptorOf, pass } = deps;
@@ -32,7 +32,7 @@ export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal
   return { offset, length, bytes };
 }
 
-/** The end of the last missing step before a long run that the cache has. */
+/** Returns the end offset of the last uncached step before a long cached run. */
 async function endOfMissing(cache: DirectDeps['cache'], steps: AsyncIterable<ImageStep>): Promise<number> {
   let end: number | undefined;
   for await (const { offset, length, parts } of steps) {

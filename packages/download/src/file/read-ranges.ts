@@ -1,4 +1,6 @@
-/** One read of an `ImageFile`: it takes the next block from the cache, or waits until that block has arrived. */
+/**
+ * Implements a single read of an `ImageFile`: takes each block from the cache, waiting for it to arrive if necessary.
+ */
 import type { PackId, PackCache } from '@quarry/content';
 import { ImageError, imageDefaults } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
@@ -8,8 +10,9 @@ export interface RangeReadDeps<Block> {
   readonly cache: Pick<PackCache, 'onPresent'>;
   readonly packs: ReadonlySet<PackId>;
   /**
-   * Reads the start of `range`, and may go on into the `following` ranges. Undefined if it needs absent chunks.
-   * Rejects with IMAGE_CHUNK_BAD if the first 1 MiB has damaged chunks, which are absent afterwards.
+   * Reads a block from the start of `range`, possibly continuing into the `following` ranges. Returns undefined if the
+   * required chunks are not cached. Rejects with IMAGE_CHUNK_BAD if the first 1 MiB contains corrupt chunks, which are
+   * then removed from the cache.
    */
   readonly readBlock: (range: ImageRange, following: Iterable<ImageRange>) => Promise<Block | undefined>;
   /** Resolves when the chunks of the ranges are in the cache. */
@@ -17,7 +20,7 @@ export interface RangeReadDeps<Block> {
 }
 
 export interface RangeReadOptions extends Abortable {
-  /** Whether chunks are missing, so that the fetch should begin before the reader reaches them. */
+  /** Whether some chunks are not cached, in which case the fetch starts before the reader reaches them. */
   readonly isMiss: boolean;
   /** See `ReadOptions.isFilled`. */
   readonly isFilled: boolean;
@@ -25,10 +28,10 @@ export interface RangeReadOptions extends Abortable {
 
 type FetchState = { readonly name: 'none' | 'running' } | { readonly name: 'failed'; readonly error: unknown };
 
-/** A second fetch for one block covers a chunk that was lost after the first one had been planned. */
+/** Maximum fetches per block. The second fetch covers a chunk that was lost after the first fetch was planned. */
 const MAX_FETCHES = 2;
 
-/** Yields the blocks of the ranges in order. When it ends, its fetch has ended too. */
+/** Yields the blocks of the ranges in order. The generator does not finish until its fetch has stopped. */
 export async function* readRanges<Block extends { readonly length: number }>(
   deps: RangeReadDeps<Block>,
   ranges: readonly ImageRange[],
@@ -72,7 +75,7 @@ export async function* readRanges<Block extends { readonly length: number }>(
   signal.addEventListener('abort', stopListening);
   try {
     if (options.isMiss && !options.isFilled) beginFetch(ranges);
-    /** The bytes that were yielded, counted from the start of the current range. */
+    /** Number of bytes yielded so far, counted from the start of the current range. */
     let doneBytes = 0;
     for (const [index, { from, to }] of ranges.entries()) {
       while (from + doneBytes < to) {
@@ -82,7 +85,7 @@ export async function* readRanges<Block extends { readonly length: number }>(
       }
       doneBytes -= to - from;
     }
-    // The fetch reports its last counts a moment after the last chunk is present.
+    // Wait for the fetch, which reports its final byte counts shortly after the last chunk becomes readable.
     await fetching;
   } finally {
     stopListening();
@@ -91,15 +94,15 @@ export async function* readRanges<Block extends { readonly length: number }>(
   }
 }
 
-/** Unlike `slice`, this costs nothing for the ranges that a block does not reach. */
+/** A lazy alternative to `slice`, which avoids copying the ranges that a block never reaches. */
 function* rangesFrom(ranges: readonly ImageRange[], first: number): Generator<ImageRange> {
   for (let index = first; index < ranges.length; index += 1) yield ranges[index] as ImageRange;
 }
 
-/** The reason for all aborts. The default reason would record a stack trace for each read. */
+/** Shared abort reason. The default reason would capture a stack trace for every read. */
 const ENDED = new Error('the read has ended');
 
-/** Fetches damaged chunks again, once. A second bad copy means that this host is at fault. */
+/** Reads a block, refetching corrupt chunks once. If they are corrupt again, the problem is on this host. */
 async function readOrRepair<Block>(
   { readBlock, fetch }: RangeReadDeps<Block>,
   range: ImageRange,

@@ -8,8 +8,8 @@ import type { ImageFileDeps } from './file-port.ts';
 type FetchOptions = Abortable & Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress' | 'onNoSource'>;
 
 /**
- * Reads a short range from other hosts without the cache, so that a guest goes on while that is full or fails.
- * `described` has the descriptors that the caller knows.
+ * Reads a short range from other hosts, bypassing the cache, so that a guest keeps running while the cache is full or
+ * failing. `described` contains the descriptors that the caller has already loaded.
  * @throws ImageError IMAGE_UNKNOWN_LAYOUT, IMAGE_BAD_MANIFEST; the errors of `Swarm.fetch`
  */
 export async function readUncached(
@@ -47,7 +47,10 @@ export async function readUncached(
   return result;
 }
 
-/** Passes the blocks on, and rejects as soon as the cache is lost. A call of a disk that hangs cannot be aborted. */
+/**
+ * Forwards the blocks, but rejects as soon as the cache becomes unavailable, because I/O on a hung disk cannot be
+ * aborted.
+ */
 export async function* untilLoss<T>(
   blocks: AsyncGenerator<T, void>,
   loss: AbortSignal | undefined,
@@ -64,7 +67,7 @@ export async function* untilLoss<T>(
   }
 }
 
-/** Yields the number of each chunk within its pack, and its bytes. */
+/** Yields the index within its pack and the data of each chunk in a piece. */
 export function* chunksOfPiece({ descriptor, piece, mask, bytes }: VerifiedPiece): Generator<[number, Uint8Array]> {
   const { first, count } = pieceChunks(descriptor, piece);
   let at = 0;

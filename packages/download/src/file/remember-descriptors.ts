@@ -3,7 +3,10 @@ import type { ImageFileDeps } from './file-port.ts';
 
 type FileSwarm = ImageFileDeps['swarm'];
 
-/** Keeps the descriptors that peers have sent. If the cache cannot save them, each read would download them again. */
+/**
+ * Memoizes descriptors received from peers. Otherwise every read would download them again while the cache cannot store
+ * them.
+ */
 export function rememberDescriptors(swarm: FileSwarm): FileSwarm {
   const received = new Map<PackId, PackDescriptor>();
   return {

@@ -5,18 +5,21 @@ import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { copyLocal } from './copy-local.ts';
 import { withWants, type FetchPlan } from './plan-fetch.ts';
 
-/** Plain bytes of chunks, each counted once, zeros never. At the end `wantedBytes` = `presentBytes` + all sources. */
+/**
+ * Byte counts of a fetch: uncompressed chunk sizes, with each chunk counted once and zero runs excluded. On completion,
+ * `wantedBytes` equals `presentBytes` plus the sum over all sources.
+ */
 export interface ChunkCounts {
   wantedBytes: number;
-  /** Bytes that were in the cache before the fetch. */
+  /** Bytes that were already cached before the fetch. */
   presentBytes: number;
-  /** `local`: copied from other packs of this host. */
+  /** The `local` source counts chunks copied from other packs on this host. */
   bytesBySource: BytesBySource;
-  /** The part that crossed a link, in bytes on the link (after compression). */
+  /** Bytes transferred over the network, after compression. */
   wireBytesBySource: BytesBySource;
 }
 
-/** The bytes of a fetch that are not in the cache yet. */
+/** Returns the number of bytes that a fetch still has to cache. */
 export function missingBytesOf({ wantedBytes, presentBytes, bytesBySource }: ChunkCounts): number {
   return Math.max(0, wantedBytes - presentBytes - totalOf(bytesBySource));
 }
@@ -28,12 +31,12 @@ export interface RunFetchDeps {
 }
 
 export interface RunFetchOptions extends Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress'> {
-  /** Called at the start, and when chunks were cached. */
+  /** Called when the fetch starts and whenever chunks have been cached. */
   readonly onCounts: (counts: ChunkCounts) => void;
 }
 
 /**
- * Gets the planned chunks into the cache: by copies on this host, then from the swarm.
+ * Executes a fetch plan: first copies chunks from local packs, then fetches the rest from the swarm.
  * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_NO_SPACE, IMAGE_CACHE_FAILED; the errors of `Swarm.fetch`
  */
 export async function runFetch(
@@ -75,7 +78,10 @@ export async function runFetch(
   return report();
 }
 
-/** Makes the copies of the plan. Resolves to its wants, with the chunks that could not be copied. */
+/**
+ * Performs the plan's local copies. Returns the chunks to fetch from the swarm, including those that could not be
+ * copied.
+ */
 async function copyPlanned(
   deps: RunFetchDeps,
   plan: FetchPlan,

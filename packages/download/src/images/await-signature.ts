@@ -8,11 +8,11 @@ import { firstProgress, nextProgress, type SeederProgress } from './seeder-progr
 
 export interface AwaitSignatureDeps extends Pick<SeederCalls, 'seedersFor' | 'askSeeder'> {
   readonly clock: Clock;
-  /** The name of a seeder for operators. */
+  /** Returns a seeder's name for use in operator-facing messages. */
   readonly nameOf: (peer: PeerId) => string;
 }
 
-/** Why a host stops waiting for a seeder. `isFinal`: it does not ask the next one. */
+/** The reason why a host stopped waiting for a seeder. If `isFinal` is set, the host does not try the next seeder. */
 interface Ending {
   readonly reason: string;
   /** A `SeederObstacle`. */
@@ -20,15 +20,21 @@ interface Ending {
   readonly isFinal?: boolean;
 }
 
-/** The pause between two polls doubles, so a small image is found soon, and a storm does not keep the seeder busy. */
+/**
+ * The poll interval doubles after each poll, so that small images are picked up quickly but a storm does not overload
+ * the seeder.
+ */
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 2000;
-/** Time for which a host measures the seeder's speed before it decides whether to wait. */
+/** How long a host measures the seeder's throughput before deciding whether to keep waiting. */
 const MEASURE_MS = 5000;
-/** Maximum number of requests to a store that fails. After them the client gets Glance's error, as without Quarry. */
+/**
+ * Maximum number of probes sent to a failing Glance store. After that, the client receives Glance's error, as it would
+ * without Quarry.
+ */
 const MAX_PROBES = 10;
 
-/** See `Swarm.awaitSignature`. All hosts ask the seeders in the same order, so only one seeder reads the image. */
+/** See `Swarm.awaitSignature`. All hosts try the seeders in the same order, so only one seeder reads the image. */
 export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
   if (!options.client) return await awaitSeeders(deps, key, options);
   await options.client.wait((ofClient) => {
@@ -55,7 +61,7 @@ async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: Si
   });
 }
 
-/** Resolves to undefined when the seeder has signed the image. */
+/** Polls one seeder. Resolves to undefined once it has signed the image, or to the reason for giving up on it. */
 async function awaitSeeder(
   { clock, seedersFor, askSeeder }: AwaitSignatureDeps,
   seeder: PeerId,
@@ -90,7 +96,7 @@ async function awaitSeeder(
         progress = nextProgress(progress, answer, clock.now());
         if (!wasMeasured && progress.workedMs >= MEASURE_MS) ending = compareWithOrigin(progress, key, options);
       } catch (error) {
-        // One lost call to a busy seeder must not send all hosts to the origin.
+        // Keep polling: a single failed call to a busy seeder must not make all hosts fall back to the origin.
         signal?.throwIfAborted();
         reason = `it does not answer: ${messageOf(error)}`;
         if (!seedersFor(key.ref).includes(seeder)) return { reason, obstacle: 'silent' };
@@ -102,9 +108,10 @@ async function awaitSeeder(
     return ending;
   } finally {
     ended.abort(new Error('the wait for the seeder has ended'));
-    // After the signature this host still needs the chunks that the seeder keeps for it.
+    // Do not send `leave` once the image is signed, because this host still needs the chunks that the seeder retains
+    // for it.
     const isLeaving = kind !== 'follow' && (ending !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
-    if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait also lapses without polls
+    if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait also expires without polls
   }
 }
 
@@ -118,7 +125,10 @@ function compareWithOrigin(
   return { reason: `it needs about ${formatDuration(waitMs)}, and Glance is quicker`, obstacle: 'busy', isFinal: true };
 }
 
-/** Returns a test for a stalled seeder: whether it waits for a store that does not answer this host either. */
+/**
+ * Returns a predicate that tells whether a stalled seeder is waiting for a Glance store that does not respond to this
+ * host either.
+ */
 function watchStore(clock: Clock, { client, stallMs }: SignatureWait, { signal }: Abortable) {
   let silentUntilMs: number | undefined;
   const probe = async (): Promise<void> => {
@@ -128,14 +138,14 @@ function watchStore(clock: Clock, { client, stallMs }: SignatureWait, { signal }
       if (await client?.probeStore({ signal })) break;
       await clock.sleep(stallMs, { signal });
     }
-    // A store that has just recovered is about to answer the seeder too.
+    // If the store has only just recovered, it is about to respond to the seeder too, so allow more time.
     const isRecovery = clock.now() - beganMs >= MAX_PAUSE_MS;
     silentUntilMs = clock.now() + (isRecovery ? stallMs : MAX_PAUSE_MS);
   };
   let probedStallAtMs: number | undefined;
   return ({ answer, answeredAtMs, movedAtMs }: SeederProgress): boolean => {
     if (!client || !answer?.awaitsStore || clock.now() - answeredAtMs >= stallMs) return false;
-    if (movedAtMs !== probedStallAtMs && silentUntilMs !== Infinity) probe().catch(() => {}); // only the abort rejects
+    if (movedAtMs !== probedStallAtMs && silentUntilMs !== Infinity) probe().catch(() => {}); // rejects only on abort
     probedStallAtMs = movedAtMs;
     return clock.now() < (silentUntilMs ?? 0);
   };

@@ -1,4 +1,4 @@
-/** The calls for records, manifests and descriptors. An empty answer means "unknown", and also "not allowed". */
+/** RPC messages for records, manifests and descriptors. An empty response means either "unknown" or "not allowed". */
 import { decodeImageRecord, encodeImageRecord, limits, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
@@ -8,13 +8,13 @@ export const MAX_RECORDS = 16;
 export const MAX_LISTED = 1024;
 
 export interface BlobRequest {
-  /** The image, for `records` and `manifest`. For `list`, the last topic of the previous page. */
+  /** The image's topic for `records` and `manifest` calls. For `list` calls, the last topic of the previous page. */
   readonly topic?: string | undefined;
-  /** A pack, or the name of a manifest (`manifestName`). */
+  /** A pack ID or a manifest name (see `manifestName`). */
   readonly id?: string | undefined;
-  /** Proves the secret of the image, or of the pack. */
+  /** Proof that the requester knows the secret of the image or pack. */
   readonly proof?: Uint8Array | undefined;
-  /** Another host has not answered the same request yet. */
+  /** Marks a hedged request: the same request is still pending at another host. */
   readonly isHedge?: boolean | undefined;
 }
 
@@ -25,7 +25,7 @@ export const blobRequest: Message<BlobRequest> = pb.message<BlobRequest>('BlobRe
   isHedge: [4, pb.optional(pb.bool)],
 });
 
-/** Decoding verifies the signature. */
+/** Wire format of an image record. Decoding verifies its signature. */
 export const signedRecord: FieldType<ImageRecord> = pb.mapped<ImageRecord, Uint8Array>(
   pb.bytes(limits.maxImageRecordBytes),
   {
@@ -38,7 +38,7 @@ export const signedRecord: FieldType<ImageRecord> = pb.mapped<ImageRecord, Uint8
   },
 );
 
-/** Decoding verifies the signatures. */
+/** A response with image records. Decoding verifies their signatures. */
 export const recordsAnswer: Message<{ readonly records: readonly ImageRecord[] }> = pb.message('RecordsAnswer', {
   records: [1, pb.repeated(signedRecord, MAX_LISTED + MAX_RECORDS)],
 });

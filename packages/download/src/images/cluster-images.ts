@@ -91,7 +91,8 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     },
     async publishTombstone(image, options) {
       closing.signal.throwIfAborted();
-      // The tracker relays a tombstone by its locator, and a host may have only the raw image.
+      // Also publish a tombstone for the raw image: the tracker relays tombstones by locator, and a host may have only
+      // the raw image.
       for (const key of [image, possibleRawImageKey(image) ?? []].flat()) {
         const { signed } = await signTombstone(key, Math.floor(clock.wallMs()), deps.signer, options);
         channel.send({ tombstones: [{ locator: imageLocator(key), signed }] });

@@ -6,20 +6,22 @@ import type { Recent } from './recent.ts';
 import type { Tombstones } from './tombstones.ts';
 import type { TrackerChannel } from './tracker-channel.ts';
 
-/** What the searches and the server share. */
+/** State shared by the lookups of records, manifests and descriptors, and by the handlers that serve them. */
 export interface ImagesContext extends ClusterImagesDeps {
   readonly channel: TrackerChannel;
   readonly tombstones: Tombstones;
   readonly recent: Recent;
   readonly requestFromPeer: RequestFromPeer;
   readonly isTrusted: (record: ImageRecord) => boolean;
-  /** Whether this host is a seeder. */
   readonly isSeeder: boolean;
-  /** The seeders among the members. */
+  /** Returns the cluster members that are seeders. */
   readonly seeders: () => PeerId[];
-  /** Puts the connected peers first, because a dial is expensive. */
+  /** Sorts already connected peers first, because dialing a new connection is expensive. */
   readonly connectedFirst: (peers: readonly PeerId[]) => PeerId[];
-  /** Resolves to undefined after `ms`. The signal of `work` aborts at the end, which cancels remaining requests. */
+  /**
+   * Runs `work` with a timeout, resolving to undefined after `ms`. The signal passed to `work` is always aborted
+   * afterwards, which cancels any outstanding requests.
+   */
   readonly limited: <T>(
     ms: number,
     options: AbortOptions,

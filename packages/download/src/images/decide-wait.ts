@@ -1,30 +1,31 @@
-/** Decides whether a download waits for its signature, or reads Glance as Nova alone would. */
+/** Decides whether a download waits for a seeder to sign the image, or reads from Glance as it would without Quarry. */
 import { stateDefaults } from '../states.ts';
 import type { SignAnswer } from './sign-messages.ts';
 
 export interface WaitFacts extends Pick<SignAnswer, 'aheadBytes' | 'storeBytes' | 'waitingDownloads'> {
   readonly imageBytes: number;
-  /** The measured growth of the seeder's `workedBytes`. */
+  /** The seeder's throughput, measured from the growth of its `workedBytes`. */
   readonly seederBytesPerSecond: number;
-  /** The cluster's limit on reads from the origin. 0 while reads are paused. */
+  /** The cluster-wide origin rate limit, or 0 while origin reads are paused. */
   readonly limitBytesPerSecond: number;
 }
 
-/** A wait up to this time is always accepted, because the estimate is rough. */
+/** Waits up to this duration are always accepted, because the estimate is imprecise. */
 const MIN_WAIT_MS = 30_000;
 /**
- * A wait may take this many times as long as the download from Glance. After that download Nova still hashes, converts
- * and rebases the image, and the store has sent bytes that the hosts have.
+ * How many times longer than a download from Glance the wait is allowed to take. The direct download has extra costs:
+ * Nova still has to hash, convert and rebase the image, and the Glance store sends data that the hosts already have.
  */
 const DOWNLOAD_FACTOR = 8;
-/** A seeder works on each byte of an image at most this often: it receives the byte, and hashes it. */
+/** Maximum number of times that a seeder processes each byte of an image: once to receive it and once to hash it. */
 const SEEDER_PASSES = 2;
 
 export function decideWait(facts: WaitFacts): 'wait' | 'leave' {
   const { imageBytes, aheadBytes = 0, storeBytes = 0, waitingDownloads = 1 } = facts;
-  // The store would send these bytes twice, and no faster to this host.
+  // The seeder is already reading the image from the Glance store, which would send the same data again, and no faster.
   if (storeBytes > 0) return 'wait';
-  // If all waiting downloads left, the store's link would carry this much before this image had arrived.
+  // If all waiting downloads fell back to Glance, the store would have to send this much before this image was
+  // complete.
   const sharedBytes = Math.max(1, waitingDownloads) * imageBytes;
   const isStorm = waitingDownloads > 1 && aheadBytes <= SEEDER_PASSES * sharedBytes;
   if (isStorm) return 'wait';

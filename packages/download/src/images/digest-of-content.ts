@@ -3,10 +3,10 @@ import type { Manifest, PackId, PackCache } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
 const CONTEXT = Buffer.from('quarry content secret v1\0', 'latin1');
-/** Number of digests that are hashed together. They take 4 MiB, and stand for about 8 GiB of an image. */
+/** Number of chunk digests that are hashed at a time. They occupy 4 MiB and cover about 8 GiB of an image. */
 const WINDOW_CHUNKS = 2 ** 17;
 
-/** Consecutive chunks of a pack. `at` is the number of chunks before them in their window. */
+/** Consecutive chunks of one pack. `at` is the index of the first one within its window. */
 interface Run {
   readonly pack: PackId;
   readonly first: number;
@@ -15,9 +15,9 @@ interface Run {
 }
 
 /**
- * Covers the digests of all chunks in order. It is equal for two manifests that put the chunks into other packs. Each
- * window is hashed after the result of the one before, so only one window and one descriptor are in memory.
- * Resolves to undefined if the cache lacks a descriptor.
+ * Computes a digest over all of an image's chunk digests in order, so the result does not depend on how a manifest
+ * groups the chunks into packs. Each window of digests is hashed together with the previous result, which keeps only
+ * one window and one descriptor in memory. Resolves to undefined if a descriptor is missing from the cache.
  */
 export async function digestOfContent(
   cache: Pick<PackCache, 'findPack'>,
@@ -42,7 +42,9 @@ export async function digestOfContent(
   return digest;
 }
 
-/** The last window is not full, and may be empty. */
+/**
+ * Splits the manifest's chunks into windows of `WINDOW_CHUNKS`. The last window is always partial, and can be empty.
+ */
 function* windowsOf({ packs, extents }: Manifest): Generator<{ readonly runs: Run[]; readonly chunkCount: number }> {
   let runs: Run[] = [];
   let at = 0;

@@ -10,29 +10,38 @@ import type { Search } from './recent.ts';
 import { cachedName, isPublic, manifestName } from './records.ts';
 
 const TIMEOUT_MS = 8000;
-/** A seeder gets more time, because its link may be full. */
+/** Extra timeout for a seeder, whose link may be saturated. */
 const SEEDER_MS = 60_000;
-/** Maximum time for which a host delays a hedge, or a request for a blob that it is still fetching. */
+/**
+ * Maximum time that a host delays its response to a hedged request, or to a request for a blob that it is still
+ * fetching.
+ */
 export const MAX_DELAY_MS = 5000;
 const PARENT_MS_PER_PACK = 100;
-/** A host can name a pack before the tracker knows that it has the pack. */
+/**
+ * Delays between tracker queries for a pack's holders. A host can refer to a pack before the tracker learns that the
+ * host has it.
+ */
 const HOLDINGS_PAUSES_MS = [0, 100, 300, 600];
 
 export interface Blob<T> {
   readonly name: 'manifest' | 'descriptor';
-  /** The name in `recent`. */
+  /** The blob's key in the `Recent` cache. */
   readonly cached: string;
   readonly maxBytes: number;
-  /** Additional time that a large blob gets. */
+  /** Extra time allowed for a large blob. */
   readonly extraMs: number;
   request(peer: PeerId): BlobRequest;
-  /** Throws if the bytes are wrong. */
+  /** Decodes and verifies the blob. Throws if the data is invalid. */
   open(bytes: Uint8Array): T;
-  /** Further peers, for when those of the search give nothing. */
+  /** Yields fallback peers to try if none of the peers from the search provides the blob. */
   others?(signal: AbortSignal): AsyncIterable<readonly (PeerId | undefined)[]>;
 }
 
-/** Asks the parent, for a private image one node, then the seeders, then the other hosts that have the image. */
+/**
+ * Fetches a manifest or descriptor. Tries this host's parent in the distribution tree, then one node (for descriptors
+ * of a private image), then the seeders, and then the other hosts that have the image.
+ */
 async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search | undefined, outer: AbortSignal) {
   const { recent, tracker, clock, connectedFirst } = context;
   if (search) recent.searches.set(search.topic, search);
@@ -63,11 +72,12 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
     const holders = [...(search?.found.values() ?? []), ...connectedFirst([...seeders, ...nodes])];
     const isSeeder = (peer: PeerId): boolean => tracker.isSeeder(peer);
     const headStartMs = (peer: PeerId): number => {
-      // In a storm the seeder is busy, but the hosts that it would be replaced with are no faster.
+      // Give the seeder more time: it is busy during a storm, but the alternative hosts would be no faster.
       if (isSeeder(peer) && search && (parent || holders.every(isSeeder))) return MAX_DELAY_MS;
       return search?.slow.has(peer) ? 0 : HEAD_START_MS + Math.min(blob.extraMs, MAX_DELAY_MS);
     };
-    // Snapshots share no parent, so all their hosts would take the descriptors of the base image from the store's link.
+    // Try a node before the seeders. Hosts that download different snapshots have no common parent, so they would all
+    // fetch the base image's descriptors over the Glance store's link.
     const isPrivate = search?.found.keys().some((record) => !isPublic(record)) === true;
     const node = isPrivate && blob.name === 'descriptor' ? holders.find((peer) => !isSeeder(peer)) : undefined;
     await waves.sendQuery([parent, node, ...holders.filter(isSeeder), ...holders], sendQuery, headStartMs);
@@ -84,16 +94,17 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
   return value;
 }
 
-/** How `requester` asks for the manifest of a record. `topic` is one of the record's topics. */
+/** Describes how `requester` fetches the manifest of a record. `topic` must be one of the record's topics. */
 export function manifestBlob(record: ImageRecord, topic: string, requester: PeerId): Blob<Manifest> {
   const { secret } = record;
-  // A chunk has at least 16 KiB, and needs less than 128 bytes of the manifest.
+  // Bound the manifest size: each chunk covers at least 16 KiB of the image and takes less than 128 bytes in the
+  // manifest.
   const imageBytes = isRawImage(record.ref) ? Infinity : record.imageBytes;
   return {
     name: 'manifest',
     cached: cachedName(record),
     maxBytes: Math.min(limits.maxManifestBytes, imageBytes / 128) + 65_536,
-    // A fragmented image has a manifest of 0.01 % of its size, which is assumed to arrive at 10 MB/s.
+    // The manifest of a fragmented image is 0.01% of the image size, and is assumed to transfer at 10 MB/s.
     extraMs: Math.min(limits.maxManifestBytes, record.imageBytes / 10_000) / 10_000,
     request: (peer) => ({
       topic,
@@ -108,7 +119,7 @@ export function manifestBlob(record: ImageRecord, topic: string, requester: Peer
   };
 }
 
-/** How `requester` asks for the descriptor of a pack. */
+/** Describes how `requester` fetches the descriptor of a pack. */
 export function descriptorBlob(pack: PackId, secret: Uint8Array | undefined, requester: PeerId): Blob<PackDescriptor> {
   return {
     name: 'descriptor',
@@ -150,12 +161,12 @@ export function createBlobFinder(
     for (const pauseMs of HOLDINGS_PAUSES_MS) {
       await clock.sleep(pauseMs, { signal });
       const requested = context.fetcher.holdings([{ pack, chunkCount: limits.maxChunksPerPack }], { signal });
-      // If the tracker does not answer, the next round asks again.
+      // If the tracker does not respond, the next iteration retries.
       const peers = [...((await requested.catch(() => undefined))?.keys() ?? [])].filter(
         (peer) => peer !== network.peerId,
       );
       yield connectedFirst(shuffled(peers, context.random));
-      // A seeder can know a pack of which no host has a chunk.
+      // A seeder can have a pack's descriptor even if no host has any of its chunks.
       yield seeders();
       if (peers.length > 0 || context.tracker.members().size === 0) return;
     }

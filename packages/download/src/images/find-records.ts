@@ -11,9 +11,9 @@ import type { Search } from './recent.ts';
 import { isPublic, latestFirst, topicOfRef, topicsOf } from './records.ts';
 import type { Secrets } from './secrets.ts';
 
-/** Timeouts in milliseconds of the whole search, of the seeders, and of the last other peer. */
+/** Timeouts in milliseconds for the entire search, for the seeders, and for the last of the other peers. */
 const TIMEOUTS = { search: 10_000, seeder: 5000, peer: 2000 } as const;
-/** Maximum number of pages in the list of a node. The list of a seeder has no limit. */
+/** Maximum number of pages to read when listing a node's records. There is no limit for seeders. */
 const MAX_NODE_PAGES = 64;
 const RECORD_BYTES = limits.maxImageRecordBytes + 4;
 
@@ -50,7 +50,10 @@ export function createRecordFinder(context: ImagesContext, secrets: Secrets): Sw
   };
 }
 
-/** Fills `found` until it has a record of a seeder. Other records only explain why an image cannot be used. */
+/**
+ * Adds records from peers to `found` until one of them is signed by a seeder. Other records are only used to explain
+ * why an image is unusable.
+ */
 async function collect(
   context: ImagesContext,
   search: Search,
@@ -58,7 +61,8 @@ async function collect(
 ): Promise<void> {
   const { channel, clock, tracker, tombstones, isTrusted, connectedFirst } = context;
   const { topic, key, secret } = search;
-  // A node that is the tracker may call any host a seeder, or leave the seeders out of a long list.
+  // Do not trust the tracker's seeder list. A node acting as tracker could label any host a seeder, or omit the seeders
+  // from a long list.
   const seedersOf = ({ seeders, holders, hasMore }: LookupAnswer): PeerId[] => {
     const listed = [...seeders, ...holders].filter((peer) => tracker.isSeeder(peer));
     return listed.length === 0 && hasMore ? context.seeders() : listed;
@@ -76,7 +80,7 @@ async function collect(
     };
     for (const record of records.slice(0, MAX_RECORDS)) {
       const own = imageKeyOf(record);
-      // Without a tracker there are no tombstones, but a signed record is still usable.
+      // Tombstones cannot be looked up without a tracker, but a signed record is still usable.
       if (own) for (const signed of await signedOf(own).catch(() => [])) tombstones.receive(own, signed);
       if (!signal.aborted && !tombstones.covers(record)) found.set(record, peer);
     }
@@ -101,7 +105,8 @@ async function collect(
   await waves.linger(TIMEOUTS.seeder);
   if (hasTrusted()) return void (await waitAtMost(clock, HEAD_START_MS, Promise.all(fromSeeders.values())));
   if (hosts.isIncomplete) hosts = await channel.lookUp({ topic, wants: 'few' }, { signal });
-  // A peer that announces a signed record and sends another one does not end the search.
+  // Continue until a trusted record arrives, because a peer could announce a signed record and then send a different
+  // one.
   await waves.sendQuery([parent, ...connectedFirst([...hosts.seeders, ...hosts.holders])], sendQuery);
   if (hosts.hasMore && !hasTrusted()) {
     const { holders } = await channel.lookUp({ topic, wants: 'many' }, { signal });
@@ -119,7 +124,7 @@ function openRecords(bytes: Uint8Array, belongs: (topic: string) => boolean): re
 /** See `ClusterImages.listRecords`. */
 export async function listRecords(context: ImagesContext, options: AbortOptions): Promise<ImageRecord[]> {
   const { tracker, limited } = context;
-  // The answer shows that the members have connected to the tracker.
+  // Wait for any lookup response, which indicates that the members have connected to the tracker.
   const lookup = { topic: '0'.repeat(64), wants: 'tombstones' } as const;
   await limited(TIMEOUTS.search, options, (signal) => context.channel.lookUp(lookup, { signal }));
   const all: ImageRecord[] = [];

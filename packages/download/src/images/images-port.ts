@@ -8,14 +8,14 @@ import type { GlanceTokens, SecretRequest, SignAnswer, SignRequest } from './sig
 
 export interface ClusterImagesDeps {
   readonly network: Pick<Network, 'peerId' | 'peers' | 'dial' | 'call' | 'handle'>;
-  /** A client that has not started yet. */
+  /** A tracker client that has not been started yet. */
   readonly tracker: TrackerClient;
   readonly fetcher: Pick<Fetcher, 'holdings'>;
   readonly cache: Pick<PackCache, 'findPack' | 'access'>;
   readonly catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords' | 'onChange'>;
   readonly signer: Signer;
   readonly trust: Trust;
-  /** Called for a peer that has sent wrong data. */
+  /** Called to ban a peer that sent invalid data. */
   readonly ban: (peer: PeerId, reason: string) => void;
   readonly clock: Clock;
   readonly random: Random;
@@ -24,44 +24,56 @@ export interface ClusterImagesDeps {
 
 export interface SignRequester extends Abortable {
   readonly peer: PeerId;
-  /** Whether the peer has proved that it knows the digests of all chunks of the signed image. */
+  /** Whether the peer has proven that it knows the digests of all chunks of the signed image. */
   readonly hasSignedContent: () => Promise<boolean>;
 }
 
 export interface ImageHandlers {
-  /** On a seeder: whether Glance lets these tokens download exactly this image now. An error means no. */
+  /**
+   * Called on a seeder to check whether Glance currently allows these tokens to download exactly this image. An error
+   * counts as a denial.
+   */
   readonly mayDownload: (request: SecretRequest, options: Abortable) => Promise<boolean>;
-  /** Called before this seeder sends a peer the secret of a private image. Must not reject. */
+  /** Called before this seeder sends the secret of a private image to a peer. Must not reject. */
   readonly onSecret?: (peer: PeerId, image: ImageRef, reason: 'token' | 'upload') => Promise<void>;
-  /** The tokens of this host's own account for Glance. Undefined: it has none. Must not reject. */
+  /** Returns the tokens of this host's own Glance account, or undefined if it has no account. Must not reject. */
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
-  /** The image was tombstoned, here or on another host: delete the records of these publishers. Must not throw. */
+  /**
+   * Called when an image was tombstoned on any host. The handler deletes the records of the given publishers, and must
+   * not throw.
+   */
   readonly onTombstoned: (
     ref: ImageRef,
     key: ImageKey,
     publishers: readonly Uint8Array[],
     tombstone: { readonly isPurge: boolean },
   ) => void;
-  /** This host has connected to a seeder as its tracker, or to itself. Must not throw. */
+  /** Called when this host has connected to a tracker that is a seeder or this host itself. Must not throw. */
   readonly onTrustedTracker?: () => void;
   readonly onSignRequest: (request: SignRequest, from: SignRequester) => Promise<SignAnswer>;
-  /** A peer has called `reportUpload`. Must not throw. */
+  /** Called when a peer reports an upload with `reportUpload`. Must not throw. */
   readonly onUpload: (ref: ImageRef) => void;
-  /** A peer finds no source for a manifest that a seeder has signed. Must not throw. */
+  /** Called when a peer cannot find a source for the chunks of a signed manifest. Must not throw. */
   readonly onNoSource: (record: ImageRecord, peer: PeerId) => void;
 }
 
-/** The calls between a host and the seeders that sign its images. */
+/** The RPCs between a host and the seeders that sign its images. */
 export interface SeederCalls extends Pick<Swarm, 'awaitSignature' | 'reportNoSource'> {
-  /** The seeders that are members or connected, including this host. Each image has one order on all hosts. */
+  /**
+   * Returns the seeders that are cluster members or connected peers, including this host. For a given image, the order
+   * is the same on all hosts.
+   */
   readonly seedersFor: (ref: ImageRef) => PeerId[];
-  /** Rejects like `Network.call`. */
+  /** Sends a signing request to one seeder. Rejects with the errors of `Network.call`. */
   readonly askSeeder: (seeder: PeerId, request: SignRequest, abortOptions: AbortOptions) => Promise<SignAnswer>;
-  /** Asks the seeders to wait for this host's offer, and not to read the image. Repeat it every few seconds. */
+  /**
+   * Tells the seeders to wait for this host's offer instead of reading the image from Glance. Must be repeated every
+   * few seconds.
+   */
   readonly reportUpload: (ref: ImageRef) => void;
-  /** Gets the manifest of a record from one host. Undefined if the host does not send it. */
+  /** Requests a record's manifest from one host. Returns undefined if the host does not provide it. */
   requestManifest(peer: PeerId, record: ImageRecord, abortOptions: Abortable): Promise<Manifest | undefined>;
-  /** Like `requestManifest`. A private pack needs its secret. */
+  /** Like `requestManifest`, but for a pack descriptor. A private pack requires its secret. */
   requestDescriptor(
     peer: PeerId,
     pack: PackId,
@@ -69,27 +81,34 @@ export interface SeederCalls extends Pick<Swarm, 'awaitSignature' | 'reportNoSou
   ): Promise<PackDescriptor | undefined>;
 }
 
-/** Serves the images of this host, and finds those of others. After `close` every call rejects with SWARM_CLOSED. */
+/**
+ * Serves this host's images to peers and looks up images on other hosts. After `close`, every call rejects with
+ * SWARM_CLOSED.
+ */
 export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 'findManifest' | 'findDescriptor'> {
-  /** Reads the catalog, announces its images and serves them. The tracker's client may start before or after it. */
+  /**
+   * Reads the catalog, announces its images and starts serving them. The tracker client can be started before or after
+   * this call.
+   */
   start(handlers: ImageHandlers): Promise<void>;
   /**
-   * The public records of the seeders, or of a few other hosts if there is none. Latest first. No raw images.
+   * Lists the public image records of the seeders, or of a few other hosts if there is no seeder. The result is sorted
+   * newest first and excludes raw images.
    */
   listRecords(options?: AbortOptions): Promise<readonly ImageRecord[]>;
   /**
-   * Signs a tombstone for the image and one for its raw image. They are valid for a day. All hosts that have one of
-   * the two call `onTombstoned`, including this one. Only the tombstones of a seeder count.
+   * Signs tombstones for the image and for its raw image, valid for one day. Every host that has either image calls
+   * `onTombstoned`, including this host. Only tombstones signed by a seeder are honored.
    */
   publishTombstone(key: ImageKey, options?: { readonly isPurge: boolean }): Promise<void>;
   /**
-   * Keeps the tokens of a caller in memory while it waits for a seeder, and for ten more minutes. A search sends them to
-   * a seeder if it needs the secret.
+   * Holds a caller's tokens in memory while the caller waits for a seeder, and for ten minutes afterwards. A search
+   * sends them to a seeder if it needs the image's secret.
    */
   readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
-  /** Whether a known tombstone covers the record. For a key: whether the image has a tombstone. */
+  /** Whether a known tombstone covers the record or, given a key, whether the image has a tombstone. */
   hasTombstone(image: ImageRecord | ImageKey): boolean;
-  /** Numbers of topics that this host announces, and of tombstones that it remembers. */
+  /** Returns the number of topics that this host announces and the number of tombstones that it remembers. */
   stats(): { readonly announced: number; readonly tombstones: number };
   close(): void;
 }

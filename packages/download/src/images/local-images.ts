@@ -2,9 +2,12 @@ import type { ImageCatalog, ImageRecord, ImageRef } from '@quarry/content';
 import type { Announcement } from '@quarry/tracker';
 import { topicsOf } from './records.ts';
 
-/** The records in the catalog by topic. It announces those that a seeder has signed, but not the offers of this host. */
+/**
+ * Indexes the catalog's records by topic. Announces the records that a seeder has signed, but not this host's own
+ * offers.
+ */
 export interface LocalImages {
-  /** Reads the catalog, and follows its changes until the signal aborts. */
+  /** Loads the catalog and tracks its changes until the signal is aborted. */
   follow(catalog: Pick<ImageCatalog, 'listRecords' | 'onChange'>, signal: AbortSignal): Promise<void>;
   readonly byTopic: ReadonlyMap<string, readonly ImageRecord[]>;
   announcements(): Announcement[];

@@ -6,12 +6,14 @@ import { blobRequest } from './blob-messages.ts';
 import type { BlobRequest } from './blob-messages.ts';
 import type { ClusterImagesDeps } from './images-port.ts';
 
-/** Time after which further peers are asked. */
+/** How long to wait for a peer before also querying further peers. */
 export const HEAD_START_MS = 500;
 
 export type CallName = 'records' | 'list' | 'manifest' | 'descriptor';
 
-/** Resolves to undefined if the peer gives nothing. If `open` throws, the peer is banned. */
+/**
+ * Sends a request to a peer. Resolves to undefined if the peer returns nothing. If `open` throws, the peer is banned.
+ */
 export type RequestFromPeer = <T>(
   peer: PeerId,
   call: { readonly name: CallName; readonly request: BlobRequest; readonly maxBytes: number } & Abortable,
@@ -24,7 +26,7 @@ export function createRequestFromPeer(
 ): RequestFromPeer {
   return async (peer, { name, request, maxBytes, signal }, open) => {
     const bytes = blobRequest.encode(request);
-    // A slow dial continues, so that the next request finds a connection.
+    // Let a slow dial continue after this request is aborted, so that the next request can use the connection.
     const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
     const answer = await unlessAborted(dialled, { signal })
       .then(() => network.call(peer, `images/${name}`, bytes, { maxBytes, signal }))
@@ -40,21 +42,27 @@ export function createRequestFromPeer(
   };
 }
 
-/** Both methods resolve as soon as the search is done, and reject with the signal's reason. */
+/**
+ * Queries peers in growing waves. Both methods resolve as soon as the search is done, and reject with the signal's
+ * reason.
+ */
 export interface Waves {
-  /** Asks the peers that were not asked yet, in order. `attempt` must not reject. */
+  /** Queries the given peers in order, skipping those that were already queried. `attempt` must not reject. */
   sendQuery(
     peers: readonly (PeerId | undefined)[],
     attempt: Attempt,
     headStartMs?: (peer: PeerId) => number,
   ): Promise<void>;
-  /** Waits for the attempts that are still running. */
+  /** Waits up to `ms` for the attempts that are still in flight. */
   linger(ms: number): Promise<void>;
 }
 
 type Attempt = (peer: PeerId, isHedge: boolean) => Promise<unknown>;
 
-/** Asks one peer at a time at first. The number doubles every half second, so n hostile peers cost log(n) time. */
+/**
+ * Starts by querying one peer at a time and doubles the wave size every half second, so n malicious peers cause only
+ * O(log n) delay.
+ */
 export function createWaves(clock: Clock, isDone: () => boolean, { signal }: Abortable): Waves {
   const beganAtMs = clock.now();
   const requested = new Set<PeerId>();

@@ -11,34 +11,43 @@ const KEEP_MS = 60_000;
 /** The state of a search for an image. */
 export interface Search {
   readonly topic: string;
-  /** Undefined if the topic is a reference. */
+  /** Undefined if the topic is derived from an image reference instead of an image key. */
   readonly key: ImageKey | undefined;
-  /** Undefined for a public image, and while no seeder has sent it. */
+  /** The image's secret. Undefined for a public image, or until a seeder has sent it. */
   secret?: Uint8Array | undefined;
   hosts?: LookupAnswer;
   running?: Promise<unknown>;
-  /** The parent gets limited time for the whole image, because it could delay each blob a little. */
+  /**
+   * Deadline for using the parent host. It applies to the entire image, because a parent could otherwise delay every
+   * blob slightly.
+   */
   parentUntilMs?: number | undefined;
-  /** The records that were found, and the peers that sent them. */
+  /** The records found so far, each mapped to the peer that sent it. */
   found: ReadonlyMap<ImageRecord, PeerId>;
-  /** The packs of the manifests that were found, with their secrets. */
+  /** The packs of the manifests found so far, each mapped to its secret. */
   readonly packs: Map<PackId, Uint8Array | undefined>;
-  /** Peers that were too slow. They get no head start until they answer first. */
+  /** Peers that responded too slowly. They are given no head start until they are the first to respond again. */
   readonly slow: Set<PeerId>;
 }
 
-/** The searches and verified blobs of the last minute. This host serves its children in the tree from them. */
+/**
+ * Caches the searches and verified blobs of the last minute, from which this host serves its children in the
+ * distribution tree.
+ */
 export interface Recent {
   readonly searches: ExpiringMap<string, Search>;
   /** Packs that were requested without a manifest. */
   readonly packs: ExpiringMap<PackId, { readonly secret: Uint8Array | undefined }>;
   get(name: string): Uint8Array | undefined;
   put(name: string, blob: Uint8Array): void;
-  /** Resolves when the blob is put. */
+  /** Resolves the next time that `put` is called with this name. */
   next(name: string, options: Abortable): Promise<Uint8Array>;
 }
 
-/** Only a holder of the secret can name a private descriptor. */
+/**
+ * Returns a descriptor's cache key. It includes the secret, so a private descriptor can only be looked up with that
+ * secret.
+ */
 export const descriptorName = (pack: PackId, secret: Uint8Array | undefined): string =>
   `pack ${pack} ${secret ? hexOf(secret) : ''}`;
 

@@ -5,22 +5,32 @@ export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString(
 export const isPublic = ({ dedupScope }: { readonly dedupScope: string }): boolean => dedupScope === publicScope;
 export const topicOfRef = (ref: ImageRef): string => digestHex(Buffer.from(`quarry image reference v1\0${ref}`));
 
-/** A record is found by the locator of its key, and a public one also by its reference. */
+/**
+ * Returns the topics under which a record can be found: the locator of its key and, for a public record, its reference.
+ */
 export function topicsOf(record: ImageRecord): string[] {
   const key = imageKeyOf(record);
   return [...(key ? [imageLocator(key)] : []), ...(isPublic(record) ? [topicOfRef(record.ref)] : [])];
 }
 
-/** The name of a manifest in requests. The id of a private manifest is never sent. */
+/**
+ * Returns the name that identifies a manifest in requests. The ID of a private manifest is never sent over the network.
+ */
 export function manifestName(record: ImageRecord): string {
   if (!record.secret) return record.manifest;
   return digestHex(Buffer.concat([record.secret, Buffer.from(record.manifest)]));
 }
 
-/** The name of a manifest in `Recent`. A public record cannot name a private one. */
+/**
+ * Returns a manifest's key in `Recent`. It includes the dedup scope so that a public record cannot refer to a private
+ * manifest.
+ */
 export const cachedName = (record: ImageRecord): string => `${record.dedupScope} ${manifestName(record)}`;
 
-/** Keeps the latest record of each publisher and reference. A node can name any publisher, but no other authority. */
+/**
+ * Keeps the newest record per CA, publisher and reference. The CA is part of the key because a node can claim any
+ * publisher, but not another CA.
+ */
 export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
   const oldestFirst = records.toSorted((a, b) => a.publishedAtMs - b.publishedAtMs);
   const nameOf = ({ authority, publisher, ref }: ImageRecord): string =>

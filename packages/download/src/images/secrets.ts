@@ -1,6 +1,7 @@
 /**
- * How a host gets the secret of a private image: from its own records, or from a seeder. A seeder sends it if Glance
- * lets the host's caller download the image, or if the host proves that it knows all its chunks already.
+ * Obtains the secret of a private image from this host's own records or from a seeder. A seeder releases the secret if
+ * Glance allows the host's caller to download the image, or if the host proves that it already knows all of the image's
+ * chunks.
  */
 import { asImage, deriveImageSecret, imageLocator, limits } from '@quarry/content';
 import { possibleRawImageKey } from '@quarry/content';
@@ -14,40 +15,48 @@ import { createWaves } from './peer-requests.ts';
 import type { GlanceTokens, SecretRequest } from './sign-messages.ts';
 
 export interface Secrets {
-  /** Undefined if no seeder sends it. Rejects only with the signal's reason. */
+  /** Returns the image's secret, or undefined if no seeder provides it. Rejects only with the signal's reason. */
   find(key: ImageKey, options: AbortOptions): Promise<Uint8Array | undefined>;
-  /** Keeps a secret that a seeder has sent. */
+  /** Remembers a secret received from a seeder. */
   keep(key: ImageKey, secret: Uint8Array): void;
-  /** Keeps the secret and the caller's tokens for longer, because a download still waits for the image. */
+  /** Extends the TTL of the secret and the caller's tokens, because a download is still waiting for the image. */
   renew(key: ImageKey): void;
   /** See `ClusterImages.noteCaller`. */
   readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
-  /** See `digestOfContent`. Undefined: this host lacks the manifest of the record, or one of its descriptors. */
+  /**
+   * See `digestOfContent`. Returns undefined if this host is missing the record's manifest or one of its descriptors.
+   */
   ofContent(record: ImageRecord): Promise<Uint8Array | undefined>;
 }
 
 export interface SecretSources {
   readonly seedersFor: (ref: ImageRef) => PeerId[];
-  /** Resolves to no bytes if the seeder refuses, or to `STILL_CHECKING`. Rejects like `Network.call`. */
+  /**
+   * Resolves to the secret, to an empty array if the seeder refuses, or to `STILL_CHECKING`. Rejects with the errors of
+   * `Network.call`.
+   */
   readonly requestSecret: (seeder: PeerId, request: SecretRequest, options: Abortable) => Promise<Uint8Array>;
   /** See `ImageHandlers.findOwnTokens`. */
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
 }
 
-/** The time counts from the request of a download, or from the end of its wait for a seeder. */
+/** The TTL of secrets and tokens starts when a download is requested, or when it stops waiting for a seeder. */
 const MEMORY = { keepMs: 600_000, maxWeight: 4096 };
-/** Maximum silence of a seeder. A busy one must not send all hosts to Glance, so it gets more time than a search. */
+/**
+ * How long a seeder can stay unresponsive. This exceeds the search timeout so that a busy seeder does not make all
+ * hosts fall back to Glance.
+ */
 const SILENCE_MS = 50_000;
-/** Timeout for the check of a token. Each of its two requests can wait a minute for a worker of Glance. */
+/** Timeout for validating a token. Each of the two requests involved can wait a minute for a Glance worker. */
 export const TOKEN_CHECK_MS = 150_000;
-/** The answer of a seeder that still waits for Glance. */
+/** The response of a seeder that is still waiting for Glance to validate the token. */
 export const STILL_CHECKING: Uint8Array = Uint8Array.of(0);
-/** Time after which the next seeder is asked, too. */
+/** How long to wait for a seeder before also querying the next one. */
 const HEAD_START_MS = 3000;
 const RETRY_MS = 500;
 /**
- * A seeder asks Glance this many questions at once for one host. Further requests wait on the host: at the seeder they
- * would delay its other calls, and run into their timeouts.
+ * Maximum number of concurrent token checks that a seeder sends to Glance for one host. Further requests queue on the
+ * host, because at the seeder they would delay the host's other calls and time out.
  */
 export const MAX_TOKEN_CHECKS = 8;
 
@@ -64,7 +73,8 @@ export function createSecrets(
   const known = createExpiringMap<string, Uint8Array>(clock, MEMORY);
   const callers = createExpiringMap<ImageRef, GlanceTokens>(clock, MEMORY);
   const ofContents = createExpiringMap<string, Uint8Array>(clock, MEMORY);
-  // The digest of a large image takes longer than the pause between two requests of its host.
+  // Share concurrent computations, because digesting a large image takes longer than the interval between a host's
+  // requests.
   const digesting = createSingleFlight<Uint8Array | undefined>();
   const asking = createSemaphore(MAX_TOKEN_CHECKS);
   for (const map of [known, callers, ofContents]) closing.addEventListener('abort', map.clear);

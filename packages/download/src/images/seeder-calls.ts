@@ -1,4 +1,4 @@
-/** Both halves of the call in `sign-messages.ts`. */
+/** The client and server sides of the seeder RPC that is defined in `sign-messages.ts`. */
 import {
   asImage,
   deriveImageSecret,
@@ -25,19 +25,27 @@ import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, seederRequest, signAnswer } 
 import type { SecretRequest, SeederRequest, SignRequest } from './sign-messages.ts';
 
 const CALL_NAME = 'images/seeder';
-/** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
+/** Per-peer request rate limit. A host polls for every image that it is waiting for or offering. */
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
 const CHECKS = { keepMs: TOKEN_CHECK_MS, maxWeight: 4096 };
-/** Time after which a seeder reports that it still waits for Glance. A call ends after 10 s without an answer. */
+/**
+ * Time after which a seeder responds that it is still waiting for Glance. Calls time out after 10 s without a response.
+ */
 const REPORT_CHECK_MS = 5000;
-/** Maximum number of running and waiting checks of one peer. They outlast their calls, so no limit on calls covers them. */
+/**
+ * Maximum number of running and queued token checks per peer. Checks outlive their calls, so the limits on calls do not
+ * bound them.
+ */
 const MAX_PENDING_CHECKS = 8 * MAX_TOKEN_CHECKS;
-/** A download that has left counts for this time too, because it now uses the store's link. */
+/**
+ * How long a download counts as waiting. This includes downloads that gave up, because they now use the Glance store's
+ * link.
+ */
 const WAITING = { keepMs: 60_000, maxWeight: 4096 };
 const NOTHING = new Uint8Array();
-/** Minimum time between two reports that a manifest has no source. */
+/** Minimum interval between reports that a manifest has no source. */
 const REPORT_EVERY_MS = 2000;
-/** Maximum size of a manifest that a seeder requests from one host. An extent usually takes 3 to 5 bytes. */
+/** Maximum size of a manifest that a seeder requests from a host. An extent usually takes 3 to 5 bytes. */
 const MAX_HOST_MANIFEST_BYTES = 16 * 2 ** 20;
 
 export function createSeederCalls(
@@ -51,7 +59,7 @@ export function createSeederCalls(
   closing.addEventListener('abort', reported.clear);
 
   const call = async (peer: PeerId, request: SeederRequest, { signal }: Abortable): Promise<Uint8Array> => {
-    // A slow dial continues, so that the next request finds a connection.
+    // Let a slow dial continue after this request is aborted, so that the next request can use the connection.
     const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
     await unlessAborted(dialled, { signal });
     if (!tracker.isSeeder(peer)) throw new SwarmError('SWARM_REFUSED', 'the peer has no certificate of a seeder');
@@ -62,7 +70,8 @@ export function createSeederCalls(
   };
 
   const seedersFor = (ref: ImageRef): PeerId[] => {
-    // A busy seeder loses its members after seconds, but keeps its connections. Hosts must not read the origin then.
+    // Include connected seeders. A busy seeder loses its members within seconds but keeps its connections, and hosts
+    // must not fall back to the origin in that case.
     const connected = network.peers().filter((peer) => tracker.isSeeder(peer));
     const seeders = new Set([...context.seeders(), ...connected, ...(context.isSeeder ? [network.peerId] : [])]);
     const rankOf = (peer: PeerId): string => digestHex(Buffer.from(`${ref} ${peer}`));
@@ -120,7 +129,7 @@ export function createSeederCalls(
       const image = asImage(record);
       const key = imageKeyOf(image);
       const [first] = seedersFor(image.ref);
-      // A seeder that has lost the image reads it again.
+      // If the seeder has lost the image, this makes it read the image again.
       if (key && first) askSeeder(first, { kind: 'refill', key, isPrefetch }, { signal: closing }).catch(logFailure);
       report(image.ref, { noSource: record });
     },
@@ -132,7 +141,7 @@ export function createSeederCalls(
   };
 }
 
-/** Answers the calls of hosts. Returns the function that removes the handler. */
+/** Serves the seeder RPC to other hosts. Returns a function that unregisters the handler. */
 export function serveSeederCalls(
   context: ImagesContext,
   { local, secrets }: { readonly local: LocalImages; readonly secrets: Secrets },
@@ -144,7 +153,10 @@ export function serveSeederCalls(
   const pendingChecks = new Map<PeerId, number>();
 
   const checks = createExpiringMap<string, Promise<boolean | undefined> | undefined>(context.clock, CHECKS);
-  /** A check outlasts its call, so that the next call gets its result. */
+  /**
+   * Starts or joins a token check. A check outlives the call that started it, so that the next call can pick up its
+   * result.
+   */
   const checkTokens = (request: SecretRequest, peer: PeerId): Promise<boolean | undefined> => {
     const name = `${peer} ${digestHex(seederRequest.encode({ secret: request }))}`;
     const running = checks.get(name);
@@ -179,7 +191,7 @@ export function serveSeederCalls(
 
   const provesSignedContent = async ({ key, proof }: SignRequest, peer: PeerId): Promise<boolean> => {
     if (!proof) return false;
-    // A host may have only the raw image.
+    // Also try the raw image, which may be the only form that the host has.
     for (const form of [key, possibleRawImageKey(key) ?? []].flat()) {
       const signed = local.byTopic.get(imageLocator(form))?.find(context.isTrusted);
       const ofContent = signed && (await secrets.ofContent(signed));

@@ -1,19 +1,22 @@
-/** What a host learns from the answers of a seeder for which it waits. */
+/** Tracks a seeder's progress from its responses while a host waits for a signature. */
 import type { SignAnswer } from './sign-messages.ts';
 
 export interface SeederProgress {
   readonly answer: SignAnswer | undefined;
   readonly answeredAtMs: number;
-  /** When the seeder last made progress, or when the wait began. */
+  /** When the seeder last made progress, or when the wait started. */
   readonly movedAtMs: number;
-  /** The lowest `aheadBytes` since the seeder began to wait for the store. The estimate changes with each retry. */
+  /**
+   * The lowest `aheadBytes` since the seeder started waiting for the Glance store. The minimum is used because the
+   * estimate changes with each retry.
+   */
   readonly minAheadBytes: number;
-  /** Total time in which the seeder has worked, and its highest speed between two answers. */
+  /** Total time that the seeder has been working. `bytesPerSecond` is its peak throughput between two responses. */
   readonly workedMs: number;
   readonly bytesPerSecond: number;
 }
 
-/** `workedBytes` grows in steps, so a shorter time than this would show too high a speed. */
+/** Minimum sampling interval. `workedBytes` grows in steps, so a shorter interval would overestimate the throughput. */
 const MIN_SAMPLE_MS = 1000;
 
 export function firstProgress(nowMs: number): SeederProgress {
@@ -38,7 +41,7 @@ export function nextProgress(before: SeederProgress, answer: SignAnswer, nowMs: 
   return { ...next, workedMs: before.workedMs + elapsedMs, bytesPerSecond };
 }
 
-/** While the seeder waits for the store, its work on other images does not bring this one nearer. */
+/** Whether the seeder has made progress. While it waits for the Glance store, work on other images does not count. */
 function hasMoved({ answer: before, minAheadBytes }: SeederProgress, answer: SignAnswer): boolean {
   if (!before) return true;
   if (!answer.awaitsStore) return answer.isQueued === true || answer.workedBytes !== before.workedBytes;

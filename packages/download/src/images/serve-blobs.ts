@@ -16,16 +16,19 @@ import { cachedName, isPublic, manifestName, topicOfRef } from './records.ts';
 type Request = BlobRequest & { readonly peer: PeerId; readonly signal: AbortSignal };
 
 const NOTHING = new Uint8Array();
-/** Hedges that are answered for one blob. Further ones wait, and usually their parents answer meanwhile. */
+/**
+ * Rate limit for hedged requests per blob. Excess requests are delayed, and the requesters' parents usually respond in
+ * the meantime.
+ */
 const HEDGES = { burst: 12, tokensPerSecond: 2 } as const;
 
-/** Answers the calls of peers. Returns the functions that remove the handlers. */
+/** Serves records, manifests and descriptors to peers. Returns the functions that unregister the handlers. */
 export function serveBlobs(context: ImagesContext, local: LocalImages): (() => void)[] {
   const { network, cache, recent, clock } = context;
   const images = createImageServer(context, local);
   const hedges = createExpiringMap<string, TokenBucket>(clock, { keepMs: 10_000, maxWeight: 8192 });
 
-  /** Limits the requests for lists, which are expensive and rare. */
+  /** Rate limit for list requests, which are expensive and rare. */
   const admits = createRequestLimit(clock, { burst: 256, perSecond: 8 });
 
   const descriptor = async ({ id, proof, peer, signal }: Request): Promise<Uint8Array | undefined> => {
@@ -35,7 +38,7 @@ export function serveBlobs(context: ImagesContext, local: LocalImages): (() => v
     const expected = packs ? { secret: packs.get(pack) } : recent.packs.get(pack);
     const cachedSecret = cached?.kind === 'secret' ? cached.secret : undefined;
     const secret = cached ? cachedSecret : expected?.secret;
-    // The proof is also checked for an unknown pack, so that a refusal takes the same time.
+    // Check the proof even for an unknown pack, so that timing does not reveal whether the pack exists.
     const isProven = checkPackProof(proof, secret ?? new Uint8Array(32), { requester: peer, server: network.peerId });
     if (!(cached ?? expected) || (secret && !isProven)) return undefined;
     if (!cached) return awaitBlob(context, descriptorName(pack, secret), signal);
@@ -63,7 +66,7 @@ export function serveBlobs(context: ImagesContext, local: LocalImages): (() => v
   ];
 }
 
-/** Waits for a blob that this host is fetching, or is about to fetch. */
+/** Waits for a blob that this host is fetching or is about to fetch. */
 async function awaitBlob({ recent, limited }: ImagesContext, name: string, signal: AbortSignal) {
   return (
     recent.get(name) ?? (await limited(MAX_DELAY_MS, { signal }, (ending) => recent.next(name, { signal: ending })))
@@ -76,7 +79,10 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages) {
   const signed = (all: readonly ImageRecord[]): ImageRecord[] =>
     all.filter((record) => isTrusted(record) && !tombstones.covers(record)).slice(0, MAX_RECORDS);
 
-  /** The records that the peer may have. Without the secret it gets the same answer as for an unknown image. */
+  /**
+   * Returns the records that the peer is allowed to see. Without the secret, a private image is indistinguishable from
+   * an unknown one.
+   */
   const records = async (
     { topic = '', proof = NOTHING, peer, signal }: Request,
     withOffers = false,
@@ -87,11 +93,11 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages) {
       isImageProof(proof, secret ?? NOTHING, peer, network.peerId) && secret !== undefined;
     if (!own && search?.running && (!search.secret || proves(search.secret)))
       await unlessAborted(
-        search.running.catch(() => {}), // the search reports its error to the download that began it
+        search.running.catch(() => {}), // the download that started the search reports the error
         { signal },
       );
     const all = [...(own ?? search?.found.keys() ?? [])].filter((record) => isPublic(record) || proves(record.secret));
-    // Only a seeder gets the manifest of an offer.
+    // Only seeders are allowed to fetch the manifest of an offer.
     return withOffers && context.tracker.isSeeder(peer) ? all : signed(all);
   };
   const load = async (record: ImageRecord, signal: AbortSignal): Promise<Uint8Array | undefined> => {

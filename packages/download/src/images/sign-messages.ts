@@ -1,68 +1,96 @@
-/** The call with which a host turns to a seeder. Only seeders get it, because it contains image keys and tokens. */
+/**
+ * Messages of the RPC from a host to a seeder. They are sent only to seeders, because they contain image keys and
+ * tokens.
+ */
 import { decodeImageKey, encodeImageKey, imageRef, limits } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import { signedRecord } from './blob-messages.ts';
 
-/** Keystone's PKI tokens are the largest: some 10 KiB. */
+/** The largest tokens are Keystone's PKI tokens, at about 10 KiB. */
 const MAX_TOKEN_BYTES = 16_384;
 export const MAX_SIGN_MESSAGE_BYTES: number = 4096 + 2 * MAX_TOKEN_BYTES;
-/** Maximum length of a reason in characters. A character has at most 4 bytes. */
+/** Maximum length of a reason in characters, each of which takes up to 4 bytes. */
 export const MAX_REASON_LENGTH = 500;
 
-/** A request proves nothing. It only chooses the image about which the seeder asks Glance. */
+/** A signing request is untrusted. It only selects the image that the seeder then checks with Glance. */
 export interface SignRequest {
   /**
-   * `await`: a download waits for the image. `offer`: the host has cut the image, and sends its own record.
-   * `follow`: a peer asks whether the seeder is still signing the image or making its raw image.
-   * `deleted`: the host has seen the image deleted. `leave`: the host stops waiting, and reads the origin itself.
-   * `refill`: like `await`, but the host also needs the chunks that no peer has.
-   * `adopt`: another seeder has signed the image.
-   * `copy`: a host will keep this shelved snapshot. The seeder gets its chunks, and keeps them until a host has them.
+   * The type of request:
+   * - `await`: a download is waiting for the image.
+   * - `offer`: the host has chunked the image and sends its own record.
+   * - `follow`: a peer checks whether the seeder is still signing the image or building its raw image.
+   * - `deleted`: the host has observed that the image was deleted.
+   * - `leave`: the host stops waiting and reads from the origin itself.
+   * - `refill`: like `await`, but the host also needs the chunks that no peer has.
+   * - `adopt`: another seeder has signed the image.
+   * - `replica`: a host will store a replica of this shelved snapshot. The seeder fetches the chunks and retains them
+   *   until a host has them.
    */
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'replica';
   readonly key: ImageKey;
-  /** The host's record of the image or of its raw image. With `follow`, it only selects the content of the proof. */
+  /**
+   * The host's own record of the image or its raw image. With `follow`, it only selects the content that `proof`
+   * covers.
+   */
   readonly offer?: ImageRecord | undefined;
-  /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
+  /** Proof that the host knows the chunks of its offer. Added by `askSeeder`. */
   readonly proof?: Uint8Array | undefined;
-  /** With `adopt` and `copy`: a seeder has read the image unasked, so no seeder may do that again. */
+  /**
+   * With `adopt` and `replica`: a seeder has already read the image in the background, so no seeder is allowed to do so
+   * again.
+   */
   readonly wasReadInBackground?: boolean | undefined;
-  /** With `await` and `refill`: no download waits, so a read of the store takes its turn among the unasked ones. */
+  /**
+   * With `await` and `refill`: no download is waiting, so any read from the Glance store is queued as a background
+   * read.
+   */
   readonly isPrefetch?: boolean | undefined;
 }
 
 export interface SignAnswer {
-  /** `working`: the image is queued or being read. `gone`: Glance has no image with this key. */
+  /** `working` means that the image is queued or being read. `gone` means that Glance has no image with this key. */
   readonly state: 'signed' | 'working' | 'refused' | 'gone';
-  /** For operators, with `refused` and `gone`. With `signed` after `follow`: why the image has no raw image. */
+  /**
+   * An explanation for operators, set with `refused` and `gone`. In a `signed` response to `follow`, it explains why
+   * there is no raw image.
+   */
   readonly reason: string;
-  /** The `SeederObstacle` behind the reason. It is a text, so that a later version can add others. */
+  /** The `SeederObstacle` code for the reason. It is a plain string so that later versions can add codes. */
   readonly obstacle?: string | undefined;
-  /** Bytes that the seeder has read or hashed since its start, of all images. */
+  /** Total bytes that the seeder has read or hashed since startup, across all images. */
   readonly workedBytes: number;
-  /** With `working`: the seeder waits for a limit, an offer, a raw image or another seeder. That is no stall. */
+  /**
+   * With `working`: the seeder is waiting for a rate limit, an offer, a raw image or another seeder, which does not
+   * count as a stall.
+   */
   readonly isQueued?: boolean | undefined;
-  /** With `working`: by how much `workedBytes` will grow until this image is signed. It is an estimate. */
+  /** With `working`: an estimate of how much `workedBytes` will grow before this image is signed. */
   readonly aheadBytes?: number | undefined;
-  /** The bytes of this image that the seeder has read from the store. With `working`, they are wasted if hosts leave. */
+  /**
+   * Bytes of this image that the seeder has read from the Glance store. With `working`, they are wasted if the hosts
+   * stop waiting.
+   */
   readonly storeBytes?: number | undefined;
-  /** With `working`: the seeder waits for an answer of the store, for this image or for one ahead of it. */
+  /**
+   * With `working`: the seeder is waiting for a response from the Glance store, for this image or one ahead of it in
+   * the queue.
+   */
   readonly awaitsStore?: boolean | undefined;
-  /** With `working`: the number of downloads that have lately waited for this seeder, including this one. */
+  /** With `working`: the number of downloads that recently waited for this seeder, including this one. */
   readonly waitingDownloads?: number | undefined;
-  /** The secret of the image, for a host that has offered the manifest which the seeder has signed. */
+  /** The image's secret. Sent only to a host that offered the manifest that the seeder signed. */
   readonly secret?: Uint8Array | undefined;
 }
 
-/** The headers `X-Auth-Token` and `X-Service-Token` of a caller. A Glance without Keystone needs neither. */
+/** A caller's `X-Auth-Token` and `X-Service-Token` headers. Neither is required if Glance runs without Keystone. */
 export interface GlanceTokens {
   readonly authToken?: string | undefined;
   readonly serviceToken?: string | undefined;
 }
 
-/** The answer is the secret of the image, or empty unless Glance lets these tokens download it. */
+/** Requests an image's secret. The response is empty unless Glance allows these tokens to download the image. */
 export interface SecretRequest {
   readonly key: ImageKey;
   readonly tokens: GlanceTokens;
@@ -96,13 +124,15 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   isQueued: [10, pb.optional(pb.bool)],
 });
 
-/** The call `images/seeder`. Only `sign` and `secret` have an answer, and a request has at most one of them. */
+/**
+ * A request of the `images/seeder` RPC. Only `sign` and `secret` produce a response, and at most one of the two is set.
+ */
 export interface SeederRequest {
   readonly sign?: SignRequest | undefined;
   readonly secret?: SecretRequest | undefined;
-  /** An image that the host is cutting, and will offer. Its size and hash are not known yet. */
+  /** An image that the host is chunking and will offer. Its size and hash are not known yet. */
   readonly upload?: ImageRef | undefined;
-  /** A signed record for whose chunks the host finds no source. */
+  /** A signed record whose chunks the host cannot find a source for. */
   readonly noSource?: ImageRecord | undefined;
 }
 

@@ -8,11 +8,11 @@ import { isPublic, topicsOf } from './records.ts';
 
 const MAX_TOMBSTONES = 65_536;
 
-/** The tombstones that seeders have signed. Each one deletes the earlier records of its image. */
+/** The tombstones signed by seeders. A tombstone deletes all earlier records of its image. */
 export interface Tombstones {
   /** Verifies and applies a tombstone. */
   receive(key: ImageKey, signed: Uint8Array): void;
-  /** Reports those of these local records that a tombstone covers. */
+  /** Calls `onTombstoned` for those of the given local records that a tombstone covers. */
   readonly apply: (records: readonly ImageRecord[]) => void;
   readonly covers: (image: ImageRecord | ImageKey) => boolean;
   all(): RelayedTombstone[];
@@ -27,7 +27,8 @@ export function createTombstones(
   const covers: Tombstones['covers'] = (image) => {
     const key = imageKeyOf(image);
     const tombstone = key && table.get(imageLocator(key));
-    // An image can come back, for example when it is reactivated. Of a private one, only a seeder's record shows that.
+    // A newer record overrides the tombstone, because an image can reappear, for example when it is reactivated. For a
+    // private image, that record must be signed by a seeder.
     const isSigned = 'publisher' in image && (isPublic(image) || isTrusted(trust, image));
     const sinceMs = isSigned ? image.publishedAtMs : 0;
     return tombstone !== undefined && isValid(tombstone) && tombstone.deletedAtMs >= sinceMs;
@@ -52,7 +53,7 @@ export function createTombstones(
       const live = local.recordsOf(locator).filter((record) => !covers(record));
       setRecent(table, locator, { ...tombstone, locator }, MAX_TOMBSTONES);
       if (live.some(covers)) logger.info('an image was withdrawn from the cluster', { image: key.ref });
-      apply(local.recordsOf(locator)); // also those that an earlier tombstone could not delete
+      apply(local.recordsOf(locator)); // also retries records that an earlier tombstone failed to delete
     },
     all: () => [...table.values()].filter(isValid),
   };

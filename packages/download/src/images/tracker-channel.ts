@@ -4,12 +4,15 @@ import { imageChannel, MAX_IMAGE_ITEMS } from '@quarry/tracker';
 import type { CurrentTracker, TrackerClient } from '@quarry/tracker';
 import type { ImageUpdate, Lookup, LookupAnswer, RelayedTombstone } from '@quarry/tracker';
 
-/** Pause before an incomplete answer is requested again. */
+/** Delay before repeating a lookup that returned an incomplete response. */
 const RETRY_MS = 200;
 
 export interface TrackerChannel {
   send(update: Partial<ImageUpdate>): void;
-  /** Waits for a tracker, and for a complete answer unless `suffices` accepts an earlier one. */
+  /**
+   * Queries the tracker, waiting for one to be available. Retries until the response is complete or `suffices` accepts
+   * it.
+   */
   lookUp(
     lookup: Omit<Lookup, 'id'>,
     options: Abortable & { readonly suffices?: (answer: LookupAnswer) => boolean },

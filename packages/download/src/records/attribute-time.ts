@@ -1,4 +1,6 @@
-/** Splits the duration of a download among causes, by what its streams did at each moment. Pure. */
+/**
+ * Pure functions that break down a download's duration by cause, based on what its streams were doing at each moment.
+ */
 import type { StreamEvent } from '@quarry/tracker';
 import type { Pressure } from './pressure.ts';
 
@@ -24,17 +26,20 @@ export type TimeByCause = Readonly<Record<Cause, number>>;
 export interface AttributionFacts {
   readonly beganMs: number;
   readonly endedMs: number;
-  /** Total time in which the client did not read. */
+  /** Total time during which the client was not reading. */
   readonly readerMs: number;
-  /** Speed of the link of this host, if it is known. */
+  /** This host's link speed, if known. */
   readonly linkBytesPerSecond: number | undefined;
-  /** Whether the download has read from the origin without streams. The time without a stream is then the origin's. */
+  /**
+   * Whether the download read from the origin outside of any stream. If so, time without a stream is attributed to the
+   * origin.
+   */
   readonly isDirect: boolean;
-  /** Periods in which this host was under pressure. They do not overlap. */
+  /** Non-overlapping periods in which this host was short of CPU time or waiting on the origin rate limit. */
   readonly pressure: readonly Pressure[];
 }
 
-/** A period of a download with its main cause. Times are milliseconds since the download began. */
+/** A period of a download and its main cause. Times are in milliseconds since the start of the download. */
 export interface Part {
   readonly fromMs: number;
   readonly toMs: number;
@@ -42,13 +47,19 @@ export interface Part {
   readonly bytes: number;
 }
 
-/** From this part of its rate on a link counts as full: headers and encryption need the rest. */
+/** Utilization at which a link counts as saturated. Headers and encryption take up the rest of its capacity. */
 const FULL_LINK = 0.8;
-/** If the limit of this host took this part of a stream's time, it also explains the time in which data arrived. */
+/**
+ * If a stream spent more than this fraction of its time on this host's rate limit, its transfer time is attributed to
+ * the limit too.
+ */
 const LIMITED_PART = 0.2;
 const SLICES = 40;
 
-/** The sum of `waits` is the duration. Neighbouring parts have different causes. */
+/**
+ * Returns the time per cause (`waits`), which sums to the duration, and a timeline (`parts`) in which adjacent periods
+ * have different causes.
+ */
 export function attributeTime(
   streams: readonly StreamEvent[],
   facts: AttributionFacts,
@@ -79,7 +90,7 @@ export function attributeTime(
       bytes: (before?.bytes ?? 0) + Math.round(bytes),
     });
   }
-  // Little is read ahead while the client does not read, so the client caused the time without streams.
+  // There is little readahead while the client is not reading, so attribute the time without streams to the client.
   let readerMs = Math.max(0, facts.readerMs);
   for (const cause of ['assembling', 'nobody', 'connecting', ...(facts.isDirect ? ['origin' as const] : [])] as const) {
     const ms = Math.min(readerMs, waits[cause]);
@@ -120,7 +131,8 @@ function attributeSlice(
   }
   spent[gapCause(coveredMs)] += toMs - coveredMs;
   const isLinkFull = link !== undefined && (1000 * bytes) / (toMs - fromMs) >= FULL_LINK * link;
-  // One thread hashes and writes for all streams, so these times add up. The streams share the rest of the time.
+  // A single thread hashes and writes for all streams, so CPU and disk times add up. The remaining time is split among
+  // the streams.
   const workMs = weights.cpu + weights.disk;
   const waitMs = causes.reduce((sum, cause) => sum + (isWork(cause) ? 0 : weights[cause]), 0);
   for (const cause of causes.filter((one) => weights[one] > 0)) {
@@ -134,7 +146,8 @@ function attributeSlice(
     spent[to] += ms;
   };
   move('origin', 'budget', meanOf(slice, 'budget'));
-  // A daemon without CPU time reads its sockets late, so others look slow. A full link or a limit stays the cause.
+  // A CPU-starved daemon is slow to read its sockets, which makes senders look slow, so attribute that time to the CPU.
+  // Time attributed to a saturated link or a rate limit is not moved.
   const streamCpu = meanOf(slice, 'streamCpu');
   for (const cause of ['peer', 'seeder', 'origin', 'disk'] as const) move(cause, 'cpu', streamCpu);
   for (const cause of ['connecting', 'nobody', 'assembling'] as const) move(cause, 'cpu', meanOf(slice, 'anyCpu'));
@@ -149,7 +162,7 @@ function meanOf({ fromMs, toMs, pressure }: Slice, kind: 'budget' | 'streamCpu' 
 
 const isWork = (cause: Cause): boolean => cause === 'cpu' || cause === 'disk';
 
-/** What one stream spent its time on. The shares add up to 1. */
+/** Returns the fraction of a stream's time spent on each cause. The fractions sum to 1. */
 function sharesOf(stream: StreamEvent): readonly (readonly [Cause, number])[] {
   const { outcome, source, limitMs, verifyMs, writeMs } = stream;
   if (outcome === 'corrupt') return [['bad', 1]];

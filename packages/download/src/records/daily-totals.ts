@@ -1,4 +1,4 @@
-/** The bytes that this host has downloaded and taken from the image store on each of the last seven days. */
+/** Per-day totals, for the last seven days, of the bytes that this host downloaded and read from the Glance store. */
 import { isSuccess, sumSources, type BytesBySource } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
@@ -10,12 +10,15 @@ import { whyNotShared } from './explain-download.ts';
 export interface DayTotals {
   /** See `dayOf`. */
   readonly day: number;
-  /** Deliveries that succeeded, and all downloads that failed. */
+  /** Number of successful deliveries (see `isDelivery`). `failed` counts failed downloads of any kind. */
   readonly images: number;
   readonly failed: number;
-  /** Of deliveries. */
+  /** Covers deliveries only. */
   readonly bytesBySource: BytesBySource;
-  /** Bytes that left the store because of this host, after and before compression. */
+  /**
+   * Bytes that the Glance store sent because of this host, after compression. `plainSentBytes` is the uncompressed
+   * size.
+   */
   readonly sentBytes: number;
   readonly plainSentBytes: number;
 }
@@ -27,7 +30,7 @@ export const daySchema: Schema<DayTotals> = v.looseObject({
   bytesBySource: sourcesSchema,
 });
 
-/** The date in the time zone of this host, as days since 1970. */
+/** Returns the date in this host's time zone, as days since 1970. */
 export function dayOf(wallMs: number): number {
   return Math.floor((wallMs - new Date(wallMs).getTimezoneOffset() * 60_000) / 86_400_000);
 }
@@ -44,23 +47,23 @@ export function sumDays(days: readonly Partial<DayTotals>[]): Omit<DayTotals, 'd
   };
 }
 
-/** The downloads that ended since `sinceMs` (Unix milliseconds). */
+/** Totals of the downloads that finished since `sinceMs` (Unix milliseconds). */
 export interface TotalsOfToday extends Pick<DayTotals, 'images' | 'failed' | 'bytesBySource'> {
   readonly sinceMs: number;
-  /** `DownloadSummary.whyNotShared` of the latest download that has one. */
+  /** The `DownloadSummary.whyNotShared` of the most recent download that has one. */
   readonly whyNotShared?: string | undefined;
 }
 
 interface SavedTotals {
   readonly days: readonly DayTotals[];
-  /** The end of the last download that is counted. */
+  /** End time of the last download included in the totals. */
   readonly untilMs: number;
 }
 
 export interface DailyTotals {
-  /** A day is a new object after each change. */
+  /** Returns the totals per day. A day's object is replaced whenever it changes. */
   readonly days: () => readonly DayTotals[];
-  /** Adds to today. */
+  /** Adds to today's totals. */
   readonly addSent: (bytes: Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>) => void;
   readonly addDownload: (record: DownloadRecord) => void;
   readonly today: () => TotalsOfToday;
@@ -69,12 +72,12 @@ export interface DailyTotals {
 
 interface DailyTotalsDeps {
   readonly clock: Clock;
-  /** The downloads that this host remembers, oldest first. */
+  /** Returns this host's recent downloads, oldest first. */
   readonly records: () => readonly DownloadRecord[];
   readonly onChange: () => void;
 }
 
-/** Adds the records that a crash has kept out of `saved`. */
+/** Restores the totals from `saved`, and adds any download records that are missing from it because of a crash. */
 export function createDailyTotals({ clock, records, onChange }: DailyTotalsDeps, saved?: SavedTotals): DailyTotals {
   const midnightMs = (): number => new Date(clock.wallMs()).setHours(0, 0, 0, 0);
   let days = saved?.days ?? [];
@@ -107,7 +110,10 @@ export function createDailyTotals({ clock, records, onChange }: DailyTotalsDeps,
   };
 }
 
-/** @throws if the text is not what `DailyTotals.saved` gave */
+/**
+ * Parses the JSON form of `DailyTotals.saved`.
+ * @throws if the text is not in that format
+ */
 export const parseSavedTotals: (text: string) => SavedTotals = fromJson(
   v.object({ days: v.array(daySchema), untilMs: v.number() }),
 );

@@ -4,22 +4,28 @@ import type { DownloadSummary, DownloadVia } from '@quarry/summaries';
 
 export type { DownloadVia };
 
-/** Gives each download its record. A download counts as running from its begin to its first end. */
+/** Creates a record for each download. A download counts as running from its start until it is first ended. */
 export interface Downloads {
-  /** Records a download that ends with `work`. It counts as cancelled if it fails after the signal has aborted. */
+  /**
+   * Records a download that lasts as long as `work`. If `work` fails after the signal was aborted, the download counts
+   * as canceled.
+   */
   run<T>(start: DownloadStart & AbortOptions, work: (download: RunningDownload) => Promise<T>): Promise<T>;
-  /** The caller ends this download. */
+  /** Starts recording a download. The caller must call `end` on the result. */
   begin(start: DownloadStart): RunningDownload;
-  /** Like `begin`, for a caller with its own `ByteCounter`. It finishes that before it calls the result. */
+  /**
+   * Like `begin`, for a caller that has its own `ByteCounter`. The caller must finish the counter before calling the
+   * returned function.
+   */
   watch(start: Omit<DownloadStart, 'totalBytes'>, bytes: () => DownloadBytes): RunningDownload['end'];
 }
 
 export interface DownloadStart {
   readonly image: string;
   readonly via: DownloadVia;
-  /** The number of bytes that the caller wants. Default: 0, until `setSize`. */
+  /** Number of bytes that the caller requested. Default: 0, until `setSize` is called. */
   readonly totalBytes?: number | undefined;
-  /** When the caller began to wait, as a time of `Clock.now`. Default: now. */
+  /** When the caller started waiting, as a `Clock.now` timestamp. Default: now. */
   readonly beganMs?: number | undefined;
 }
 

@@ -6,24 +6,26 @@ import * as v from 'valibot';
 import type { Part, TimeByCause } from './attribute-time.ts';
 import type { DownloadVia } from './download-port.ts';
 
-/** The record of a download that has ended: some 2 KB of JSON. */
+/** The record of a finished download, about 2 KB as JSON. */
 export interface DownloadRecord
   extends Pick<DownloadSummary, 'fetch' | 'image' | 'beganAtMs' | 'durationMs' | 'error' | 'bytesBySource'> {
   readonly via: DownloadVia;
   readonly result: DownloadResult;
-  /** Message of the error, if it is known. */
+  /** The error message, if known. */
   readonly message?: string | undefined;
-  /** Why the download could not use other hosts, if that is known: an error code, or a word such as `no-hash`. */
+  /** Why the download could not use other hosts, if known: an error code or a keyword such as `no-hash`. */
   readonly trouble?: string | undefined;
-  /** The sum is the duration. Causes without any time are left out. */
+  /** Time per cause, which sums to the duration. Causes that took no time are omitted. */
   readonly waits: Readonly<Partial<TimeByCause>>;
-  /** Periods of the download with their main cause. Neighbours with the same cause are merged. */
+  /** The download's timeline, with the main cause of each period. Adjacent periods with the same cause are merged. */
   readonly parts: readonly Part[];
-  /** The peers that took most of the time. */
+  /** The peers that accounted for the most time. */
   readonly peers: readonly PeerUse[];
   /** Number of streams that ran during the download. */
   readonly streams: number;
-  /** Number of other downloads that ended during this one. Their waits cannot be separated from its own. */
+  /**
+   * Number of other downloads that finished during this one. Their wait times cannot be separated from this download's.
+   */
   readonly beside: number;
   /** See `DownloadEnd`. */
   readonly isCloned?: boolean | undefined;
@@ -32,49 +34,58 @@ export interface DownloadRecord
 
 export interface SlowUnshelve extends UnshelveCause {
   /**
-   * When `status` warns of the cause. `if-repeated`: a user could provoke it, so it must hit two projects.
-   * Undefined: the cause passes, or another check reports it.
+   * When `status` warns about the cause. `if-repeated` is for causes that a user could trigger, and requires two
+   * affected projects. Undefined if the cause is transient or another check reports it.
    */
   readonly warns?: 'at-once' | 'if-repeated' | undefined;
-  /** The domain of a private snapshot, which stands for its project. */
+  /** The dedup scope of a private snapshot, which identifies its project. */
   readonly dedupScope?: string | undefined;
-  /** The settings that the host had. It is only compared. */
+  /** The host's settings at the time, as an opaque value that is only used for comparison. */
   readonly setup?: string | undefined;
 }
 
 export interface PeerUse {
   readonly peer: string;
   readonly bytes: number;
-  /** Sum of the durations of all streams from the peer. */
+  /** Total duration of all streams from the peer. */
   readonly ms: number;
-  /** Whether the peer has sent wrong data. */
+  /** Whether the peer sent corrupt data. */
   readonly isCorrupt: boolean;
 }
 
-/** Number of ended downloads that a host remembers. */
+/** Number of finished downloads that a host retains. */
 export const MAX_RECORDS = 256;
 
 export const sourcesSchema: Schema<BytesBySource> = v.looseObject(
   v.entriesFromList(['local', 'peer', 'seeder', 'origin'], v.number()),
 );
 
-/** Whether a caller needs the image now, so that it would have left the store without Quarry, too. */
+/**
+ * Whether the download is a delivery: a caller needs the image now, so it would be read from the Glance store even
+ * without Quarry.
+ */
 export function isDelivery({ via }: { readonly via: string }): boolean {
   return via !== 'prefetch' && via !== 'seed';
 }
 
-/** Whether an operator should learn of this end. Quarry cancels its own work routinely, but a client does not. */
+/**
+ * Whether to report the result to operators as a failure. Cancellation counts only for client downloads, because Quarry
+ * routinely cancels its own work.
+ */
 export function isFailure(record: Pick<DownloadRecord, 'via' | 'result'>): boolean {
   if (record.result === 'cancelled') return record.via === 'gateway' || record.via === 'file';
   return !isSuccess(record);
 }
 
-/** Unix milliseconds. */
+/** Returns the download's end time in Unix milliseconds. */
 export function endOf({ beganAtMs, durationMs }: Pick<DownloadRecord, 'beganAtMs' | 'durationMs'>): number {
   return beganAtMs + durationMs;
 }
 
-/** Selects `most` downloads, latest first: a third are the last failures, a third the slowest, the rest the latest. */
+/**
+ * Selects up to `most` downloads, newest first. A third are the most recent failures, a third are the slowest
+ * downloads, and the rest are the most recent ones.
+ */
 export function notableDownloads<T extends DownloadSummary>(downloads: readonly T[], most: number): readonly T[] {
   const newest = downloads.toSorted((a, b) => endOf(b) - endOf(a));
   if (newest.length <= most) return newest;

@@ -1,4 +1,4 @@
-/** The running and the recent downloads of this host. */
+/** Tracks this host's running and recent downloads. */
 import { createByteCounter, isSuccess, NO_BYTES, sumSources } from '@quarry/content';
 import type { BytesBySource, DownloadBytes, DownloadEnd } from '@quarry/content';
 import { errorCode, messageOf, type Clock } from '@quarry/runtime';
@@ -17,23 +17,29 @@ import {
 import { createRecordMaker, type HostFacts } from './make-record.ts';
 
 export interface DownloadTable extends Downloads {
-  /** Takes each stream of this host that has ended. */
+  /** Must be called for every stream that finishes on this host. */
   readonly observe: (stream: StreamEvent) => void;
-  /** Oldest first. */
+  /** Returns the running downloads, oldest first. */
   running(): readonly RunningSummary[];
-  /** Latest first. */
+  /** Returns the finished downloads, newest first. */
   recent(): readonly DownloadSummary[];
-  /** The records behind `recent`, oldest first. */
+  /** Returns the records underlying `recent`, oldest first. */
   records(): readonly DownloadRecord[];
-  /** Finds a recent download by its id, or the latest one of an image. */
+  /** Explains a recent download given its ID, or the most recent download of the given image. */
   explain(idOrImage: string): DownloadExplanation | undefined;
-  /** The bytes of all downloads since the start. They only grow, so local bytes count when a download has ended. */
+  /**
+   * Returns the byte counts of all downloads since startup. To keep them monotonic, local bytes are counted only once a
+   * download has finished.
+   */
   bytesByVia(): ReadonlyMap<DownloadVia, BytesBySource>;
-  /** What has taken most of the time since `beganMs`, in which these bytes arrived. Undefined: unknown. */
+  /**
+   * Returns the main cause of the time since `beganMs`, during which the given bytes arrived. Returns undefined if it
+   * is unknown.
+   */
   causeSince(beganMs: number, bytesBySource: BytesBySource): MainCause | undefined;
-  /** Adds a listener for each download that ends. It must not throw. */
+  /** Adds a listener that is called whenever a download finishes. The listener must not throw. */
   onEnded(listener: EndListener): void;
-  /** Sets the function that recognises a slow unshelve in each download that ends. It must not throw. */
+  /** Sets the function that checks each finished download for a slow unshelve. The function must not throw. */
   explainUnshelves(explain: ExplainUnshelve): void;
 }
 
@@ -55,10 +61,10 @@ interface Running extends Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'bega
 }
 
 const ID_RADIX = 36;
-/** Digits that tell apart the downloads of one millisecond. */
+/** Number of ID digits that distinguish downloads started in the same millisecond. */
 const COUNT_DIGITS = 2;
 
-/** `saved`: the records of an earlier run, oldest first. */
+/** `saved` contains the records from a previous run of the daemon, oldest first. */
 export function createDownloadTable(deps: DownloadTableDeps, saved: readonly DownloadRecord[] = []): DownloadTable {
   const { clock, place = { node: '', zone: '' } } = deps;
   const maker = createRecordMaker(clock, deps);
@@ -106,7 +112,8 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     records: () => records,
     explain(what) {
       const ofImage = records.filter(({ image }) => image === what);
-      // A copy of a snapshot can end after its unshelve, and must not hide why that was slow.
+      // Replication of a snapshot can finish after its unshelve, and must not hide the record that explains the slow
+      // unshelve.
       const awaited = ofImage.findLast(({ via }) => via === 'gateway' || via === 'unshelve');
       const found = records.find(({ fetch }) => fetch === what) ?? (awaited?.slowUnshelve ? awaited : ofImage.at(-1));
       return found && explainDownload(found, place);

@@ -1,4 +1,4 @@
-/** Puts the record of a download into words. Pure. */
+/** Pure functions that turn a download record into a human-readable explanation. */
 import { isSuccess, receivedOf, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Bottleneck, DownloadExplanation, DownloadSummary } from '@quarry/summaries';
@@ -10,21 +10,21 @@ export interface DownloadPlace {
   readonly zone: string;
 }
 
-/** What took most of the time: as words for people, and as a code for programs. */
+/** What accounted for most of a download's time, as human-readable text and as a machine-readable code. */
 export interface MainCause {
   readonly cause: string;
   readonly bottleneck: Bottleneck;
 }
 
 const STORE_CAUSES: ReadonlySet<Cause> = new Set(['seeder', 'budget', 'origin']);
-/** A faster download needs no explanation. */
+/** Downloads that beat either of these thresholds need no explanation. */
 const QUICK_MS = 500;
 const QUICK_BYTES_PER_SECOND = 100e6;
-/** Below this rate, the disk is named as the cause of a slow write. */
+/** If the image file is written more slowly than this, the disk is reported as the cause. */
 const SLOW_DISK_BYTES_PER_SECOND = 50e6;
-/** A peer that causes at least this part of the waiting for peers is named as the slow one. */
+/** A peer that accounts for more than this fraction of the time spent on peers is reported as the slow host. */
 const ONE_PEER = 0.6;
-/** A cause that took less than this part of the time is left out of the words. */
+/** Causes that account for less than this fraction of the time are omitted from the explanation. */
 const MIN_LISTED_PART = 0.05;
 
 export function summarizeDownload(record: DownloadRecord, place: DownloadPlace): DownloadSummary {
@@ -60,7 +60,10 @@ const CHANGES_TEXTS = {
   fetched: "The changes were fetched, because this host had no whole copy. Quarry's weigher prefers a host with one.",
 };
 
-/** On a host without fast unshelves, the operator wants to know what the ordinary download has waited for. */
+/**
+ * Returns the reason for a slow unshelve, unless fast unshelves are turned off on this host. In that case, the operator
+ * wants to know what the regular download waited for.
+ */
 function obstacleOf({ slowUnshelve }: DownloadRecord): string | undefined {
   return slowUnshelve?.cause === 'turned-off' ? undefined : slowUnshelve?.reason;
 }
@@ -87,12 +90,13 @@ const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
   ['no-hash', 'Glance has no hash of the image'],
 ]);
 
-/** Why all data came from the origin or a seeder. Undefined if it did not. */
+/** Explains why all data came from the origin or a seeder. Returns undefined if it did not. */
 export function whyNotShared(record: DownloadRecord): string | undefined {
   const { bytesBySource, trouble, peers } = record;
   const { local, peer, seeder, origin } = bytesBySource;
   if (!isSuccess(record) || local + peer > 0 || seeder + origin === 0) return undefined;
-  // A seeder can finish the image while this host waits for it.
+  // `unknown-image` is irrelevant if the origin was not read, because a seeder can finish the image while this host
+  // waits.
   if (trouble !== undefined && (trouble !== 'unknown-image' || origin > 0))
     return TROUBLE_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
   if (peers.some(({ bytes }) => bytes === 0)) return 'the other hosts that were asked sent nothing';
@@ -117,7 +121,7 @@ export function explainDownload(record: DownloadRecord, place: DownloadPlace): D
   };
 }
 
-/** Replaces the peer ids in a text for people with the names of the hosts. */
+/** Replaces the peer IDs in a human-readable text with host names. */
 export function withHostNames(text: string, hosts: ReadonlyMap<string, string>): string {
   return text.replaceAll(/12D3KooW\w{44}/g, (peer) => hosts.get(peer) || peer);
 }
@@ -142,7 +146,7 @@ function bytesOf({ bytesBySource }: DownloadRecord): number {
   return totalOf(bytesBySource);
 }
 
-/** The reason of a failed download, as the command reported it. */
+/** Returns the reason why a download failed, as reported by the command. */
 function failureText({ error, message, via }: DownloadRecord): string {
   if (error === 'CONTROL_LOST' && via === 'file') return 'the command was stopped';
   if (error === 'GATEWAY_CLIENT_GONE') return 'Nova closed the connection';
@@ -150,8 +154,8 @@ function failureText({ error, message, via }: DownloadRecord): string {
 }
 
 /**
- * Wrong data is reported even if it cost little time, unless something else took most of it: the peer will send it
- * again.
+ * Returns what accounted for most of the time. Corrupt data is reported even if it cost little time, because the peer
+ * is likely to send it again, unless an unrelated cause took more than half of the time.
  */
 function mainCause(record: DownloadRecord): MainCause {
   const [most] = Object.entries(record.waits).sort((a, b) => b[1] - a[1]);
@@ -162,17 +166,17 @@ function mainCause(record: DownloadRecord): MainCause {
     !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'nobody', 'bad'].includes(most[0]);
   if (liar && !isOther) return { cause: causeText(record, 'bad'), bottleneck: 'other' };
   const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
-  // On a fast link, the processors limit even a quick download.
+  // On a fast link, even a fast download can be CPU-bound, which is worth reporting.
   const isQuick = rate >= QUICK_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
   if (!most || record.durationMs < QUICK_MS || isQuick) return { cause: 'nothing was slow', bottleneck: 'other' };
   const cause = most[0] as Cause;
   return { cause: causeText(record, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
 }
 
-/** The main cause of a download that still runs. Undefined: it has just begun. */
+/** Returns the main cause for a download that is still running, or undefined if it has only just started. */
 export function runningCause(record: DownloadRecord): MainCause | undefined {
   if (record.durationMs < QUICK_MS) return undefined;
-  // It is not writing its file yet: without a stream it waits for one.
+  // A running download is not writing its file yet, so time without a stream is time spent waiting for a source.
   const { assembling = 0, nobody = 0, ...waits } = record.waits;
   return mainCause({ ...record, waits: { ...waits, nobody: nobody + assembling } });
 }
@@ -181,7 +185,7 @@ function liarOf({ peers }: DownloadRecord): PeerUse | undefined {
   return peers.find(({ isCorrupt }) => isCorrupt);
 }
 
-/** The peer that caused most of the waiting, if there is one. */
+/** Returns the peer that accounted for most of the wait time, if there is one. */
 function slowPeerOf({ peers }: DownloadRecord): PeerUse | undefined {
   const total = peers.reduce((sum, { ms }) => sum + ms, 0);
   return peers.find(({ ms }) => ms > ONE_PEER * total);

@@ -1,11 +1,11 @@
 /**
- * The record of each download. `status`, `explain`, the metrics and the console all read it.
- *   download-port      how a caller gets a record for its download
- *   download-table     the running and the recent downloads of this host
- *   make-record        completes a record with the streams of its time (`attribute-time`, `pressure`)
- *   explain-download   puts a record into words
- *   record-file        keeps the recent records over a restart
- *   daily-totals       adds them up for each of the last seven days
+ * Download records, which `status`, `explain`, the metrics and the console all read.
+ *   download-port      the interface through which callers record a download
+ *   download-table     this host's running and recent downloads
+ *   make-record        builds a record from the concurrent streams (`attribute-time`, `pressure`)
+ *   explain-download   turns a record into a human-readable explanation
+ *   record-file        persists the recent records across restarts
+ *   daily-totals       sums the records per day for the last seven days
  */
 export { createDailyTotals, dayOf, daySchema, parseSavedTotals, sumDays, WEEK_DAYS } from './daily-totals.ts';
 export type { DailyTotals, DayTotals, TotalsOfToday } from './daily-totals.ts';

@@ -1,4 +1,7 @@
-/** Keeps the last streams of this host. When a download ends, the streams of its time explain its duration. */
+/**
+ * Retains this host's most recent streams. When a download finishes, the streams that overlapped with it are used to
+ * explain its duration.
+ */
 import { isSuccess, type DownloadEnd } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
@@ -11,26 +14,26 @@ type EndedDownload = DownloadEnd & Pick<DownloadRecord, 'fetch' | 'image' | 'via
 
 interface RecordMaker {
   readonly observe: (stream: StreamEvent) => void;
-  /** The record of a download that ends now. */
+  /** Builds the record of a download that is finishing now. */
   readonly recordOf: (ended: EndedDownload) => DownloadRecord;
-  /** Counts a download that has ended, for `DownloadRecord.beside`. */
+  /** Counts a finished download for `DownloadRecord.beside`. */
   readonly noteEnd: () => void;
 }
 
-/** The state of the host, which may explain a download. */
+/** Host state that can help explain a download. */
 export interface HostFacts {
   readonly linkBytesPerSecond?: number | undefined;
-  /** Why this host cannot use other hosts now. */
+  /** Returns the reason why this host currently cannot use other hosts, if any. */
   readonly trouble?: (() => string | undefined) | undefined;
   readonly runningStreams?: (() => readonly StreamEvent[]) | undefined;
   readonly pressure?: Pick<PressureLog, 'since'> | undefined;
 }
 
-/** Enough for 64 GiB of large images. */
+/** Number of streams to retain, which is enough for 64 GiB of large images. */
 const MAX_STREAMS = 4096;
 const MAX_ENDS = 256;
 const KEPT_PEERS = 6;
-/** Reasons that only describe an effect. The state of this host may name the cause. */
+/** Reasons that only describe a symptom. For these, the host's state may reveal the root cause. */
 const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNOWN_LAYOUT', 'SWARM_PARTITIONED']);
 
 export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, ...host }: HostFacts): RecordMaker {
@@ -79,7 +82,7 @@ export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, .
   };
 }
 
-/** The peers that sent wrong data, and those that took the most time. */
+/** Returns the peers that sent corrupt data, followed by those that accounted for the most time. */
 function peerUses(streams: readonly StreamEvent[]): PeerUse[] {
   return [...Map.groupBy(streams, ({ from }) => from)]
     .flatMap(([peer, own]) =>

@@ -1,46 +1,52 @@
-/** Records when this daemon was short of CPU time, and when its reads waited for the origin budget. */
+/** Records when this daemon was short of CPU time and when its reads waited on the origin rate limit. */
 import { readdirSync, readFileSync } from 'node:fs';
 import type { Clock } from '@quarry/runtime';
 
-/** Times of one thread since its start, in milliseconds. */
+/** Cumulative scheduler statistics of one thread, with times in milliseconds. */
 export interface ThreadTime {
-  /** Workers cut, hash and copy images. */
+  /** Worker threads chunk, hash and copy images. */
   readonly role: 'main' | 'transfer' | 'worker';
   readonly runMs: number;
-  /** Time in which it had work but no processor: the machine was busy, or the CPU quota of its cgroup was used up. */
+  /**
+   * Time spent runnable but waiting for a CPU, because the machine was busy or the cgroup's CPU quota was exhausted.
+   */
   readonly queuedMs: number;
-  /** How often it ran out of work. */
+  /** Number of times that the thread went idle. */
   readonly sleeps: number;
 }
 
-/** Counters that only grow. */
+/** A snapshot of monotonic counters. */
 export interface PressureSample {
-  /** By thread id. */
+  /** Keyed by thread ID. */
   readonly threads: ReadonlyMap<string, ThreadTime>;
-  /** Time in which at least one read waited for the origin budget. */
+  /** Time during which at least one read was waiting on the origin rate limit. */
   readonly budgetMs: number;
 }
 
-/** The time between two samples. The other fields are parts of it, from 0 to 1. */
+/** The interval between two samples. The other fields are fractions of this interval, from 0 to 1. */
 export interface Pressure {
   readonly fromMs: number;
   readonly toMs: number;
-  /** Lack of CPU time that delays running streams, and in any thread. */
+  /** CPU starvation that delays running streams. `anyCpu` is CPU starvation in any thread. */
   readonly streamCpu: number;
   readonly anyCpu: number;
   readonly budget: number;
 }
 
-/** Below the first value something is no cause, and from the second one on it is the whole cause. */
+/**
+ * Thresholds of a linear ramp. A measurement explains nothing below the first value, and everything from the second
+ * value up.
+ */
 type Ramp = readonly [none: number, whole: number];
 
-/** Part of the time in which a thread has work. */
+/** Fraction of the time that a thread is runnable. */
 const SATURATED: Ramp = [0.6, 0.9];
-/** Part of the time in which a thread waits for a processor. */
+/** Fraction of the time that a thread is waiting for a CPU. */
 const QUEUED: Ramp = [0.15, 0.45];
 /**
- * Milliseconds that a thread runs between two sleeps. On a busy machine a thread waits for a processor after each
- * packet of a slow sender, too. But it then finds little work, so its waiting is not the limit.
+ * Milliseconds that a thread runs between two sleeps. On a busy machine, a thread also waits for a CPU after each
+ * packet from a slow sender. It then finds little work to do, so short runs indicate that the CPU is not the
+ * bottleneck.
  */
 const BACKLOG_MS: Ramp = [1, 2];
 
@@ -48,7 +54,7 @@ function rampOf(value: number, [none, whole]: Ramp): number {
   return Math.min(1, Math.max(0, (value - none) / (whole - none)));
 }
 
-/** Pure. Ignores threads that only one of the samples has. */
+/** Computes the pressure between two samples, ignoring threads that appear in only one of them. */
 export function pressureBetween(before: PressureSample, after: PressureSample, fromMs: number, toMs: number): Pressure {
   const ms = toMs - fromMs;
   let streamCpu = 0;
@@ -62,24 +68,26 @@ export function pressureBetween(before: PressureSample, after: PressureSample, f
     const saturation = rampOf(runMs / ms + queued, SATURATED);
     const lack = Math.max(saturation, rampOf(queued, QUEUED));
     anyCpu = Math.max(anyCpu, lack);
-    // The main thread only begins and ends streams. It delays them when it has no pause.
+    // The main thread only starts and finishes streams, so it delays them only when it is saturated.
     streamCpu = Math.max(streamCpu, { transfer: lack, main: saturation, worker: 0 }[thread.role]);
   }
   return { fromMs, toMs, streamCpu, anyCpu, budget: rampOf((after.budgetMs - before.budgetMs) / ms, [0, 1]) };
 }
 
 export interface PressureLog {
-  /** Call it about once a second. */
+  /** Takes a sample. Should be called about once per second. */
   sample(): void;
-  /** The periods with pressure that end after this time of `Clock.now`. */
+  /** Returns the periods with pressure that end after the given `Clock.now` timestamp. */
   since(atMs: number): readonly Pressure[];
-  /** Whether a thread lacked CPU time for most of a period in the last seconds. It takes no new sample. */
+  /**
+   * Whether a thread was CPU-starved for most of a sampling period in the last few seconds. Does not take a new sample.
+   */
   wasBusy(): boolean;
 }
 
-/** A shorter period shows only the time slices of the scheduler. */
+/** Minimum sampling period. A shorter one would only reflect the scheduler's time slices. */
 const MIN_PERIOD_MS = 200;
-/** About an hour of pressure. */
+/** Enough for about an hour of continuous pressure. */
 const MAX_PERIODS = 4096;
 const BUSY = { part: 0.5, withinMs: 5000 };
 
@@ -104,7 +112,7 @@ export function createPressureLog(clock: Clock, read: () => PressureSample): Pre
   };
 }
 
-/** By the `name` of a `Worker`, which Node gives to its thread, without a number at its end. */
+/** Thread roles by `Worker` name, without any numeric suffix. Node.js uses that name as the thread name. */
 const ROLES = new Map<string, ThreadTime['role']>([
   ['transfer', 'transfer'],
   ['compute-worker', 'worker'],
@@ -112,8 +120,8 @@ const ROLES = new Map<string, ThreadTime['role']>([
 ]);
 
 /**
- * Returns a function that reads the threads of this process that run Quarry's code, from `schedstat` and `status`
- * in `directory` (Linux). Without these files it knows only the run time of the main thread.
+ * Returns a function that reads scheduler statistics for this process's threads that run Quarry code, from the Linux
+ * `schedstat` and `status` files under `directory`. Without these files, it reports only the main thread's run time.
  */
 export function createThreadReader(directory = '/proc/self/task'): () => ReadonlyMap<string, ThreadTime> {
   const main = String(process.pid);
@@ -122,12 +130,13 @@ export function createThreadReader(directory = '/proc/self/task'): () => Readonl
     try {
       return readFileSync(`${directory}/${id}/${file}`, 'utf8').trim();
     } catch {
-      return ''; // the thread has ended
+      return ''; // the thread has exited
     }
   };
   return () => {
     const threads = new Map<string, ThreadTime>();
-    // A new thread has the name of the main thread until it sets its own.
+    // Reread the name while it matches the main thread's, because a new thread inherits that name until it sets its
+    // own.
     const nameOf = (id: string): string => {
       const known = names.get(id);
       return known === undefined || (id !== main && known === names.get(main)) ? textOf(id, 'comm') : known;
@@ -135,7 +144,7 @@ export function createThreadReader(directory = '/proc/self/task'): () => Readonl
     try {
       names = new Map(readdirSync(directory).map((id) => [id, nameOf(id)]));
     } catch {
-      names.clear(); // this is not Linux, or no file descriptor is free
+      names.clear(); // not on Linux, or out of file descriptors
     }
     for (const [id, name] of names) {
       const role = id === main ? 'main' : ROLES.get(name.replace(/-\d+$/, ''));

@@ -1,16 +1,19 @@
-/** Keeps the recent downloads in a file. If that cannot be read or written, they are lost, and a warning is logged. */
+/**
+ * Persists the recent downloads in a file. If the file cannot be read or written, the records are lost and a warning is
+ * logged.
+ */
 import { appendFile, readFile } from 'node:fs/promises';
 import { errorCode, printable, replaceFile, type Logger } from '@quarry/runtime';
 import { anyTable, tryJson, type Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { MAX_RECORDS, sourcesSchema, type DownloadRecord } from './download-record.ts';
 
-/** When the file has this number of lines, it is written again without the old ones. */
+/** Number of lines at which the file is rewritten without the old records. */
 const MAX_LINES = 2 * MAX_RECORDS;
-/** Maximum number of records that wait for the disk. Further records are only kept in memory. */
+/** Maximum number of records queued for writing. Further records are only kept in memory. */
 const MAX_WAITING = 64;
 
-/** The other fields are shown as they are. */
+/** Fields that are not listed here are displayed without validation. */
 const recordSchema = v.looseObject({
   fetch: v.string(),
   image: v.string(),
@@ -24,7 +27,7 @@ const recordSchema = v.looseObject({
   slowUnshelve: v.optional(v.looseObject(v.entriesFromList(['cause', 'reason', 'fix'], v.string()))),
 }) as Schema<unknown> as Schema<DownloadRecord>;
 
-/** Oldest first. Never rejects. */
+/** Reads the saved records, oldest first. Never rejects. */
 export async function readRecords(path: string, logger: Logger): Promise<readonly DownloadRecord[]> {
   const text = await readFile(path, 'utf8').catch((error: unknown) => {
     if (errorCode(error) !== 'ENOENT') logger.warn('cannot read the list of recent downloads', { path, error });
@@ -36,9 +39,9 @@ export async function readRecords(path: string, logger: Logger): Promise<readonl
     .slice(-MAX_RECORDS);
 }
 
-/** `recent` returns all records that the file should have, also those that wait for the disk. */
+/** `recent` must return all records that the file should contain, including those that are still queued for writing. */
 export function createRecordWriter(path: string, recent: () => readonly DownloadRecord[], logger: Logger) {
-  // The first write replaces the file, whose last line may be incomplete.
+  // Make the first write replace the file, because its last line may be incomplete.
   let lineCount = MAX_LINES;
   let waiting: DownloadRecord[] = [];
   let isFailing = false;
@@ -53,7 +56,7 @@ export function createRecordWriter(path: string, recent: () => readonly Download
         await replaceFile(path, textOf(all));
         lineCount = all.length;
       } else {
-        // A failed write may have left a part of a line.
+        // Start on a new line after a failed write, which may have left a partial line.
         await appendFile(path, `${isFailing ? '\n' : ''}${textOf(batch)}`, { mode: 0o600 });
         lineCount += batch.length;
       }

@@ -2,16 +2,16 @@ import { receivedOf, totalOf, type DownloadBytes } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { RunningSummary } from '@quarry/summaries';
 
-/** The rate of one download. It has no timer: each call of `measure` is a sample. */
+/** Measures the throughput of one download. There is no timer: each call to `measure` takes a sample. */
 export interface Speedometer {
   measure(
     bytes: DownloadBytes,
   ): Pick<RunningSummary, 'bytesBySource' | 'doneBytes' | 'totalBytes' | 'bytesPerSecond' | 'etaMs'>;
 }
 
-/** Minimum time between two samples from which a rate is computed. */
+/** Minimum interval over which a rate is computed. */
 const MIN_SAMPLE_MS = 400;
-/** A rate is the average over this time, or since the last sample if that is older. */
+/** The rate is averaged over this window, or since the last sample if that is older. */
 const RATE_MS = 5000;
 
 export function createSpeedometer(clock: Clock): Speedometer {

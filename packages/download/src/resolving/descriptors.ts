@@ -3,12 +3,13 @@ import { createSemaphore, type Clock, type Logger, type Random, type AbortOption
 import { ImageError, cacheFailure } from '@quarry/image';
 import { retryUntilFound } from './find-image.ts';
 
-/** Maximum number of descriptors that are requested or cached at once. */
+/** Maximum number of descriptors that are requested or written to the cache concurrently. */
 const MAX_CONCURRENT = 8;
 
 /**
- * The descriptors of all packs of an image, from this host or from peers. Those of peers are not added to the cache
- * yet, because the caller has to check them against the manifest. @throws ImageError IMAGE_UNKNOWN_LAYOUT
+ * Loads the descriptors of all packs of an image from the local cache or from peers. Descriptors from peers are not
+ * added to the cache, because the caller must first validate them against the manifest.
+ * @throws ImageError IMAGE_UNKNOWN_LAYOUT
  */
 export async function getDescriptors(
   deps: {
@@ -22,7 +23,7 @@ export async function getDescriptors(
 ): Promise<ReadonlyMap<PackId, PackDescriptor>> {
   const { cache, swarm } = deps;
   const semaphore = createSemaphore(MAX_CONCURRENT);
-  const stop = new AbortController(); // one missing descriptor ends the search for all
+  const stop = new AbortController(); // one missing descriptor cancels the other lookups
   const signal = options.signal ? AbortSignal.any([options.signal, stop.signal]) : stop.signal;
   const getOne = async (pack: PackId): Promise<PackDescriptor> => {
     const here = await cache.findPack(pack, { signal });
@@ -45,8 +46,8 @@ export async function getDescriptors(
 }
 
 /**
- * Adds packs to the cache. A download waits for this, so the files are written in parallel and not synced: after a
- * power cut they are requested from peers again. When this ends, no write is under way.
+ * Adds packs to the cache. Because a download is waiting, the files are written in parallel and not synced. After a
+ * power failure they are simply requested from peers again. No write is still in progress when the promise settles.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_CACHE_FAILED
  */
 export async function addPacks(
@@ -61,8 +62,9 @@ export async function addPacks(
 }
 
 /**
- * Caches the missing descriptors of an image's public packs, without their chunks. A host that keeps only the changes
- * of a snapshot needs them to offer it to a new seeder. Only logs a failure, and rejects with the signal's reason.
+ * Caches the missing descriptors of an image's public packs, without their chunks. A host that stores only the changed
+ * blocks of a snapshot needs these descriptors to offer the snapshot to a new seeder. Failures are only logged, so this
+ * rejects only with the signal's reason.
  */
 export async function addPublicPacks(
   deps: Parameters<typeof getDescriptors>[0] & { readonly cache: PackCache; readonly logger: Logger },
@@ -80,7 +82,8 @@ export async function addPublicPacks(
 }
 
 /**
- * Caches the record and the manifest of an image, unless the catalog has that record. Syncs only with `isDurable`.
+ * Adds an image's record and manifest to the catalog, unless the record is already there. Syncs to disk only with
+ * `isDurable`.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_CACHE_FAILED
  */
 export async function listImage(

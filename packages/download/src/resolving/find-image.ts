@@ -19,33 +19,38 @@ export interface FindImageDeps {
 export interface FindImageOptions extends Pick<Expectation, 'publishedAfterMs'> {
   readonly signal?: AbortSignal | undefined;
   readonly searchMs: number;
-  /** The description of the image, if the caller knows it for certain. Then the origin is not asked. */
+  /** The image's metadata, if the caller already has an authoritative version. The origin is then not queried. */
   readonly described?: OriginImage | undefined;
-  /** Ignore records of peers for other domains: they could show the image to the wrong users. Default: any domain. */
+  /**
+   * Ignores peer records of other dedup scopes, which could expose the image to the wrong users. Default: any scope.
+   */
   readonly dedupScope?: DedupScope | undefined;
-  /** A record that the caller has already. Only its manifest is found. */
+  /** A record that the caller already has, in which case only its manifest is looked up. */
   readonly record?: ImageRecord | undefined;
 }
 
-/** The result of the search for an image. */
+/** The result of an image lookup. */
 export interface FoundImage {
-  /** Undefined: only the origin may have the image. */
+  /** Undefined if the image is not available from the cluster, which leaves only the origin. */
   readonly found: FoundManifest | undefined;
-  /** The origin's description. Undefined if there is no origin, or it does not answer. */
+  /** The origin's metadata for the image. Undefined if there is no origin or it did not respond. */
   readonly described: OriginImage | undefined;
-  /** How many other images the seeders have under this name. The latest was chosen. */
+  /** Number of other images that seeders publish under the same name. The newest image was chosen. */
   readonly rivals: number;
   /** Why `found` is undefined. */
   readonly reason: ImageError | undefined;
 }
 
-/** A manifest, and the record with which a seeder has signed it. */
+/** A manifest together with the image record in which a seeder signed it. */
 export interface FoundManifest {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
 }
 
-/** Gets the current description from the origin, then a signed record and its manifest from this host or a peer. */
+/**
+ * Queries the origin for the image's current metadata, and then finds a matching signed record and its manifest,
+ * locally or on a peer.
+ */
 export async function findImage(deps: FindImageDeps, ref: ImageRef, options: FindImageOptions): Promise<FoundImage> {
   const { cache, catalog, swarm, trust } = deps;
   const { signal, searchMs, publishedAfterMs, record } = options;
@@ -55,7 +60,8 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
   const expected = { ref, imageBytes: described?.imageBytes, hash: described?.hash, publishedAfterMs };
   const here = record ? [record] : await catalog.findRecords(ref, { signal });
 
-  // A local record with the origin's hash is current. If its packs are gone, peers may have another manifest.
+  // A local record that matches the origin's hash is current. If its packs are no longer cached, query the peers
+  // anyway, because they may have a different manifest.
   const [certain] = record || described?.hash ? usableRecords(here, trust, expected) : [];
   const known = certain && (await catalog.findManifest(certain.manifest, { signal }));
   if (certain && known && fits(certain, known) && (record || known.packs.every((pack) => cache.present(pack))))
@@ -109,7 +115,10 @@ export function fits(record: ImageRecord, manifest: Manifest): boolean {
   return record.imageBytes === manifest.imageBytes && record.dedupScope === manifest.dedupScope && sameHash;
 }
 
-/** Returns the error of the origin instead of throwing it: it only matters if no peer has the image. */
+/**
+ * Queries the origin for an image's metadata. Returns an error instead of throwing it, because it only matters if no
+ * peer has the image.
+ */
 async function describe(
   { origin, logger }: FindImageDeps,
   ref: ImageRef,
@@ -161,12 +170,12 @@ function hexOf(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex');
 }
 
-/** Maximum pause between two requests to peers. Each pause is random, and at least half as long. */
+/** Maximum delay between requests to peers. Each delay is jittered between half of this value and the full value. */
 const MAX_PAUSE_MS = 500;
 
 /**
- * Asks peers until one answers or the time is over. A node that has just started has no peers yet. If every such node
- * turned to the origin at once, it would be overloaded.
+ * Repeats a request to peers until it returns a result or `searchMs` has elapsed. A node that has just started has no
+ * peers yet, and if all such nodes fell back to the origin immediately, they would overload it.
  */
 export async function retryUntilFound<T>(
   deps: { readonly clock: Clock; readonly random: Random },

@@ -1,19 +1,19 @@
 import { verifyImageRecord } from '@quarry/content';
 import type { ImageHash, ImageRecord, ImageRef } from '@quarry/content';
 
-/** The signatures that this host believes. */
+/** The signing keys that this host trusts. */
 export interface Trust {
-  /** Raw Ed25519 public keys, 32 bytes each. A daemon has the key of its cluster here. */
+  /** Raw Ed25519 public keys of 32 bytes each. In a daemon, this holds the cluster's key. */
   readonly keys: readonly Uint8Array[];
 }
 
-/** What the caller knows about an image. Undefined values match every record. */
+/** The expected properties of an image. An undefined property matches any record. */
 export interface Expectation {
   readonly ref: ImageRef;
   readonly imageBytes?: number | undefined;
-  /** The hash that the origin states now. The seeder must have signed exactly this one. */
+  /** The hash that the origin currently reports. The seeder must have signed exactly this hash. */
   readonly hash?: ImageHash | undefined;
-  /** Only later records count. Unix milliseconds. */
+  /** Only records published after this time (Unix milliseconds) match. */
   readonly publishedAfterMs?: number | undefined;
 }
 
@@ -21,21 +21,24 @@ export function isTrusted({ keys }: Trust, { authority }: Pick<ImageRecord, 'aut
   return keys.some((key) => Buffer.compare(key, authority) === 0);
 }
 
-/** Whether the record describes the expected image. This does not check who has signed it. */
+/** Whether the record describes the expected image. Does not check who signed it. */
 export function isCurrent(record: ImageRecord, { ref, imageBytes, hash, publishedAfterMs = -1 }: Expectation): boolean {
   if (record.ref !== ref || record.publishedAtMs <= publishedAfterMs) return false;
   if (imageBytes !== undefined && record.imageBytes !== imageBytes) return false;
   return hash === undefined || (record.hash?.algorithm === hash.algorithm && record.hash.value === hash.value);
 }
 
-/** The records that this host believes: a seeder has signed them for the expected image. Latest first. */
+/** Returns the records that a trusted seeder has validly signed for the expected image, newest first. */
 export function usableRecords(records: readonly ImageRecord[], trust: Trust, expected: Expectation): ImageRecord[] {
   return records
     .filter((record) => isTrusted(trust, record) && isCurrent(record, expected) && hasValidSignature(record))
     .sort((a, b) => b.publishedAtMs - a.publishedAtMs);
 }
 
-/** Records of other images under the name of the first record. Two seeders may each have a file of that name. */
+/**
+ * Returns the records that describe a different image under the same name as the first record. This happens when two
+ * seeders each have a file with that name.
+ */
 export function rivalsOf([chosen, ...others]: readonly ImageRecord[]): readonly ImageRecord[] {
   if (!chosen) return [];
   const { publisher, manifest, hash, imageBytes } = chosen;
@@ -52,6 +55,6 @@ function hasValidSignature(record: ImageRecord): boolean {
     verifyImageRecord(record);
     return true;
   } catch {
-    return false; // the one thing it throws: CONTENT_BAD_SIGNATURE
+    return false; // it only throws CONTENT_BAD_SIGNATURE
   }
 }

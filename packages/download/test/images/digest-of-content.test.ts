@@ -4,7 +4,7 @@ import type { PackDescriptor, PackId } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { digestOfContent } from '../../src/images/digest-of-content.ts';
 
-/** More chunks than one window has. */
+/** More chunk digests than fit into one hashing window. */
 const digests = randomBytes(140_000 * limits.digestBytes);
 
 function digestInPacksOf(packChunks: number, all: Uint8Array): Promise<Uint8Array | undefined> {

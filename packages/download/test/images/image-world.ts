@@ -1,4 +1,4 @@
-// Hosts with real trackers and real image services in one process, on a virtual clock.
+// A test cluster whose hosts run real trackers and image services in one process, on a virtual clock.
 import { createPrivateKey, createPublicKey, sign } from 'node:crypto';
 import { createManifestBuilder, createPackDescriptor, digestOf, dedupScope, fixed64k, imageRef } from '@quarry/content';
 import { publicScope, signImageRecord } from '@quarry/content';
@@ -27,12 +27,12 @@ export interface Host extends LocalHost {
   readonly catalog: ImageCatalog;
   readonly cache: PackCache;
   readonly tombstoned: { readonly key: ImageKey; readonly publishers: readonly Uint8Array[] }[];
-  /** The records for which a peer has found no source. */
+  /** The records for which a peer reported that it found no source. */
   readonly withoutSource: { readonly record: ImageRecord; readonly peer: PeerId }[];
   readonly banned: PeerId[];
 }
 
-/** A member that sends and answers whatever the test wants. */
+/** A malicious cluster member whose requests and responses are scripted by the test. */
 export interface HostileHost extends LocalHost {
   readonly signer: Signer;
   readonly notices: ImageNotice[];
@@ -63,10 +63,13 @@ const hostSigner = (name: string): Signer => ({
   authority: name.startsWith('seeder') ? clusterKey : undefined,
 });
 
-/** Signs like the host "seeder", also if that does not run. */
+/** Signs as the host named "seeder", even if that host is not running. */
 export const seederSigner: Signer = hostSigner('seeder');
 
-/** `content` changes the chunks, `salt` only the private packs, and `version` changes the hash. */
+/**
+ * Builds a test image. `content` changes its chunks, `salt` changes only its private packs, and `version` changes its
+ * hash.
+ */
 export function imageOf(
   name: string,
   { isPrivate = false, packs = 2, chunks = 2, content = '', salt = 0, version = 0 } = {},
@@ -90,7 +93,9 @@ export function recordOf({ key, manifest }: TestImage, signer: Signer, published
   return signImageRecord({ ...key, dedupScope: manifest.dedupScope, manifest: manifest.id, publishedAtMs }, signer);
 }
 
-/** Caches the image on the host. By default a trusted seeder has signed it. */
+/**
+ * Stores the image's descriptors, manifest and record on a host. By default, the record is signed by a trusted seeder.
+ */
 export async function give(
   host: Pick<Host, 'cache' | 'catalog'>,
   image: TestImage,
@@ -103,7 +108,7 @@ export async function give(
   return record;
 }
 
-/** Finds the record, the manifest and all descriptors, as a download does. */
+/** Looks up the record, the manifest and all descriptors, as a download would. */
 export async function resolve({ images }: Pick<Host, 'images'>, { key, manifest: { dedupScope: owner } }: TestImage) {
   const [record] = await images.findRecords(key.ref, { ...key, dedupScope: owner });
   const manifest = record && (await images.findManifest(record.manifest));
@@ -119,7 +124,7 @@ export async function resolve({ images }: Pick<Host, 'images'>, { key, manifest:
 
 export const partsOf = ({ manifest }: TestImage) => ({ manifest: manifest.id, packs: manifest.packs });
 
-/** The hosts whose names begin with "seeder" are seeders. By default Glance lets each host download each image. */
+/** Hosts whose names start with "seeder" are seeders. By default, Glance allows every host to download every image. */
 export function createImageWorld() {
   const cluster = createLocalCluster();
   const { clock, random } = cluster;
@@ -128,7 +133,7 @@ export function createImageWorld() {
     const local = cluster.add(name, { role: name.startsWith('seeder') ? 'seeder' : 'node', ...options });
     return { ...local, signer: hostSigner(name) };
   };
-  /** Runs the clock until the promise has settled. */
+  /** Advances the virtual clock until the promise settles, and returns its value and the elapsed time. */
   const timed = async <T>(work: Promise<T>, limitMs = 60_000): Promise<{ value: T; ms: number }> => {
     const beganAtMs = clock.now();
     let endedAtMs: number | undefined;
@@ -207,7 +212,7 @@ export function createImageWorld() {
       },
     };
   };
-  /** A valid host name for each number. */
+  /** Builds a valid host name from a number. */
   const nameOf = (prefix: string, at: number): string => prefix + String(at).replaceAll('0', 'z');
   return {
     ...cluster,
@@ -218,7 +223,7 @@ export function createImageWorld() {
     addNodes: (count: number) => Promise.all(Array.from({ length: count }, (_, at) => add(nameOf('node', at)))),
     addHostiles: (count: number, options: HostOptions = {}) =>
       Array.from({ length: count }, (_, at) => addHostile(nameOf('bad', at), options)),
-    /** Lets the hosts connect and announce their images. */
+    /** Advances the clock so that the hosts can connect and announce their images. */
     settle: (ms = 300) => clock.advance(ms),
   };
 }

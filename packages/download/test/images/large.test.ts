@@ -1,4 +1,4 @@
-// Large clusters, catalogs and images. These tests take several seconds each.
+// Tests with large clusters, catalogs and images. Each takes several seconds.
 import { createManifestBuilder, dedupScope, fixed64k, imageRef, signImageRecord } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { createIdentity } from '@quarry/network';
@@ -41,7 +41,7 @@ test('300 hosts that start at once get less than 2 % of an image as metadata fro
   const [seeder, nodes] = [await world.add('seeder'), await world.addNodes(300)];
   const storm = imageOf('storm', { packs: 1, chunks: 4096 });
   await give(seeder, storm);
-  await world.settle(1500); // in a large cluster, hosts learn of each other with the next heartbeat
+  await world.settle(1500); // in a large cluster, hosts discover each other at the next heartbeat
   let sentBytes = 0;
   world.networks.onSend = (from, _, bytes) => void (sentBytes += from === seeder.peer ? bytes.length : 0);
   world.networks.dials = 0;

@@ -127,7 +127,7 @@ describe('hostile hosts that announce an image', () => {
       for (const hostile of hostiles) {
         hostile.answer('records', () => world.clock.sleep(delayMs).then(() => new Uint8Array()));
         hostile.send({ announcements: [{ topic, hasRecord: true }] });
-        void hostile.network.dial(requester.peer, []); // connected hosts are asked first
+        void hostile.network.dial(requester.peer, []); // connected hosts are queried first
       }
       await give(holder, image);
       await world.settle();
@@ -165,7 +165,7 @@ describe('hostile hosts that announce an image', () => {
     if (call !== 'records') hostile.answer('records', () => answerOf(record));
     hostile.answer(call, () => lie(record, foreign));
     hostile.send({ announcements: [{ topic, hasRecord: true }] });
-    void hostile.network.dial(requester.peer, []); // connected hosts are asked first
+    void hostile.network.dial(requester.peer, []); // connected hosts are queried first
     await world.settle();
     expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
     expect(new Set(requester.banned)).toEqual(new Set([hostile.peer]));

@@ -157,7 +157,7 @@ describe('a private image', () => {
   test('is never named in what the tracker or a false holder receives', async () => {
     const { world, seeder, holder, requester, curious, record } = await setUp();
     const heard: Uint8Array[] = [];
-    await world.run(resolve(requester, image)); // only this first request goes to the seeder as a seeder
+    await world.run(resolve(requester, image)); // only this first request contacts the seeder in its seeder role
     await world.settle(61_000);
     world.networks.onSend = (_, to, bytes) => void ([seeder.peer, curious.peer].includes(to) && heard.push(bytes));
     for (const call of ['records', 'manifest', 'descriptor']) curious.answer(call, () => NOTHING);

@@ -1,4 +1,4 @@
-// A host uses a raw image only if a trusted seeder has signed it for exactly this image.
+// A host uses a raw image only if a trusted seeder has signed it for exactly this source image.
 import { createManifestBuilder, dedupScope, fixed64k, rawImageKey, imageLocator, imageRef } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
@@ -7,7 +7,7 @@ import { findRawImage } from '../../src/download.ts';
 import { createImageWorld, give, imageOf, recordOf, trust } from './image-world.ts';
 import type { Host, TestImage } from './image-world.ts';
 
-/** The raw image of an image of 1,000 bytes. Each chunk is an extent of its own, as in a sparse disk. */
+/** Builds the raw image of a 1,000-byte source image. Each chunk is a separate extent, as in a sparse disk. */
 function rawImageOf(
   name: string,
   options: Parameters<typeof imageOf>[1] = {},

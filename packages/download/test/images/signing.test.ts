@@ -1,4 +1,4 @@
-// Offers, and the calls between hosts and seeders.
+// Tests for offers and for the RPCs between hosts and seeders.
 import { imageLocator, imageRef, makeImageProof } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
@@ -57,7 +57,10 @@ describe.each([false, true])('an offer (private: %s)', (isPrivate) => {
   });
 });
 
-/** Three seeders that give the same answer, and three nodes. `asked` has the seeders in the order of the requests. */
+/**
+ * Starts three nodes and three seeders that all give the same response. `asked` lists the seeders in the order in which
+ * they were called.
+ */
 async function startSeeders(state: 'signed' | 'refused', reason = '') {
   const world = createImageWorld();
   const asked: string[] = [];

@@ -34,7 +34,7 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
       await seeder.images.publishTombstone(key);
       await world.settle();
     }
-    // These hosts fail to delete the record, so a new tombstone makes them try again.
+    // The test hosts never actually delete the record, so each new tombstone triggers another attempt.
     const reports = [report, report];
     expect([other.tombstoned, holder.tombstoned, requester.tombstoned]).toEqual([reports, reports, []]);
     expect([hostile.notices, requester.images.stats().tombstones]).toEqual([[], 0]);
@@ -138,7 +138,7 @@ describe('a tombstone', () => {
           return { update() {} };
         }),
       );
-      // The hosts must know the new member before they lose the seeder again.
+      // The hosts must learn about the new member before they lose the seeder again.
       const again = await world.add('seeder');
       await world.settle(8000);
       again.kill();
@@ -187,7 +187,7 @@ describe('a tombstone', () => {
     await world.settle();
     flood(locatorOf);
     flood(() => locator);
-    await world.settle(); // the flood has used up the budget for lookups
+    await world.settle(); // the flood has exhausted the lookup rate limit
     const topics = [locatorOf(0), locatorOf(2999), locator];
     hostile.send({ lookups: topics.map((topic, id) => ({ id, topic, wants: 'tombstones' })) });
     await give(requester, image, record);

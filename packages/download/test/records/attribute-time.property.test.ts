@@ -7,7 +7,9 @@ import type { Pressure } from '../../src/records/pressure.ts';
 import { streamEvent } from './stream-event.ts';
 
 const DURATION_MS = 10_000;
-/** Streams of other downloads may have begun earlier, and the parts of a stream may exceed its duration. */
+/**
+ * Streams of other downloads can start before this download, and a stream's component times can exceed its duration.
+ */
 const streamArb = fc
   .record({
     fromMs: fc.integer({ min: -3000, max: DURATION_MS }),

@@ -185,7 +185,7 @@ test('the totals of a host survive a crash, and cover seven days', async () => {
     saved = JSON.stringify(totals.saved());
   }
   await clock.advance(1);
-  download(100); // the crash came before the totals were saved
+  download(100); // simulate a crash before the totals were saved
   const totals = restart();
   expect(totals.today()).toMatchObject({ images: 2, bytesBySource: { local: 109 } });
   expect(sumDays(totals.days()).bytesBySource.local).toBe(3 + 4 + 5 + 6 + 7 + 8 + 109);

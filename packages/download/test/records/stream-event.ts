@@ -1,6 +1,6 @@
 import type { StreamEvent } from '@quarry/tracker';
 
-/** A stream of one MiB from a peer, which has completed. */
+/** Builds an event for a completed 1 MiB stream from a peer. */
 export function streamEvent(beganAtMs: number, endedAtMs: number, more: Partial<StreamEvent> = {}): StreamEvent {
   return {
     segment: 0,

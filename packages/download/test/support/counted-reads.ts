@@ -4,7 +4,7 @@ export interface CountedReads extends ImageReads {
   readonly stats: { budgetedBytes: number; openReads: number };
 }
 
-/** Allows every read from the origin at once, and counts it. */
+/** An origin rate limiter that allows every read immediately and counts it. */
 export function createCountedReads(): CountedReads {
   const stats = { budgetedBytes: 0, openReads: 0 };
   return {

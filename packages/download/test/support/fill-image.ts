@@ -3,7 +3,7 @@ import type { AbortOptions } from '@quarry/runtime';
 import type { FetchNode } from '../../../image/test/support/fetch-node.ts';
 import { findImage, limitedOrigin, openImageFile, type FetchListener } from '../../src/index.ts';
 
-/** Finds an image by its reference or record, and gets all its chunks into the cache. */
+/** Looks up an image by reference or record, and fetches all of its chunks into the cache. */
 export async function fillImage(
   node: FetchNode & { readonly origin?: Origin },
   target: ImageRef | ImageRecord,

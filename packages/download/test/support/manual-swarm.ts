@@ -3,20 +3,20 @@ import type { FetchReport, PackId, PackCache, PackWant } from '@quarry/content';
 import type { Peer, CacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 
-/** A swarm whose pieces arrive only when the test calls a method. */
+/** A fake swarm that delivers pieces only when the test tells it to. */
 export interface ManualSwarm extends CacheBackedSwarm {
-  /** The requests of all fetches under way, oldest first. */
+  /** The requests of all active fetches, oldest first. */
   readonly wanted: readonly (readonly PackWant[])[];
-  /** Brings what the peer has of a piece. */
+  /** Delivers one piece from the peer. */
   deliver(pack: PackId, piece: number): Promise<void>;
-  /** This number of bytes of an unfinished piece arrive. */
+  /** Simulates receiving this many bytes of an incomplete piece. */
   arrive(bytes: number): void;
-  /** Another host receives some of the image. */
+  /** Simulates another host receiving part of the image. */
   spread(): void;
-  /** All of what the first fetch wants, in the order of packs and pieces. */
+  /** Returns the pieces that the oldest fetch is still missing, in pack and piece order. */
   missing(): { readonly pack: PackId; readonly piece: number }[];
   fail(error: unknown): void;
-  /** Other fetches of this host receive data. */
+  /** Simulates being queued while this host's other fetches receive data. */
   queue(): void;
 }
 

@@ -3,17 +3,17 @@ import type { OriginReader } from '../../src/direct/limited-origin.ts';
 
 export interface StoreModel {
   readonly hasRanges: boolean;
-  /** Time before the first byte of each answer. */
+  /** Time to first byte of each response. */
   readonly answerMs: number;
-  /** Time for each block. */
+  /** Transfer time per block. */
   readonly blockMs?: number;
-  /** Each answer breaks off at the next of these offsets. */
+  /** The offsets at which successive responses are interrupted. */
   readonly breaksAt?: readonly number[];
 }
 
 const BLOCK_BYTES = 100_000;
 
-/** Glance as the gateway reads it. It reveals that its store has no ranges only at the first request for one. */
+/** Simulates Glance as the gateway sees it. Missing range support only becomes apparent on the first range request. */
 export function createModelStore(clock: Clock, bytes: Uint8Array, model: StoreModel) {
   const counts = { requests: 0, sentBytes: 0 };
   let canRange = true;

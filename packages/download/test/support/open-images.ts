@@ -46,7 +46,7 @@ export async function opened(
   return { ...stream, bytesBySource: () => bytes().bytesBySource };
 }
 
-/** Undefined if no host knows the image. */
+/** Like `opened`, but returns undefined if no host knows the image. */
 export function open(...args: Parameters<typeof opened>): Promise<OpenedDownload | undefined> {
   return opened(...args).catch((error: unknown) => {
     if (errorCode(error) !== 'IMAGE_NOT_FOUND') throw error;
@@ -56,7 +56,7 @@ export function open(...args: Parameters<typeof opened>): Promise<OpenedDownload
 
 export const seeders = new Map<Uint8Array, Promise<TestNode>>();
 
-/** One for all tests that only look. */
+/** Returns a seeder that has the image. It is shared between tests, so they must not modify it. */
 export function seederOf(bytes: Uint8Array): Promise<TestNode> {
   const make = async (): Promise<TestNode> => {
     const seeder = createTestNode();
@@ -71,7 +71,7 @@ export function seederOf(bytes: Uint8Array): Promise<TestNode> {
 export function originWith(bytes: Uint8Array): WatchedOrigin {
   const origin = createMemoryOrigin({});
   origin.put(anyRef, bytes);
-  // The tests describe the image themselves, so they do not know its version.
+  // Tests build the image metadata themselves and do not know the origin's version string, so look it up here.
   return watchOrigin({
     ...origin,
     async *open(_, options) {
@@ -80,14 +80,14 @@ export function originWith(bytes: Uint8Array): WatchedOrigin {
   });
 }
 
-/** A node that gets pieces of the seeder's when the test delivers them. */
+/** Creates a node that receives pieces from the seeder only when the test delivers them. */
 export function manualNode(seeder: TestNode): FetchNode & { readonly swarm: ManualSwarm } {
   const node = createTestNode();
   const swarm = createManualSwarm(node.cache, seeder);
   return { ...node, peers: [seeder], trust: { keys: [seeder.signer.publicKey] }, swarm, reads };
 }
 
-/** Lets everything run that waits for nothing but a turn. */
+/** Runs the event loop until all immediately runnable work has finished. */
 export async function settle(): Promise<void> {
   for (let turn = 0; turn < 50; turn += 1) await new Promise((resolve) => setImmediate(resolve));
 }
@@ -96,7 +96,7 @@ export async function until(isSo: () => boolean): Promise<void> {
   while (!isSo()) await new Promise((resolve) => setImmediate(resolve));
 }
 
-/** Nothing is held, waited for or listened to any more. */
+/** Asserts that the node has no remaining fetches or pack references. */
 export async function expectEnded(node: FetchNode & { readonly swarm: ManualSwarm }): Promise<void> {
   await until(() => node.swarm.wanted.length === 0);
   const packs = Array.from(node.cache.inventory(), ({ pack }) => pack);

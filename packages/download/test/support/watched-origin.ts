@@ -2,12 +2,12 @@ import type { Origin } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 
 export interface WatchedOrigin extends Origin {
-  /** Bytes that went out. */
+  /** Total bytes that the origin has sent. */
   readonly sentBytes: number;
   readonly reads: readonly { readonly offset: number; readonly length: number }[];
 }
 
-/** The same origin, with what it was asked for. */
+/** Wraps an origin to record its reads. */
 export function watchOrigin(origin: Origin): WatchedOrigin {
   const reads: { readonly offset: number; readonly length: number }[] = [];
   let sentBytes = 0;
@@ -28,7 +28,7 @@ export function watchOrigin(origin: Origin): WatchedOrigin {
   };
 }
 
-/** An origin that is configured and does not answer. */
+/** Creates an origin that is configured but unreachable. */
 export function createBrokenOrigin(): Origin {
   const refuse = (): never => {
     throw new CodedError('ORIGIN_UNAVAILABLE', 'connection refused', { canRetry: true });

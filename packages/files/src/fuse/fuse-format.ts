@@ -1,4 +1,4 @@
-/** The messages of FUSE 7.31, as in linux/fuse.h, for little-endian machines. */
+/** Message formats of FUSE 7.31, as defined in linux/fuse.h, for little-endian machines. */
 import { constants } from 'node:fs';
 
 export const opcodes = {
@@ -19,30 +19,33 @@ export const opcodes = {
   lseek: 46,
 } as const;
 
-/** Where a request has the user id of its sender. */
+/** Offset of the sender's user ID in a request. */
 export const USER_AT = 24;
-/** Where a request has the id of the thread that sent it. */
+/** Offset of the sender's thread ID in a request. */
 export const THREAD_AT = 32;
-/** Where the arguments of a request begin. */
+/** Offset of the arguments in a request. */
 export const BODY_AT = 40;
 
 export interface FuseAttributes {
   readonly uid: number;
   readonly gid: number;
   readonly mode: number;
-  /** Undefined for a directory. */
+  /** The file size, or undefined for a directory. */
   readonly bytes: number | undefined;
-  /** Without the holes. */
+  /** The file size excluding holes. */
   readonly dataBytes: number;
   readonly modifiedMs: number;
 }
 
-/** Reads a number of 8 bytes. It is exact below 2 ** 53. */
+/** Reads an unsigned 64-bit integer. The result is exact below 2 ** 53. */
 export function readNumber(message: Buffer, at: number): number {
   return message.readUInt32LE(at) + message.readUInt32LE(at + 4) * 2 ** 32;
 }
 
-/** A message of `bytes` bytes. `long` and `short` are its fields of 8 and 4 bytes by offset. All others are 0. */
+/**
+ * Encodes a zero-filled message of `bytes` bytes. `long` and `short` map offsets to the values of 8-byte and 4-byte
+ * fields.
+ */
 function encode(bytes: number, long: Record<number, number>, short: Record<number, number> = {}): Buffer {
   const message = Buffer.allocUnsafe(bytes).fill(0);
   for (const [at, value] of Object.entries(long)) message.writeBigUInt64LE(BigInt(Math.floor(value)), Number(at));
@@ -59,7 +62,7 @@ function encodeAttributes(node: number, { bytes, dataBytes, modifiedMs, uid, gid
 
 export const encodeOffset = (offset: number): Buffer => encode(8, { 0: offset });
 
-/** The kernel may keep names and attributes for one second. */
+/** Allows the kernel to cache names and attributes for one second. */
 export const encodeEntry = (node: number, attributes: FuseAttributes): Buffer =>
   Buffer.concat([encode(40, { 0: node, 16: 1, 24: 1 }), encodeAttributes(node, attributes)]);
 
@@ -76,8 +79,9 @@ export function encodeOpen(handle: bigint): Buffer {
 }
 
 /**
- * The server asks for no support of locks, so the kernel keeps them itself. It allows very many reads in the
- * background, because the limit is for all files together: reads that wait for one file must not hold up the others.
+ * Encodes the INIT reply. The server does not advertise lock support, so the kernel handles locks locally. The limit on
+ * background reads is very high because it is shared by all files, and reads blocked on one file must not delay the
+ * others.
  */
 export function encodeInit(request: Buffer): Buffer {
   const ASYNC_READ = 1;
@@ -89,6 +93,6 @@ export function encodeInit(request: Buffer): Buffer {
   const message = encode(64, {}, { 0: 7, 4: 31, 8: readAheadBytes, 12: flags, 20: 4096, 24: 1 });
   message.writeUInt16LE(32_768, 16);
   message.writeUInt16LE(32_768, 18);
-  message.writeUInt16LE(256, 28); // pages in one read
+  message.writeUInt16LE(256, 28); // maximum pages per read
   return message;
 }

@@ -1,7 +1,7 @@
 /**
- * What a FUSE server must know to continue the work of a killed one. It is a shared mapping of an anonymous file, so
- * each change survives the process without a system call. The layout must stay the same in later versions, because an
- * upgrade passes the journal to the new server.
+ * The journal holds the state that a FUSE server needs to take over from a killed predecessor. It is a shared mapping
+ * of an anonymous file, so every change outlives the process without a system call. The layout must not change in later
+ * versions, because an upgrade hands the journal to the new server.
  */
 import { randomBytes } from 'node:crypto';
 import { ftruncateSync, writeSync } from 'node:fs';
@@ -9,10 +9,10 @@ import { callLibc, native } from '@quarry/runtime/linux';
 
 const SALT_BYTES = 16;
 const INBOX_AT = 16_384;
-/** The kernel demands room for its largest request. */
+/** The kernel requires a buffer that is large enough for its largest request. */
 const INBOX_BYTES = 16_384;
 const MAX_ROWS = 65_536;
-/** A row has a key of 8 bytes, up to six numbers, and the id of a user. */
+/** A row consists of an 8-byte key, up to six numbers, and a user ID. */
 const ROW_BYTES = 64;
 const USER_WORD = 7;
 const TABLE_BYTES = MAX_ROWS * ROW_BYTES;
@@ -20,7 +20,10 @@ const JOURNAL_BYTES = INBOX_AT + INBOX_BYTES + 2 * TABLE_BYTES;
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
 
-/** A read or an open that has no answer yet. An open has no range. `sinceMs` is the uptime at its arrival. */
+/**
+ * A read or open request that has not been replied to. An open has no range. `sinceMs` is the system uptime when the
+ * request arrived.
+ */
 export type RequestRow = readonly [
   opcode: number,
   node: number,
@@ -31,29 +34,32 @@ export type RequestRow = readonly [
 ];
 type HandleRow = readonly [node: number, process: number];
 
-/** Rows by key. A key is never 0. A change is complete or absent, whenever the process is killed. */
+/** A table of rows with nonzero keys. Each change is atomic, even if the process is killed. */
 interface JournalTable<Row> {
   rows(): readonly (readonly [key: bigint, row: Row, uid: number])[];
   /**
-   * Does nothing if the key has a row. Returns false if the user has as many rows as are still free, so that no user
-   * can fill the table.
+   * Adds a row unless the key already exists. Returns false if the user already has as many rows as remain free, which
+   * prevents any one user from filling the table.
    */
   add(key: bigint, row: Row, uid: number): boolean;
   delete(key: bigint): void;
 }
 
 export interface FuseJournal {
-  /** Random bytes that stay the same for the life of the mount. */
+  /** Random bytes that are constant for the lifetime of the mount. */
   readonly salt: Buffer;
-  /** The text that the first server left for its successors. */
+  /** Text that the first server process stored for its successors. */
   readonly note: string;
-  /** The kernel writes each request here. Its first field, the length, is set to 0 when the request is dealt with. */
+  /**
+   * The buffer into which the kernel writes each request. Its first field, the length, is reset to 0 once the request
+   * has been handled.
+   */
   readonly inbox: Buffer;
   readonly requests: JournalTable<RequestRow>;
   readonly handles: JournalTable<HandleRow>;
 }
 
-/** Returns the descriptor of an empty journal. */
+/** Creates an empty journal and returns its file descriptor. */
 export function createFuseJournal(note: string): number {
   const fd = callLibc('int memfd_create(str, unsigned int)', 'fuse-journal', 0);
   writeSync(fd, Buffer.concat([randomBytes(SALT_BYTES), Buffer.from(note)]).subarray(0, INBOX_AT - 1));
@@ -75,7 +81,7 @@ export function openFuseJournal(fd: number): FuseJournal {
   };
 }
 
-/** The first row holds the number of rows that were ever used, so that the memory of the others is never touched. */
+/** The first row stores the high-water mark of used rows, so that the memory of unused rows is never touched. */
 function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: number): JournalTable<Row> {
   const WORDS = ROW_BYTES / 8;
   const keys = new BigUint64Array(memory, at, MAX_ROWS * WORDS);
@@ -112,7 +118,7 @@ function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: numbe
       numbers.set(row, place + 1);
       numbers[place + USER_WORD] = uid;
       count(uid, 1);
-      Atomics.store(keys, place, key); // last, and in one piece
+      Atomics.store(keys, place, key); // write the key last, and atomically
       places.set(key, place);
       return true;
     },

@@ -1,4 +1,4 @@
-/** Mounts and unmounts FUSE file systems. All of this needs root. */
+/** Mounts and unmounts FUSE file systems. All of these functions require root. */
 import { closeSync, constants, openSync, statfsSync } from 'node:fs';
 import { errorCode } from '@quarry/runtime';
 import { callLibc } from '@quarry/runtime/linux';
@@ -10,8 +10,8 @@ const UMOUNT_NOFOLLOW = 8;
 const FUSE_SUPER_MAGIC = 0x65735546;
 
 /**
- * Mounts a file system of the type `fuse.SUBTYPE`, and returns its descriptor of /dev/fuse. All users can read the
- * files in it. A symbolic link at `path` is not followed. No read is larger than 1 MiB.
+ * Mounts a file system of type `fuse.SUBTYPE` and returns its /dev/fuse file descriptor. The mount is readable by all
+ * users, and reads are limited to 1 MiB. A symbolic link at `path` is not followed.
  */
 export function mountFuse(path: string, subtype: string): number {
   const target = openSync(path, O_PATH | constants.O_NOFOLLOW);
@@ -35,11 +35,11 @@ export function mountFuse(path: string, subtype: string): number {
   }
 }
 
-/** Removes the mounts at `path` whose servers have ended. Returns whether `path` is in a live FUSE file system. */
+/** Unmounts any mounts at `path` whose server has exited. Returns whether `path` is in a live FUSE file system. */
 export function removeDeadMounts(path: string): boolean {
   for (;;) {
     try {
-      // The kernel answers `stat` from its cache, but never `statfs`.
+      // Use `statfs`, which always reaches the server, because the kernel can serve `stat` from its cache.
       return statfsSync(path).type === FUSE_SUPER_MAGIC;
     } catch (error) {
       if (errorCode(error) !== 'ENOTCONN') return false;

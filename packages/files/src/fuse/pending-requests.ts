@@ -1,6 +1,6 @@
 /**
- * A process cannot end while a FUSE server has one of its requests. For a direct read, the kernel does not even tell the
- * server about the signal. So the server watches the senders of waiting requests itself.
+ * A process cannot exit while a FUSE server holds one of its requests, and for direct I/O reads the kernel does not
+ * even notify the server of a signal. The server therefore polls the senders of pending requests itself.
  */
 import type { Clock } from '@quarry/runtime';
 import { describeTask, isExiting, processOf } from './processes.ts';
@@ -9,7 +9,7 @@ const CHECK_EVERY_MS = 250;
 
 export interface PendingRequests extends Disposable {
   count(): number;
-  /** Aborts `killed` if the process of the thread is killed or exits before the result is disposed. */
+  /** Aborts `killed` if the thread's process is killed or exits before the returned object is disposed. */
   add(thread: number, killed: AbortController): Disposable;
 }
 
@@ -18,7 +18,7 @@ export function createPendingRequests(clock: Clock): PendingRequests {
   let cancel: (() => void) | undefined;
   const check = (): void => {
     for (const [thread, requests] of Map.groupBy(waiting, (request) => request.thread)) {
-      // The thread of an asynchronous read can end before its process does.
+      // Remember the process, because the thread that issued an asynchronous read can exit before its process does.
       const process = requests[0]?.process ?? processOf(thread);
       const isKilled = [thread, process].some((id) => describeTask(id)?.isKilled) || isExiting(process);
       for (const request of requests) {

@@ -1,7 +1,7 @@
 /**
- * A FUSE server for files that cannot be written. It may be killed at any moment: a successor with the same descriptor
- * and journal answers the requests that it had taken. A request may then be answered twice, which the kernel ignores.
- * This needs no FUSE_NOTIFY_RESEND, which Linux has only since version 6.9.
+ * A FUSE server for read-only files that can be killed at any time: a successor with the same file descriptor and
+ * journal replies to the requests that were in flight. A request can therefore receive two replies, and the kernel
+ * ignores the second. This does not rely on FUSE_NOTIFY_RESEND, which requires Linux 6.9.
  */
 import { constants as fileConstants, writevSync } from 'node:fs';
 import { constants } from 'node:os';
@@ -28,37 +28,40 @@ import { createPendingRequests } from './pending-requests.ts';
 
 const { EACCES, EIO, ENFILE, ENODEV, ENOENT, ENOSYS, ENXIO, EROFS } = constants.errno;
 const { O_RDWR, O_WRONLY, W_OK } = fileConstants;
-/** Maximum number of requests that are taken before other events get their turn. */
+/** Maximum number of requests to read before yielding to the event loop. */
 const MAX_BATCH = 64;
 const SETS_SIZE = 1 << 3;
 const SETS_MTIME = 1 << 5;
 const SEEK_DATA = 3;
 
 interface FuseServerDeps {
-  /** The descriptor of /dev/fuse. */
+  /** The /dev/fuse file descriptor. */
   readonly device: number;
   readonly journal: FuseJournal;
   readonly files: FuseFiles;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Called when a read of a living thread gets EIO. */
+  /** Called when a read fails with EIO and its sender has not been killed. */
   readonly onReadFailed: (node: number, thread: number) => void;
 }
 
-/** An answer, or the number of an error. */
+/** A reply payload or an errno value. */
 type Answer = Uint8Array | number;
 
-/** A `Clock` begins anew in each process. This time is the same for all. */
+/** A `Clock` restarts in each process, whereas the system uptime is comparable across server restarts. */
 const uptimeMs = (): number => Number(process.hrtime.bigint() / 1_000_000n);
 
-/** Serves until the file system is unmounted. Rejects with the signal's reason, and leaves the mount to a successor. */
+/**
+ * Serves requests until the file system is unmounted. If aborted, rejects with the signal's reason and leaves the mount
+ * in place for a successor.
+ */
 export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Promise<void> {
   const { device, journal, clock, logger } = deps;
   const { inbox, requests } = journal;
   const { koffi, libc } = native();
   const readDevice = libc.func('long read(int, void *, size_t)');
   const header = Buffer.alloc(16);
-  /** Requests that are in the journal, and have not begun. */
+  /** Requests that are in the journal but have not been started. */
   const queue = [...requests.rows()];
   using waiting = createPendingRequests(clock);
 
@@ -84,7 +87,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
     };
     const finishLater = async (late: Promise<Answer>): Promise<void> => {
       using _watched = waiting.add(thread, killed);
-      finish(await late.catch(() => EIO)); // `files` logs why a request has failed
+      finish(await late.catch(() => EIO)); // `files` logs the cause of the failure
     };
     const answer = orEio(logger, () => openOrRead(deps, unique, row, { killed, isAlone, uid }));
     if (answer instanceof Promise) void finishLater(answer);
@@ -94,7 +97,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
     const isAlone = queue.length === 1 && waiting.count() === 0;
     for (const [unique, row, uid] of queue.splice(0)) begin(unique, row, uid, isAlone);
   };
-  /** Answers the request in the inbox, or moves it to the journal if it may have to wait. */
+  /** Replies to the request in the inbox, or moves it to the journal if it might block. */
   const take = (): void => {
     const opcode = inbox.readUInt32LE(4);
     const unique = inbox.readBigUInt64LE(8);
@@ -111,10 +114,11 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
       reply(unique, answer);
     }
   };
-  /** Returns false if the file system is gone. */
+  /** Reads a batch of requests. Returns false if the file system was unmounted. */
   const takeAll = (): boolean => {
     for (let count = 0; count < MAX_BATCH; count += 1) {
-      // This also maps the page. If the kernel had to do that while the process is killed, the request would fail.
+      // This write also faults the page in. If the kernel had to do that while the process was being killed, the
+      // request would fail.
       inbox.writeUInt32LE(0);
       if (readDevice(device, inbox, inbox.length) < 0) return koffi.errno() !== ENODEV;
       take();
@@ -126,7 +130,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
   if (inbox.readUInt32LE(0) !== 0) take();
   beginAll();
   await abortable(signal, (resolve) => {
-    // libuv makes the descriptor non-blocking.
+    // libuv makes the file descriptor non-blocking.
     const poll = koffi.node.poll(device, { readable: true }, () => {
       const isMounted = takeAll();
       beginAll();
@@ -134,7 +138,8 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
         poll.close();
         resolve();
       }
-      // After a callback of koffi, Node continues promises only with its next own event.
+      // Schedule an event, because after a koffi callback Node.js does not run promise continuations until its own next
+      // event.
       if (!isMounted || waiting.count() > 0) setImmediate(() => {});
     });
     return () => poll.close();
@@ -164,7 +169,7 @@ function openOrRead(
   return files.open(node, request)?.then(addHandle) ?? addHandle();
 }
 
-/** Each answer is the same if a successor repeats it. */
+/** Handles the requests that never block. Each is idempotent, so a successor can safely repeat it. */
 function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique: bigint, node: number): Answer {
   const { inbox, handles } = journal;
   const describe = (found: number | undefined, encode: typeof encodeEntry): Answer => {
@@ -179,7 +184,7 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
       return describe(files.lookup(inbox.toString('utf8', BODY_AT, inbox.indexOf(0, BODY_AT))), encodeEntry);
     case opcodes.getattr:
       return describe(node, encodeAttributesAnswer);
-    // libvirt changes the owner and the mode. That has no effect, so no guest can lock out the others.
+    // libvirt changes the owner and mode. These changes are ignored so that one guest cannot lock out the others.
     case opcodes.setattr:
       if (flags & SETS_SIZE) return EROFS;
       if (flags & SETS_MTIME) files.touch(node);
@@ -198,14 +203,14 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
       return 0;
     case opcodes.opendir:
       return [0, files.attributes(node)?.uid].includes(inbox.readUInt32LE(USER_AT)) ? encodeOpen(unique) : EACCES;
-    // The directory seems empty: `chown -R` and backups succeed, and no user can find the names of the files.
+    // The directory appears empty, so `chown -R` and backups succeed and users cannot discover the file names.
     case opcodes.readdir:
     case opcodes.releasedir:
       return 0;
     case opcodes.statfs:
       return encodeStatfs();
     default:
-      // The kernel then does without.
+      // The kernel falls back to its default behavior for unsupported operations.
       return ENOSYS;
   }
 }

@@ -1,4 +1,7 @@
-/** After a new cluster key, an incomplete lazy file is served only if a new seeder signs the same disk. */
+/**
+ * After the cluster key has changed, an incomplete lazy file is served only if a new seeder signs identical disk
+ * content.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { asImage } from '@quarry/content';
 import type { Manifest, PackCache } from '@quarry/content';
@@ -11,9 +14,11 @@ import { restorePacks } from './lazy-packs.ts';
 import type { LazyState } from './lazy-state.ts';
 
 /**
- * Resolves to the change of the state with which the file gets its chunks from the new cluster. The name of the file is
- * that of its manifest. So a signed raw image with other packs does not replace the manifest, but becomes its source.
- * @throws LazyError LAZY_UNTRUSTED, LAZY_NO_PEERS; ImageError IMAGE_UNKNOWN_LAYOUT; as `LazyImages.findSigned`
+ * Resolves to the state change that lets the file fetch its chunks from the new cluster. A lazy file is named after its
+ * manifest, so a newly signed raw image with different packs becomes a source of chunks instead of replacing the
+ * manifest.
+ * @throws LazyError LAZY_UNTRUSTED, LAZY_NO_PEERS; ImageError IMAGE_UNKNOWN_LAYOUT; the errors of
+ *   `LazyImages.findSigned`
  */
 export async function confirmRawImage(
   deps: LazyFilesDeps,
@@ -37,7 +42,10 @@ export async function confirmRawImage(
   throw new LazyError('LAZY_UNTRUSTED', message, { details: { image } });
 }
 
-/** The digest covers only the chunks. The ranges add where the zeros between them are. */
+/**
+ * Returns a comparable fingerprint of a disk. The digest covers only the chunks, so the ranges are needed to capture
+ * the zeros between them.
+ */
 async function diskOf(cache: PackCache, manifest: Manifest, options: Abortable) {
   const digest = await digestOfContent(cache, manifest, options);
   if (!digest)

@@ -1,4 +1,7 @@
-/** No host may have a snapshot's own chunks for the clusters that its guest has not changed. Its base image has them. */
+/**
+ * Fills a snapshot's unchanged clusters from its base image, because the snapshot's own chunks for them might not exist
+ * on any host.
+ */
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { fillFromBytes, openImageFile, type ImageFile, type ImageFileDeps } from '@quarry/download';
@@ -8,13 +11,13 @@ import type { BaseImage, IdleOptions } from './lazy-port.ts';
 
 interface FillOptions extends Abortable {
   readonly range: ImageRange;
-  /** Whether a reader waits for the range. */
+  /** Whether a reader is waiting for the range. */
   readonly isUrgent: boolean;
 }
 
 /**
- * Caches the missing chunks of a range that the copy or the base image has. Rejects only with the signal's reason,
- * because other hosts may still have them.
+ * Caches the missing chunks of a range from the local raw file (`copy`) or from the base image. Failures are only
+ * logged, because other hosts may still have the chunks, so this rejects only with the signal's reason.
  */
 export async function fillFromBase(
   deps: ImageFileDeps,

@@ -1,10 +1,13 @@
 import type { Manifest } from '@quarry/content';
 import type { Hole } from '../protocol/lazy-protocol.ts';
 
-/** The server of all guests parses the list, and a user's image can have millions of holes. */
+/**
+ * Limits the list of holes, because a user's image can have millions and the FUSE server that parses it is shared by
+ * all guests.
+ */
 const MAX_HOLES = 8192;
 
-/** The runs of zeros in an image. If it has too many, the short ones are left out. */
+/** Returns the zero runs of an image. If there are too many, the shortest are omitted. */
 export function findHoles({ extents, imageBytes }: Manifest, maxHoles: number = MAX_HOLES): Hole[] {
   for (let minBytes = 4096; ; minBytes *= 2) {
     const holes: Hole[] = [];

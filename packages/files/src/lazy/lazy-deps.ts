@@ -1,4 +1,4 @@
-/** The parts of the daemon that lazy files need, besides the cache and the swarm. */
+/** The daemon components that lazy files depend on, in addition to the cache and the swarm. */
 import type { RequestListener } from 'node:http';
 import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { ImageFileDeps, Trust } from '@quarry/download';
@@ -16,45 +16,49 @@ export interface LazyFilesDeps extends ImageFileDeps {
 }
 
 export interface LazyFilesHost {
-  /** The directories in which an earlier run may have left lazy files. Their disk may be mounted later. */
+  /** Directories that may contain lazy files from a previous run. Their disk might only be mounted later. */
   readonly directories: readonly string[];
-  /** Serves the socket of `lazy-protocol.ts` for the user of the daemon only. Resolves to a function that closes it. */
+  /**
+   * Listens on the socket of `lazy-protocol.ts`, accessible only to the daemon's user. Resolves to a function that
+   * closes it.
+   */
   listen(answer: RequestListener, limits: { readonly maxConnections: number }): Promise<() => Promise<void>>;
-  /** Resolves to the number of bytes that Quarry may still write on the file system of a directory. */
+  /** Resolves to the number of bytes that Quarry is still allowed to write on a directory's file system. */
   findFreeBytes(directory: string): Promise<number>;
   isDraining(): boolean;
 }
 
 export interface LazyImages {
   /**
-   * Asks the seeders to keep the chunks of a raw image, also after its image is deleted. A restart ends the request.
+   * Asks the seeders to retain the chunks of a raw image, even after its image is deleted. The request does not survive
+   * a restart.
    */
   keep(rawImage: RawImage): KeptRawImage;
   /**
-   * Has a seeder sign the image of an untrusted record, and finds its raw image. Undefined if this host does not get
-   * one.
+   * Asks a seeder to sign the image of an untrusted record, and looks up its raw image. Returns undefined if this host
+   * cannot obtain one.
    * @throws SwarmError SWARM_NOT_SIGNED
    */
   findSigned(record: ImageRecord, options: Abortable): Promise<RawImage | undefined>;
-  /** Whether a seeder has announced the deletion of the image. */
+  /** Whether a seeder has announced that the image was deleted. */
   hasTombstone(record: ImageRecord): boolean;
-  /** Deletes the raw image of a deleted image on this host. */
+  /** Removes the raw image of a deleted image from this host. */
   forget(rawImage: RawImage): Promise<unknown>;
   nameOf(image: ImageRef): string;
 }
 
 export interface KeptRawImage {
   /**
-   * Resolves to true as soon as a seeder keeps the whole raw image. False: all have said no, or do not answer in time.
+   * Resolves to true as soon as a seeder retains the entire raw image, or to false if all seeders refuse or time out.
    */
   isKept(options?: AbortOptions): Promise<boolean>;
   release(): void;
 }
 
-/** Receives the events of lazy files. Must not throw. */
+/** Receives lazy file events. The callbacks must not throw. */
 export interface LazyObserver {
-  /** A read has waited for chunks that were not on this host. */
+  /** Called after a read had to wait for chunks that were not cached on this host. */
   readWaited(durationMs: number): void;
-  /** A file of an earlier run cannot be served. */
+  /** Called if a lazy file from a previous run cannot be resumed. */
   resumeFailed(error: unknown): void;
 }

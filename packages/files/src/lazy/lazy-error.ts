@@ -1,17 +1,20 @@
 import { CodedError } from '@quarry/runtime';
 
 export type LazyErrorCode =
-  /** The host takes no new lazy files because an operator drains it. */
+  /** The host does not accept new lazy files because an operator is draining it. */
   | 'LAZY_DRAINING'
-  /** The host has too many lazy files, or its disk has no space for them. */
+  /** The host has too many lazy files, or not enough disk space for them. */
   | 'LAZY_NO_SPACE'
-  /** No seeder keeps the image for this host, so a lazy file might never become complete. */
+  /** No seeder retains the image for this host, so a lazy file might never complete. */
   | 'LAZY_NO_PEERS'
-  /** Earlier guests still read a complete copy of the lazy file, so the new base file is whole. */
+  /**
+   * Existing guests are still reading a completed version of the lazy file, so the new base file must be a whole base
+   * file.
+   */
   | 'LAZY_FILE_EXISTS'
-  /** An earlier cluster key has signed other bytes for a lazy file than its image has. */
+  /** A previous cluster key signed content for a lazy file that differs from its image. */
   | 'LAZY_UNTRUSTED'
-  /** The directory of lazy files cannot be used. */
+  /** The lazy file directory is unusable. */
   | 'LAZY_DIRECTORY_UNUSABLE';
 
 export class LazyError extends CodedError<LazyErrorCode> {}

@@ -1,7 +1,7 @@
 /**
- * The life of one lazy file. Each round looks at the directory and does what is missing: the complete file, then the
- * owners' links, then the removal. While all owners are idle, it only checks their links.
- * So a round after a crash or an error is like any other.
+ * The lifecycle of one lazy file, implemented as a reconciliation loop. Each round inspects the directory and performs
+ * whichever steps remain: completing the file, replacing the owners' links, and removing the file. A round after a
+ * crash or an error therefore needs no special handling. While all owners are idle, a round only checks their links.
  */
 import { lstat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -27,7 +27,7 @@ import { createSeederPins, type SeederPins } from './seeder-pins.ts';
 export interface LazyFileDeps extends LazyFilesDeps {
   readonly states: LazyStates;
   readonly linkServiceOf: (directory: string) => LinkService | undefined;
-  /** Called when the owner needs the file no more. */
+  /** Called when an owner no longer needs the file. */
   readonly onDone: (file: LazyFile, label: string, openedAtMs: number) => void;
 }
 
@@ -37,46 +37,59 @@ interface NewOwner {
   readonly idle: IdleOptions | undefined;
 }
 
-/** An owner may still be making its link for this time after `open`. */
+/** How long after `open` an owner can still be creating its link. */
 const LINK_WITHIN_MS = 600_000;
 const MIN_PAUSE_MS = 500;
 const MAX_PAUSE_MS = 8000;
-/** A program that has just followed the old link still finds the file. */
+/**
+ * Grace period after a link is replaced, so that a program that has just resolved the old link still finds the file.
+ */
 const LINGER_MS = 2000;
-/** The links go if no host has had a missing chunk for this time. A reboot of the controller is shorter. */
+/**
+ * The links are removed if no host has provided a missing chunk for this long. This is longer than a controller reboot.
+ */
 const ABANDON_MS = 15 * 60_000;
 const NO_SOURCE = new Set(['SWARM_NO_SOURCE', 'IMAGE_UNKNOWN_LAYOUT', 'SWARM_NOT_SIGNED', 'LAZY_NO_PEERS']);
 
-/** The caller runs `add`, `drop` and `remove` one at a time. */
+/** Calls to `add`, `drop` and `remove` must be serialized by the caller. */
 export class LazyFile {
   state: LazyState;
   isComplete = false;
-  /** Whether a seeder of this cluster has signed another disk for the image. */
+  /** Whether a seeder of this cluster has signed different content for the image. */
   isForged = false;
-  /** The error of the last round. */
+  /** The error message of the last round, if it failed. */
   problem: string | undefined;
   readonly #deps: LazyFileDeps;
   readonly #stop = new AbortController();
   readonly #saving = createSemaphore(1);
   readonly #name: string;
   #seederPins: SeederPins;
-  /** Whether a seeder of this cluster has signed the content. See `confirm-raw-image.ts`. */
+  /** Whether a seeder of this cluster has signed the file's content. See `confirm-raw-image.ts`. */
   #isConfirmed: boolean;
-  /** Owners that are being dropped, as in `LazyState.owners`. A new hard link for them would never be removed. */
+  /**
+   * Owners that are being dropped, in the format of `LazyState.owners`. They must not be given a new hard link, which
+   * would never be removed.
+   */
   readonly #done = new Map<string, number>();
   /** Open while the file is incomplete. */
   #imageFile: ImageFile | undefined;
-  /** Serves the few reads of an idle file. It has no file in the cache, and only the descriptors that they need. */
+  /**
+   * Serves the occasional reads of an idle file. It has no cache file and loads only the descriptors that those reads
+   * need.
+   */
   #idleFile: ImageFile | undefined;
-  /** Runs from the first attempt to fill the file until it is complete or closed. */
+  /** The download record, which runs from the first fill attempt until the file is complete or closed. */
   #download: RunningDownload | undefined;
   #hasBegun = false;
-  /** Whether `add` runs, so that `NAME.json` may be about to appear. */
+  /** Whether `add` is running, in which case `NAME.json` may be about to be written. */
   #isAnnouncing = false;
   #hasReplacedLinks = false;
-  /** When the first round since the last chunk failed for lack of a source. */
+  /** When a round first failed for lack of a source. Reset whenever a chunk arrives. */
   #noSourceSinceMs: number | undefined;
-  /** Whether the catalog has had the record. Only then a missing record means that the image was deleted. */
+  /**
+   * Whether the record has ever been in the catalog. Only in that case does a missing record mean that the image was
+   * deleted.
+   */
   #wasListed: boolean;
   #waking = new AbortController();
   #running: Promise<void> | undefined;
@@ -90,7 +103,10 @@ export class LazyFile {
     this.#wasListed = state.owners.size > 0;
   }
 
-  /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and when the file is complete. */
+  /**
+   * Resolves to the verified data of a short range. Rejects with the errors of `ImageFile.read`, and also if the file
+   * is already complete.
+   */
   readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
     if (this.isComplete) throw new Error('the lazy file is complete');
     if (!this.#isConfirmed) throw new Error('only an earlier cluster key has signed the lazy file');
@@ -110,18 +126,21 @@ export class LazyFile {
     }
   }
 
-  /** Whether no owner needs the complete file. True for a new file, which has no owner. */
+  /** Whether no owner needs the complete file. Also true for a new file that has no owners yet. */
   get isIdle(): boolean {
     const { owners, idleOwners } = this.state;
     return owners.keys().every((label) => idleOwners.includes(label));
   }
 
-  /** Whether an owner waits for chunks, or for the complete file to replace its link. */
+  /** Whether an owner is waiting for chunks, or for the complete file to replace its link. */
   get isPending(): boolean {
     return !this.isIdle && !(this.isComplete && this.#hasReplacedLinks);
   }
 
-  /** Resolves to whether the chunks outlast a deletion of the image. Afterwards the owner survives a crash. */
+  /**
+   * Adds an owner and persists it so that it survives a crash. Resolves to whether the chunks would survive a deletion
+   * of the image.
+   */
   async add({ label, timeoutMs, idle }: NewOwner, options: Abortable): Promise<boolean> {
     const { rawImage, directory, owners } = this.state;
     const others = this.state.idleOwners.filter((other) => other !== label);
@@ -129,11 +148,11 @@ export class LazyFile {
     const { copy, base } = idle ?? this.state;
     const isKept = async (): Promise<boolean> =>
       this.isComplete || ((await this.#seederPins.request({ ...idle, base })?.isKept(options)) ?? true);
-    // An owner that is refused must not start the download of an idle file.
+    // Check first, so that an owner that will be rejected does not start the download of an idle file.
     if (owners.size > 0 && !(await isKept())) return false;
     this.#isAnnouncing = true;
     using _announcing = { [Symbol.dispose]: () => void (this.#isAnnouncing = false) };
-    // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
+    // Save the state first, so that a crash cannot leave behind a pin or file that the next run does not know about.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy, base });
     const info: LazyFileInfo = { bytes: rawImage.manifest.imageBytes, timeoutMs, holes: findHoles(rawImage.manifest) };
     const writing = this.#deps.fileNames.replace(
@@ -153,12 +172,12 @@ export class LazyFile {
     if ((await exists(path)) || this.isComplete) return;
     const head = await this.read({ from: 0, to: Math.min(headBytes, rawImage.manifest.imageBytes) }, options);
     const [format] = findFormats(Buffer.from(head));
-    // `quarry fuse` would answer with an I/O error.
+    // `quarry fuse` would fail the read with an I/O error.
     if (format !== undefined) throw new Error(`its disk looks like an image of the format ${format}`);
     await this.#deps.fileNames.replace(path, head);
   }
 
-  /** Resolves to the number of owners that remain. */
+  /** Removes an owner, and resolves to the number of remaining owners. */
   async drop(label: string): Promise<number> {
     const owners = new Map(this.state.owners);
     if (!owners.delete(label)) return owners.size;
@@ -168,10 +187,10 @@ export class LazyFile {
     return owners.size;
   }
 
-  /** Starts the rounds, or the next one. */
+  /** Starts the reconciliation loop, or triggers its next round immediately. */
   wake(): void {
     this.#waking.abort();
-    this.#running ??= this.#run().catch(() => {}); // rejects when it is stopped
+    this.#running ??= this.#run().catch(() => {}); // rejects only when the file is stopped
   }
 
   async stop(): Promise<void> {
@@ -189,7 +208,7 @@ export class LazyFile {
     await fileNames.remove(lazyInfoPath(directory, this.#name));
     await fileNames.remove(lazyHeadPath(directory, this.#name));
     await fileNames.remove(lazyPacksPath(directory, this.#name));
-    // `quarry fuse` removes the complete file after its last reader.
+    // `quarry fuse` removes the complete file once its last reader has closed it.
     await this.#deps.states.remove(this.state);
   }
 
@@ -242,7 +261,7 @@ export class LazyFile {
     const replacing = async ([label, openedAtMs]: readonly [string, number]): Promise<void> => {
       if (this.#done.get(label) === openedAtMs) return this.#deps.onDone(this, label, openedAtMs);
       const path = this.#pathFor(label);
-      // Linux refuses the link if libvirt has changed the file's owner.
+      // Fall back to copying, because Linux refuses the hard link if libvirt has changed the file's owner.
       if (!(await exists(path))) await fileNames.link(raw, path).catch(() => this.#copyTo(path, options));
       const isReplaced = await linkService?.replaceLink(
         { name: this.#name, directory, label, path, isAbandoned },
@@ -263,8 +282,9 @@ export class LazyFile {
   }
 
   /**
-   * A crash or an error in `add` can leave an owner without `NAME.json`. That owner gets no link, and `quarry fuse`
-   * would remove the complete file. Resolves to whether the file has only such owners.
+   * Drops owners for which a crash or an error in `add` prevented `NAME.json` from being written. Such an owner never
+   * receives a link, and `quarry fuse` would remove the complete file. Resolves to whether the file has only such
+   * owners.
    */
   async #dropUnannounced(options: Abortable): Promise<boolean> {
     const { directory, owners } = this.state;
@@ -287,14 +307,17 @@ export class LazyFile {
     this.#isConfirmed = true;
   }
 
-  /** Acts on the errors of a round that the next round would only repeat. */
+  /** Handles the errors that would otherwise just recur in the next round. */
   async #repair(codes: readonly string[], options: Abortable): Promise<void> {
     if (codes.includes('EACCES')) await this.#deps.linkServiceOf(this.state.directory)?.restoreAccess?.(options);
     if (codes.some((code) => NO_SOURCE.has(code))) await this.#abandonIfDead(options);
     if (codes.includes('LAZY_UNTRUSTED')) await this.#abandonForged(options);
   }
 
-  /** The links go at once. `status` names the instances of the file until Nova has fetched the image again. */
+  /**
+   * Removes the links of a forged file immediately. `status` lists the affected instances until Nova has downloaded the
+   * image again.
+   */
   async #abandonForged(options: Abortable): Promise<void> {
     this.isForged = true;
     const { directory, owners } = this.state;
@@ -309,7 +332,10 @@ export class LazyFile {
     }
   }
 
-  /** A running guest keeps its handle. So the file stays, and is filled from what the owner fetches instead. */
+  /**
+   * Removes the links of a file that has had no source for too long. Running guests keep their open handles, so the
+   * file remains and is filled from whatever the owner downloads instead.
+   */
   async #abandonIfDead(options: Abortable): Promise<void> {
     const { clock, images } = this.#deps;
     const { rawImage, directory, owners } = this.state;
@@ -326,7 +352,10 @@ export class LazyFile {
     }
   }
 
-  /** An idle owner begins to need the file when its link is used, and ends when its link is gone. */
+  /**
+   * Checks the links of idle owners. An owner starts to need the file when its link is used, and is dropped when its
+   * link is removed.
+   */
   async #findUse(options: Abortable): Promise<boolean> {
     const { clock, host } = this.#deps;
     const { directory, owners } = this.state;
@@ -339,7 +368,7 @@ export class LazyFile {
       const isGone = found === 'removed' || (found === 'missing' && clock.wallMs() - openedAtMs >= LINK_WITHIN_MS);
       if (isGone) this.#deps.onDone(this, label, openedAtMs);
     }
-    // This comes last, because it fails for ever if the image is deleted and the cache has lost its descriptors.
+    // Do this last, because it fails permanently if the image was deleted and the cache has lost its descriptors.
     if (!this.#hasBegun && this.#isConfirmed) await this.#begin(options);
     return !this.isIdle;
   }
@@ -348,12 +377,13 @@ export class LazyFile {
     const { rawImage, directory } = this.state;
     this.#stop.signal.throwIfAborted();
     if (this.isIdle) return (this.#idleFile ??= openImageFile(this.#deps, rawImage, { isListed: false }));
-    // After a restart, a missing record shows that the image was deleted. So the file must not write it again.
+    // Do not add the record to the catalog again: after a restart, its absence is what shows that the image was
+    // deleted.
     this.#imageFile ??= openImageFile(this.#deps, rawImage, { cacheFile: { directory }, isListed: !this.#wasListed });
     return this.#imageFile;
   }
 
-  /** Keeps the chunks here and on the seeders, and makes them arrive in the file. Can be repeated. */
+  /** Pins the chunks locally and on the seeders, and directs incoming chunks into the file. Idempotent. */
   async #begin(options: Abortable, owner?: IdleOptions): Promise<void> {
     const { rawImage, base } = this.state;
     this.#seederPins.request({ ...owner, base });
@@ -366,7 +396,8 @@ export class LazyFile {
   }
 
   /**
-   * A seeder that has lost the raw image requests its manifest and descriptors from this host. So the cache needs both.
+   * Pins the file's packs locally. This host must also have the manifest and descriptors, because a seeder that has
+   * lost the raw image requests them from here.
    */
   async #pinHere(options: Abortable): Promise<void> {
     const { cache, images } = this.#deps;
@@ -399,7 +430,7 @@ export class LazyFile {
     await this.#deps.fileNames.rename(await file.link(options), path);
   }
 
-  /** Ends what `#begin` has begun. */
+  /** Releases the open files and pins that were acquired to fill the file. */
   async #release(): Promise<void> {
     const { cache, images } = this.#deps;
     const { rawImage, base } = this.state;
@@ -413,7 +444,7 @@ export class LazyFile {
     const deleted = this.state.isDeleted ? [rawImage] : [];
     if (base && (await this.#isDeleted(base))) deleted.push(base);
     for (const image of deleted) {
-      // The pin has kept the chunks from the deletion. `forget` finds them by the record.
+      // The pin protected the chunks from deletion. Restore the record, which `forget` needs in order to find them.
       await listImage(this.#deps, image, {});
       await images.forget(image);
     }
@@ -424,7 +455,7 @@ export class LazyFile {
     if (await this.#isDeleted(this.state.rawImage)) await this.#save({ isDeleted: true });
   }
 
-  /** Each kind of deletion removes the record. */
+  /** Whether the image was deleted. Every kind of deletion removes the record from the catalog. */
   async #isDeleted({ record }: RawImage): Promise<boolean> {
     const records = await this.#deps.catalog.findRecords(record.ref);
     return this.#deps.images.hasTombstone(record) || records.length === 0;

@@ -1,6 +1,7 @@
 /**
- * `NAME.packs` has the descriptors of a lazy file's packs, each after its length. A seeder that reads the image again
- * may cut other packs, and needs these digests to fill the old ones. So they must outlast all data directories.
+ * `NAME.packs` contains the length-prefixed descriptors of a lazy file's packs. A seeder that reads the image again may
+ * chunk it into different packs, and needs these digests to fill the original ones. The descriptors must therefore
+ * survive the loss of every data directory.
  */
 import { readFile } from 'node:fs/promises';
 import { decodePackDescriptor, encodePackDescriptor } from '@quarry/content';
@@ -12,7 +13,9 @@ import type { LazyState } from './lazy-state.ts';
 
 const LENGTH_BYTES = 4;
 
-/** Writes the file unless it exists. Only logs a failure, because the download does not need the file. */
+/**
+ * Writes `NAME.packs` unless it exists. Failures are only logged, because the download does not depend on that file.
+ */
 export async function savePacks(
   { fileNames, logger }: Pick<LazyFilesDeps, 'fileNames' | 'logger'>,
   { directory, rawImage: { manifest } }: LazyState,
@@ -31,7 +34,10 @@ export async function savePacks(
     .catch((error: unknown) => logger.warn('cannot save the digests of a lazy file', { path, error }));
 }
 
-/** Adds the packs that the cache has lost. Only logs a failure, because other hosts usually have the descriptors. */
+/**
+ * Restores packs that the cache has lost from `NAME.packs`. Failures are only logged, because other hosts usually have
+ * the descriptors.
+ */
 export async function restorePacks(
   { cache, logger }: Pick<LazyFilesDeps, 'cache' | 'logger'>,
   { directory, rawImage: { manifest } }: LazyState,

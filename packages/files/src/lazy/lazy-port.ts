@@ -9,61 +9,79 @@ export interface RawImage {
   readonly manifest: Manifest;
 }
 
-/** A user of a lazy file. One file can have several owners, such as two images with equal content. */
+/**
+ * An owner is a consumer of a lazy file. One file can have several owners, such as two images with identical content.
+ */
 export interface LazyOwner {
-  /** Where `NAME.json` and `NAME.raw` are written. The directory must exist. */
+  /** The directory in which `NAME.json` and `NAME.raw` are written. It must already exist. */
   readonly directory: string;
-  /** Identifies the owner within the directory, for example by the id of an image. */
+  /** Identifies the owner within the directory, for example by image ID. */
   readonly label: string;
 }
 
 interface OpenOptions extends LazyOwner, AbortOptions {
   readonly timeoutMs: number;
-  /** Number of bytes at the start of the file, at most 1 MiB, whose reads never wait for the daemon. Default: 0. */
+  /**
+   * Number of bytes at the start of the file (at most 1 MiB) that can be read without waiting for the daemon. Default:
+   * 0.
+   */
   readonly headBytes?: number;
-  /** No guest is expected to read the file. So it is not filled unless `LinkService.checkLink` finds a use. */
+  /**
+   * Set if no guest is expected to read the file. It is then not filled unless `LinkService.checkLink` finds that it is
+   * in use.
+   */
   readonly idle?: IdleOptions | undefined;
 }
 
-/** The raw image of the image from which the instance of a snapshot was created. The catalog must have it. */
+/** The raw image of a snapshot's base image, from which its instance was created. It must be in the catalog. */
 export interface BaseImage extends RawImage {
-  /** Whole chunks in ascending order, in which it has the same bytes as the snapshot. Their packs may differ. */
+  /**
+   * Ascending, chunk-aligned ranges in which the base image has the same data as the snapshot, possibly in different
+   * packs.
+   */
   readonly ranges: readonly ImageRange[];
 }
 
 export interface IdleOptions {
-  /** The caller brings these ranges into the cache before it makes its link. So no seeder has to keep them. */
+  /** Ranges that the caller will cache before it creates its link, so no seeder has to retain them. */
   readonly arriving?: readonly ImageRange[] | undefined;
   /**
-   * This host or a seeder pins the base image. So no seeder has to keep the raw image's own chunks for those ranges.
+   * A base image that this host or a seeder pins, so no seeder has to retain the raw image's own chunks for the shared
+   * ranges.
    */
   readonly base?: BaseImage | undefined;
-  /** The path of a raw file that has some chunks at their offsets. It saves traffic, and may disappear at any time. */
+  /**
+   * Path of a local raw file that contains some of the chunks at the same offsets. It only saves traffic and can
+   * disappear at any time.
+   */
   readonly copy?: string | undefined;
 }
 
 export interface CompleteFile extends LazyOwner {
   readonly name: string;
-  /** A hard link to the complete file, for this owner only. */
+  /** A hard link to the complete file, created for this owner only. */
   readonly path: string;
-  /** Whether `abandonLink` may have removed the link. The file then takes its place, unless another one has. */
+  /**
+   * Whether `abandonLink` may have removed the link. If so, the complete file takes the link's place unless another
+   * file already has.
+   */
   readonly isAbandoned: boolean;
 }
 
-/** A file that guests read while its chunks still arrive. Bytes do not include zeros. */
+/** Summary of a file that guests read while it is still being downloaded. Byte counts exclude zero runs. */
 export interface LazyFileSummary {
-  /** The id of the file's manifest. */
+  /** The ID of the file's manifest. */
   readonly file: string;
   readonly image: string;
   readonly name: string;
   readonly directory: string;
   readonly doneBytes: number;
   readonly totalBytes: number;
-  /** Ids of the instances that depend on the cluster until the file is complete. */
+  /** IDs of the instances that depend on the cluster until the file is complete. */
   readonly instances: readonly string[];
-  /** Why the download does not continue. Null: no error. */
+  /** The error that is blocking the download, or null if there is none. */
   readonly problem: string | null;
-  /** Set if an earlier cluster key has signed other bytes than the image has. */
+  /** Set if a previous cluster key signed content that differs from the image. */
   readonly isForged?: boolean;
 }
 
@@ -76,53 +94,57 @@ export type LinkState = 'used' | 'unused' | 'removed' | 'missing';
 
 export interface DeadLink extends LazyOwner {
   readonly name: string;
-  /** False: the link stays while it is in use, because the owner could not get the image again. */
+  /** If false, the link is kept while it is in use, because the owner could not download the image again. */
   readonly isReplaceable: boolean;
 }
 
 export interface AbandonedLink {
-  /** Where the link was. The owner may put the complete file there. */
+  /** The former path of the link, where the owner can put a complete file. */
   readonly path: string;
   readonly isUsed: boolean;
 }
 
-/** Acts for all owners in one directory, and knows their symbolic links. */
+/** Manages the symbolic links of all owners in one directory. */
 export interface LinkService {
   /**
-   * Renames `path` over the owner's symbolic link. Resolves to false if there is no such link. The call is repeated,
-   * also after a restart: after an error until it succeeds, and after false until ten minutes after `open`.
+   * Renames `path` over the owner's symbolic link, or resolves to false if there is no such link. The call is retried,
+   * even across restarts: after an error until it succeeds, and after a false result until ten minutes have passed
+   * since `open`.
    */
   replaceLink(file: CompleteFile, abortOptions: Abortable): Promise<boolean>;
   /**
-   * Examines the link of an idle owner. With `mayRemove`, it removes a link that is not in use. The call is repeated
-   * while the link is `unused`, and while it is `missing` until ten minutes after `open`.
+   * Checks the link of an idle owner and, with `mayRemove`, removes it if it is unused. The call is repeated while the
+   * link is `unused`, and while it is `missing` until ten minutes have passed since `open`.
    */
   checkLink?(link: IdleLink, abortOptions: Abortable): Promise<LinkState>;
-  /** Removes a link whose file gets no chunks, so that the owner fetches the image again. The call is repeated. */
+  /**
+   * Removes the link to a file that cannot obtain its chunks, so that the owner downloads the image again. Called
+   * repeatedly.
+   */
   abandonLink?(link: DeadLink, abortOptions: Abortable): Promise<AbandonedLink>;
-  /** Gives this process the right to write its files in the directory again, after a `chmod`. */
+  /** Restores this process's permission to write its files in the directory after a `chmod`. */
   restoreAccess?(abortOptions: Abortable): Promise<void>;
-  /** Returns the ids of the instances that read the file through this owner's link. */
+  /** Returns the IDs of the instances that read the file through this owner's link. */
   findInstances?(file: LazyOwner & { readonly name: string }, abortOptions: AbortOptions): Promise<readonly string[]>;
 }
 
 /**
- * Files that can be read before their chunks are on this host. Laws:
- * - A read of an incomplete file returns verified bytes of the raw image, or nothing.
- * - `open` succeeds only if each chunk is pinned on this host or on a seeder.
- * - A file becomes complete by itself, also after a restart and after its image was deleted. If all its owners
- *   are idle, it only stays able to do that.
- * - A file remains while it has an owner. An owner ends when its link was replaced or removed.
+ * Files that can be read before their chunks are cached on this host. Contract:
+ * - A read of an incomplete file returns verified data of the raw image, or no data at all.
+ * - `open` succeeds only if every chunk is pinned on this host or on a seeder.
+ * - A file completes automatically, even after a restart or after its image was deleted. While all of its owners are
+ *   idle, it is not filled but retains the ability to complete.
+ * - A file exists as long as it has an owner. An owner is dropped once its link has been replaced or removed.
  */
 export interface LazyFiles {
   /**
-   * Resolves when the file can be read, and will survive a crash. `timeoutMs` goes into `NAME.json`. Idempotent.
+   * Resolves once the file is readable and will survive a crash. `timeoutMs` is stored in `NAME.json`. Idempotent.
    * @throws LazyError; the errors of `ImageFile.describe`
    */
   open(rawImage: RawImage, options: OpenOptions): Promise<{ name: string }>;
-  /** Registers the link service of a directory. */
+  /** Registers the link service for a directory. */
   onComplete(directory: string, linkService: LinkService): void;
-  /** The files that are being filled, or have not replaced their links yet. */
+  /** Lists the files that are being filled or have not yet replaced their links. */
   list(abortOptions?: AbortOptions): Promise<readonly LazyFileSummary[]>;
   findReaders(): Promise<LazyReaders>;
 }

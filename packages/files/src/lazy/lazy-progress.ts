@@ -2,7 +2,7 @@ import { fixed64k, hasChunk } from '@quarry/content';
 import type { Manifest, PackCache } from '@quarry/content';
 import { dataBytesOf } from '@quarry/image';
 
-/** How many bytes of the image are in the cache, without zeros. */
+/** Returns how many bytes of the image are cached, excluding zero runs. */
 export function progressOf(
   cache: Pick<PackCache, 'present'>,
   manifest: Manifest,
@@ -18,7 +18,7 @@ export function progressOf(
   return { doneBytes: Math.min(totalBytes, chunks * fixed64k.maxBytes), totalBytes };
 }
 
-/** Whether the cache has all chunks of the file. */
+/** Whether all chunks of the file are cached. */
 export function isHere(cache: Parameters<typeof progressOf>[0], manifest: Manifest): boolean {
   const { doneBytes, totalBytes } = progressOf(cache, manifest);
   return doneBytes === totalBytes;

@@ -1,4 +1,4 @@
-/** The daemon's side of `lazy-protocol.ts`. */
+/** The daemon's side of the socket protocol in `lazy-protocol.ts`. */
 import type { RequestListener } from 'node:http';
 import type { ByteRange } from '@quarry/content';
 import { answerError, serveRanges, type RangeBody, type RangeFile } from '@quarry/gateway/ranges';
@@ -7,18 +7,21 @@ import { messageOf, type Abortable } from '@quarry/runtime';
 import { maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
 import type { LazyFilesHost } from './lazy-deps.ts';
 
-/** Each connection has one read of at most `maxLazyRangeBytes`. */
+/** Each connection has one read of at most `maxLazyRangeBytes` in flight. */
 const MAX_CONNECTIONS = 256;
 const LEFT = new Error('the client has left');
 
 /** An incomplete lazy file. */
 export interface LazySource {
   readonly sizeBytes: number;
-  /** Resolves to exactly the bytes of a range. It gets at most `maxLazyRangeBytes`. */
+  /** Resolves to exactly the bytes of a range, which is never larger than `maxLazyRangeBytes`. */
   readonly read: (range: ImageRange, options: Abortable) => Promise<Uint8Array>;
 }
 
-/** `find` returns undefined if no incomplete file has this name. Resolves to a function that closes the socket. */
+/**
+ * Serves reads of lazy files on the socket. `find` must return undefined if no incomplete file has the given name.
+ * Resolves to a function that closes the socket.
+ */
 export function serveLazyReads(
   host: Pick<LazyFilesHost, 'listen'>,
   find: (name: string) => LazySource | undefined,

@@ -1,6 +1,7 @@
 /**
- * What the daemon remembers of a lazy file, in `NAME.state` beside that file. It includes the record and the
- * manifest, because the catalog loses them when the image is deleted. The manifest has the secrets of private packs.
+ * The daemon's persistent state for a lazy file, stored next to it in `NAME.state`. It includes the record and the
+ * manifest, because these are removed from the catalog when the image is deleted. Note that the manifest contains the
+ * secrets of private packs.
  */
 import { readdir, readFile } from 'node:fs/promises';
 import { decodeImageRecord, decodeManifest, digestHex, digestOf } from '@quarry/content';
@@ -14,32 +15,38 @@ import type { BaseImage, RawImage } from './lazy-port.ts';
 export interface LazyState {
   readonly rawImage: RawImage;
   readonly directory: string;
-  /** For each label, when it was last opened, in Unix milliseconds. */
+  /** Maps each owner's label to the time when it last opened the file, in Unix milliseconds. */
   readonly owners: ReadonlyMap<string, number>;
-  /** The labels that do not need the complete file yet. */
+  /** Labels of the owners that do not need the complete file yet. */
   readonly idleOwners: readonly string[];
   /** See `IdleOptions.base`. */
   readonly base?: BaseImage | undefined;
   /** See `IdleOptions.copy`. */
   readonly copy?: string | undefined;
-  /** Whether the image was deleted. This host then forgets it as soon as the file is complete. */
+  /** Whether the image was deleted. If so, this host removes the image as soon as the file is complete. */
   readonly isDeleted: boolean;
-  /** Whether the links were removed because no host had the chunks. The owners still get the complete file. */
+  /** Whether the links were removed because no host had the chunks. The owners still receive the complete file. */
   readonly isAbandoned?: boolean;
 }
 
 export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.from(text))).slice(0, 16);
 
-/** One raw image can have a lazy file in several directories. */
+/**
+ * Identifies a lazy file. The ID includes the directory, because one raw image can have lazy files in several
+ * directories.
+ */
 export const lazyId = (name: string, directory: string): string => `${name}-${shortDigest(directory)}`;
 
-/** The reason of a lazy file's pin in the cache is this prefix and its id. */
+/** A lazy file's cache pin uses this prefix, followed by the file's ID, as its reason. */
 export const LAZY_PIN_PREFIX = 'lazy:';
 
 export interface LazyStates {
-  /** Loads all states, or `only` one. Never rejects. A damaged state is renamed, so the writer removes its links. */
+  /**
+   * Loads all states in a directory, or just the one named by `only`. Never rejects. A corrupt state file is renamed,
+   * which makes the disk writer remove its links.
+   */
   load(directory: string, onError: (error: unknown) => void, only?: string): Promise<LazyState[]>;
-  /** Resolves when the state is on the disk. */
+  /** Resolves once the state has been written to disk. */
   save(state: LazyState): Promise<void>;
   remove(state: LazyState): Promise<void>;
 }
@@ -76,13 +83,16 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
   };
 }
 
-/** The labels of all owners in a directory. Needs no daemon. Rejects if a state cannot be read. */
+/**
+ * Returns the labels of all owners in a directory. Works without the daemon, and rejects if a state file cannot be
+ * read.
+ */
 export async function readLazyOwners(directory: string): Promise<string[]> {
   const reads = (await listStates(directory)).map((name) => readFile(lazyStatePath(directory, name), 'utf8'));
   return (await Promise.all(reads)).flatMap((text) => tryJson(fileSchema, text)?.owners.map(([label]) => label) ?? []);
 }
 
-/** The names of the lazy files that have a state. */
+/** Returns the names of the lazy files that have a state file. */
 async function listStates(directory: string): Promise<string[]> {
   const files = await readdir(directory).catch((error: unknown) => {
     if (errorCode(error) === 'ENOENT') return [];

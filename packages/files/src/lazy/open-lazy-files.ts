@@ -1,8 +1,8 @@
 /**
- * Opens the parts in `lazy/`.
- *   lazy-socket      receives the reads of `quarry fuse`
- *   lazy-file        reads and fills an `ImageFile`, and gives the complete file to its owners
- *   lazy-state       is what survives a restart
+ * The daemon's set of lazy files, which ties together the modules in `lazy/`:
+ *   lazy-socket      receives reads from `quarry fuse`
+ *   lazy-file        reads and fills an `ImageFile`, and hands the complete file to its owners
+ *   lazy-state       persists the state across restarts
  */
 import { imageOfRawImage } from '@quarry/content';
 import { createKeyedSemaphore, createSemaphore, exists, formatBytes, messageOf } from '@quarry/runtime';
@@ -19,17 +19,20 @@ import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, LAZY_PIN_PREFIX, lazyId } from './lazy-state.ts';
 
 export interface OpenLazyFiles extends LazyFiles {
-  /** Resumes the downloads of an earlier run. Call it after the link services have registered. */
+  /** Resumes the downloads of a previous run. Must be called after the link services have been registered. */
   start(): void;
   countIncomplete(): number;
 }
 
 const MAX_FILES = 256;
 const MAX_OWNERS = 64;
-/** `status` does not wait longer for the names of instances. */
+/** Maximum time that `status` waits for the list of instances. */
 const INSTANCES_MS = 2000;
 
-/** Resolves when the files of an earlier run can be read. Never rejects: the daemon also serves Nova without them. */
+/**
+ * Resolves once the files from a previous run are readable. Never rejects, because the daemon can serve Nova without
+ * them.
+ */
 export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): Promise<OpenLazyFiles> {
   const { host, logger, observer } = deps;
   const files = new Map<string, LazyFile>();
@@ -68,11 +71,14 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       else await file.remove().catch(warn);
     }
     if (files.size > 0) await listen();
-    else if (host.directories.length > 0) await listen().catch(() => {}); // `open` tries again, and reports the error
+    else if (host.directories.length > 0) await listen().catch(() => {}); // `open` retries and reports the error
   } catch (error) {
     warn(error);
   }
-  /** A data directory that was not mounted for a while has the pins of files that have ended meanwhile. */
+  /**
+   * Removes the pins of lazy files that no longer exist. They remain in a data directory that was not mounted when the
+   * files were removed.
+   */
   const removeStalePins = async (): Promise<void> => {
     for (const reason of (await deps.cache.pins()).keys().filter((each) => each.startsWith(LAZY_PIN_PREFIX))) {
       const id = reason.slice(LAZY_PIN_PREFIX.length);
@@ -106,7 +112,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
           if (!isKept) checkIsHere(deps, rawImage);
           if (headBytes) await file.saveHead(headBytes, options);
         } catch (error) {
-          if (!isKnown) await drop(file, label).catch(() => {}); // the first error says more
+          if (!isKnown) await drop(file, label).catch(() => {}); // the original error is more informative
           files.get(id)?.wake();
           throw error;
         }
@@ -126,7 +132,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   };
 }
 
-/** Takes over a file that was not there at the start, because its disk was not mounted. Never rejects. */
+/** Resumes a file that was missing at startup because its disk was not mounted yet. Never rejects. */
 async function resumeLate(
   deps: LazyFileDeps,
   files: Map<string, LazyFile>,
@@ -142,7 +148,10 @@ async function resumeLate(
   file.wake();
 }
 
-/** The socket exists only on hosts that can have a lazy file. A server repeats a read that has called `onUnknown`. */
+/**
+ * Opens the socket on demand, so that it exists only on hosts that can have lazy files. A read of an unknown file calls
+ * `onUnknown` and fails, and the FUSE server then retries it.
+ */
 function createListener(
   files: ReadonlyMap<string, LazyFile>,
   host: LazyFilesHost,
@@ -169,15 +178,15 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
 }
 
 /**
- * An operator may have deleted the base file because it is damaged, so an earlier copy is not used again. Nova then
- * gets a whole file, which the cache compares with its image.
+ * Refuses to reuse a previously completed file, because an operator may have deleted the base file for being corrupt.
+ * Nova then receives a whole base file, which the cache verifies against the image.
  */
 async function checkNoEarlierFile(directory: string, name: string): Promise<void> {
   if (await exists(lazyRawPath(directory, name)))
     throw new LazyError('LAZY_FILE_EXISTS', 'earlier guests still read a complete copy of this lazy file');
 }
 
-/** All incomplete files must fit on the disk together. */
+/** Checks that all incomplete files fit on the disk together. */
 async function checkSpace({ cache, host }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
   const freeBytes = await host.findFreeBytes(directory).catch((cause: unknown) => {
     const message = `cannot use the directory of lazy files: ${messageOf(cause)}`;
@@ -190,7 +199,10 @@ async function checkSpace({ cache, host }: LazyFilesDeps, directory: string, fil
   throw new LazyError('LAZY_NO_SPACE', message, { details: { directory, neededBytes, freeBytes } });
 }
 
-/** Without a seeder's reference, a deletion of the image could take the missing chunks from all hosts. */
+/**
+ * Requires all chunks to be cached locally. Without a pin on a seeder, deleting the image could remove the missing
+ * chunks from all hosts.
+ */
 function checkIsHere({ cache }: LazyFilesDeps, { record, manifest }: RawImage): void {
   if (isHere(cache, manifest)) return;
   const message = `no seeder keeps ${record.ref} for this host, so a lazy file might never become complete`;
@@ -210,7 +222,7 @@ async function describe(
   const findInTime = (label: string) =>
     within(clock, INSTANCES_MS, options.signal, (requesting) =>
       unlessAborted(find(label, requesting), requesting),
-    ).catch(() => []); // the list of lazy files is useful without the instances
+    ).catch(() => []); // the list is still useful without the instances
   const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
   const progress = progressOf(cache, rawImage.manifest);
   const trouble = { problem: problem ?? null, ...(isForged && { isForged }) };

@@ -1,14 +1,19 @@
-/** A lazy file may outlive its image in Glance. So a seeder must pin each chunk of it that this host lacks. */
+/**
+ * A lazy file can outlive its image in Glance, so a seeder must pin every chunk of the file that this host is missing.
+ */
 import type { PackCache } from '@quarry/content';
 import { findAbsentRanges, withoutChunksOf } from '@quarry/image';
 import type { KeptRawImage, LazyImages } from './lazy-deps.ts';
 import type { RawImage, IdleOptions } from './lazy-port.ts';
 
-/** The pins of one lazy file on the seeders. */
+/** The pins that one lazy file holds on the seeders. */
 export interface SeederPins {
-  /** Requests the pin that the file needs now, unless it was requested before. Undefined: the file needs none. */
+  /**
+   * Requests the pin that the file currently needs, unless it was already requested. Returns undefined if no pin is
+   * needed.
+   */
   request(owner: IdleOptions): KeptRawImage | undefined;
-  /** Ends all pins. */
+  /** Releases all pins. */
   release(): void;
 }
 
@@ -33,8 +38,9 @@ export function createSeederPins(
 }
 
 /**
- * The raw image that has all chunks that stay absent. The base image comes first: a seeder may have evicted the changes
- * of a snapshot, or would have to copy them out of Glance's file.
+ * Chooses the raw image to pin, which must contain all chunks that this host will still be missing. The base image is
+ * preferred, because a seeder may have evicted a snapshot's changed blocks or would have to copy them out of Glance's
+ * file.
  */
 function chooseRawImage(
   cache: Pick<PackCache, 'present'>,

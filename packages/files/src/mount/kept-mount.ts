@@ -1,7 +1,7 @@
 /**
- * A mount that outlives its server. systemd keeps the descriptor of /dev/fuse and the journal in the descriptor store
- * of the service, and passes both to the next process. Meanwhile readers wait. Without systemd, the mount dies with the
- * process, and readers get an error.
+ * A mount that outlives its server process. systemd holds the /dev/fuse descriptor and the journal in the service's
+ * file descriptor store and passes both to the next process, while readers block. Without systemd, the mount is lost
+ * when the process exits, and readers receive an error.
  */
 import { closeSync, existsSync } from 'node:fs';
 import { basename } from 'node:path';
@@ -22,20 +22,23 @@ import { openReaderTable } from './reader-table.ts';
 const SWEEP_EVERY_MS = 2000;
 
 type MountErrorCode =
-  /** Mounting needs Linux, root, /dev/fuse, and instances on a local file system with POSIX ACLs. */
+  /** Mounting requires Linux, root, /dev/fuse, and an instances directory on a local file system with POSIX ACLs. */
   | 'MOUNT_UNUSABLE'
-  /** Another process serves the lazy files already. */
+  /** Another process is already serving the lazy files. */
   | 'MOUNT_EXISTS';
 
 export class MountError extends CodedError<MountErrorCode> {}
 
-/** What a mount shows. A successor reads it from the journal, so it needs neither the settings nor the daemon. */
+/**
+ * What a mount serves. A successor process reads this from the journal, so it needs neither the settings nor the
+ * daemon.
+ */
 export interface MountSource {
-  /** The directory of lazy files. */
+  /** The lazy file directory. */
   readonly directory: string;
-  /** The daemon's socket for ranges. */
+  /** The daemon's socket for range reads. */
   readonly socket: string;
-  /** The user of the daemon. The server reads files with its rights. */
+  /** The daemon's user, with whose permissions the FUSE server reads files. */
   readonly user: { readonly uid: number; readonly gid: number };
 }
 
@@ -64,7 +67,10 @@ export function refuseUnfitHost(): void {
   if (!existsSync('/dev/fuse')) throw new MountError('MOUNT_UNUSABLE', '/dev/fuse is missing: run "modprobe fuse"');
 }
 
-/** The mount of the previous process of this service. systemd drops the descriptor of a mount that has ended. */
+/**
+ * Takes over the mount from this service's previous process, if there is one. systemd discards the descriptor of a
+ * mount that was unmounted.
+ */
 export function inheritMount(): KeptMount | undefined {
   const inherited = parseListenFds(process.env, process.pid);
   const [device, journalFd] = ['fuse', 'journal'].map((wanted) => inherited.find(({ name }) => name === wanted)?.fd);
@@ -96,7 +102,7 @@ export function createMount(path: string, source: MountSource): KeptMount {
   return { source, device, journal: openFuseJournal(journalFd) };
 }
 
-/** Serves the files in `directory` at `path`, until the file system is unmounted or the signal aborts. */
+/** Serves the files in `directory` at `path` until the file system is unmounted or the signal is aborted. */
 export async function serveMount(
   { clock, logger, onSweep }: { readonly clock: Clock; readonly logger: Logger; readonly onSweep?: () => void },
   { source, device, journal }: KeptMount,

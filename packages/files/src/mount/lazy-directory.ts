@@ -1,4 +1,4 @@
-/** The files of a directory of lazy files (`lazy-protocol.ts`), as a FUSE server shows them. */
+/** Exposes the contents of a lazy file directory (see `lazy-protocol.ts`) to the FUSE server. */
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { promisify } from 'node:util';
@@ -19,8 +19,9 @@ import { seek } from './seek.ts';
 const ROOT_NODE = 1;
 const RETRY_MS = 100;
 /**
- * The programs that send a file to another host. If Glance has lost an image, Nova copies its base file with them, and
- * keeps a copy that has broken off. They create the copy after they have opened the file, so they get only complete ones.
+ * Programs that send a file to another host. Nova uses them to copy a base file if Glance has lost the image, and it
+ * keeps a partial copy if the transfer fails. They open the source before creating the copy, so their open blocks until
+ * the file is complete.
  */
 const COPIERS = new Set(['scp', 'sftp-server', 'sshd', 'sshd-session', 'rsync']);
 const readFile = promisify(fs.read);
@@ -30,23 +31,27 @@ interface LazyDirectoryDeps {
   readonly logger: Logger;
   readonly daemon: RangeClient;
   readonly directory: string;
-  /** A node is a hash of this and of the name. So it needs no table, and a user cannot make two images share one. */
+  /**
+   * A node ID is a hash of this salt and the file name. This avoids a lookup table and prevents users from crafting a
+   * collision between two images.
+   */
   readonly salt: Uint8Array;
 }
 
 export interface LazyDirectory extends FuseFiles {
   /**
-   * Forgets the files that have no handle. Removes a complete file that was released and had no handle in this and in
-   * the previous call: a reader may have followed its link just before the link was replaced.
+   * Drops the cached state of files that have no open handle. Removes a released, complete file only if it had no
+   * handle in both this call and the previous one, because a reader may have resolved its link just before the link was
+   * replaced.
    */
   sweep(openNodes: ReadonlySet<number>): void;
 }
 
 interface LazyFile extends LazyFileInfo {
   readonly name: string;
-  /** The descriptor of the complete file. */
+  /** File descriptor of the complete file. */
   raw?: number | undefined;
-  /** Whether a failed read was logged since the last sweep. */
+  /** Whether a failed read has been logged since the last sweep. */
   isLogged?: boolean;
 }
 
@@ -77,7 +82,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
   const read = (file: LazyFile, request: FuseRead): Uint8Array | Promise<Uint8Array> => {
     const length = Math.min(request.length, file.bytes - request.offset);
     if (length <= 0) return scratch.subarray(0, 0);
-    // The thread pool would double the latency of a single read.
+    // Read synchronously if this is the only request, because the thread pool would double the latency.
     if (
       request.isAlone &&
       file.raw !== undefined &&
@@ -101,7 +106,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
     },
     seek: (node, offset, wanted) => seek(findOpen(node), offset, wanted),
     touch(node) {
-      // Nova removes a base file that it has not touched for a day.
+      // Update the timestamp, because Nova removes base files that it has not touched for a day.
       const file = find(node);
       const path = file && lazyInfoPath(directory, file.name);
       const seconds = clock.wallMs() / 1000;
@@ -121,7 +126,8 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       for (const [node, file] of files) {
         file.isLogged = false;
         if (openNodes.has(node)) {
-          // As with a plain file, a later `rm` or `chmod` must not reach a running guest.
+          // Hold the complete file open so that, as with a regular file, a later `rm` or `chmod` does not affect a
+          // running guest.
           file.raw ??= openIfThere(lazyRawPath(directory, file.name));
           continue;
         }
@@ -141,8 +147,8 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
 }
 
 /**
- * Nova guesses the format of a base file for each new disk, and the daemon can change its answers. With the header of
- * qcow2, it could make QEMU open any file of the host.
+ * Rejects data that starts with an image header. Nova probes a base file's format for each new disk, and the daemon
+ * could return different data each time. With a qcow2 header, it could make QEMU open any file on the host.
  */
 function refuseHeader(bytes: Uint8Array): Uint8Array {
   const [format] = findFormats(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
@@ -150,7 +156,7 @@ function refuseHeader(bytes: Uint8Array): Uint8Array {
   throw new Error(`a lazy base file must be raw, but it begins like an image of the format ${format}`);
 }
 
-/** Returns whether the head of the file has filled `target`. */
+/** Tries to read from `NAME.head`. Returns whether that filled `target` completely. */
 function readHead(directory: string, name: string, target: Uint8Array, offset: number): boolean {
   const fd = offset < maxLazyRangeBytes ? openIfThere(lazyHeadPath(directory, name)) : undefined;
   if (fd === undefined) return false;
@@ -177,7 +183,7 @@ async function awaitComplete(
   throw new Error('the lazy file is not complete');
 }
 
-/** Tries the complete file and the daemon until the file's timeout. */
+/** Reads from the complete file or the daemon, retrying until the file's timeout expires. */
 async function readWithRetries(
   { clock, logger, daemon, directory }: LazyDirectoryDeps,
   file: LazyFile,
@@ -222,7 +228,10 @@ const infoSchema = v.object({
   holes: v.optional(v.array(v.tuple([amount, amount])), []),
 });
 
-/** A file that was released has only its complete form. Undefined if the file does not exist. */
+/**
+ * Reads `NAME.json`, or falls back to `NAME.raw`, which is all that remains of a released file. Returns undefined if
+ * neither exists.
+ */
 function readInfo(directory: string, name: string): LazyFileInfo | undefined {
   const fd = openIfThere(lazyInfoPath(directory, name));
   if (fd === undefined) {

@@ -5,8 +5,8 @@ const AF_UNIX = 1;
 const SOCK_DGRAM = 2;
 
 /**
- * Sends a message of sd_notify(3) to the socket `address` (NOTIFY_SOCKET), and with it the descriptor `fd`. The program
- * `systemd-notify` can send descriptors only since systemd 254.
+ * Sends an sd_notify(3) message, and optionally the file descriptor `fd`, to the socket at `address` (NOTIFY_SOCKET).
+ * The `systemd-notify` program cannot be used, because it only supports sending descriptors since systemd 254.
  */
 export function notifySystemd(address: string, message: string, fd?: number): void {
   const name = Buffer.from(`\0\0${address.replace(/^@/, '\0')}`);

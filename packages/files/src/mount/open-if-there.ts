@@ -1,8 +1,14 @@
-/** A `chmod -R` takes the server's rights until `quarry-node` restarts. That must not end a read that can wait. */
+/**
+ * A `chmod -R` revokes the FUSE server's access until `quarry-node` restarts. These helpers tolerate that, so that a
+ * read that can wait does not fail.
+ */
 import { constants, lstatSync, openSync } from 'node:fs';
 import { errorCode } from '@quarry/runtime';
 
-/** Undefined if the file is missing or closed to this process. Follows no link, and does not wait for a pipe. */
+/**
+ * Opens a regular file, or returns undefined if it is missing or inaccessible. Does not follow symbolic links or block
+ * on a FIFO.
+ */
 export function openIfThere(path: string): number | undefined {
   try {
     if (lstatSync(path, { throwIfNoEntry: false })?.isFile() !== true) return undefined;
@@ -13,7 +19,7 @@ export function openIfThere(path: string): number | undefined {
   }
 }
 
-/** False if the directory is closed to this process. */
+/** Whether the file is known to be missing. Returns false if the directory is inaccessible. */
 export function isMissing(path: string): boolean {
   try {
     return lstatSync(path, { throwIfNoEntry: false }) === undefined;

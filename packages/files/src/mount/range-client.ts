@@ -1,29 +1,32 @@
-/** Asks the daemon for ranges of lazy files. */
+/** The FUSE server's client for reading ranges of lazy files from the daemon. */
 import type { Agent } from 'node:http';
 import process from 'node:process';
 import { setRecent } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { LazyRange } from '../protocol/lazy-protocol.ts';
 
-/** An `import` of node:http would also load Node's own undici and http2, which take 3 MB. */
+/** An `import` of node:http would also load Node's built-in undici and http2, which use 3 MB of memory. */
 const http = process.getBuiltinModule('node:http');
 
-/** The size of a chunk of a raw image. The daemon needs the whole chunk for a read of any part of it. */
+/** The chunk size of a raw image. The daemon needs the entire chunk to serve any part of it. */
 const BLOCK_BYTES = 65_536;
 const MAX_CACHED_BLOCKS = 128;
-/** For each file, so that the waiting reads of one file do not hold up the others. */
+/** The limit is per file, so that reads blocked on one file do not delay the others. */
 const MAX_CONNECTIONS = 64;
-/** The daemon limits the connections of all files together, and a guest keeps its file open for months. */
+/**
+ * Idle connections are closed quickly, because the daemon's connection limit is shared by all files and a guest keeps
+ * its file open for months.
+ */
 const IDLE_MS = 500;
 
 export interface RangeClient {
-  /** Makes one attempt. Resolves to exactly the bytes of the range. `fileBytes` is the size of the file. */
+  /** Reads exactly the bytes of the range, without retrying. `fileBytes` is the size of the file. */
   read(range: LazyRange, fileBytes: number, options: Abortable): Promise<Uint8Array>;
-  /** Closes the connections for a file. */
+  /** Closes the connections used for a file. */
   forget(name: string): void;
 }
 
-/** Keeps the last blocks, because QEMU bypasses the page cache, and a guest reads a block in small parts. */
+/** Caches the most recent blocks, because QEMU bypasses the page cache and guests read a block in small parts. */
 export function createRangeClient(socketPath: string): RangeClient {
   const agents = new Map<string, Agent>();
   const blocks = new Map<string, Buffer>();

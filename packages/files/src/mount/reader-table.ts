@@ -1,4 +1,4 @@
-/** Keeps the `ReaderReport` of a mount up to date. */
+/** Maintains the `ReaderReport` of a mount. */
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import process from 'node:process';
@@ -11,17 +11,20 @@ import type { Reader, ReaderReport } from '../protocol/reader-report.ts';
 import { asOwnerOf } from './as-owner.ts';
 import { replaceFileNow } from './replace-file-now.ts';
 
-/** How long a program that has ended after an error stays in the report. A guest stays until its QEMU ends. */
+/**
+ * How long a program that exited after a read error stays in the report. A guest is listed until its QEMU process
+ * exits.
+ */
 const REPORT_ENDED_MS = 15 * 60_000;
 const MAX_ENDED = 16;
 
 export interface ReaderTable {
   noteFailure(node: number, thread: number): void;
-  /** Writes the report if it has changed. Does nothing while an earlier call runs. */
+  /** Writes the report if it has changed. Does nothing while a previous call is still running. */
   save(): Promise<void>;
 }
 
-/** `path` is that of the mount. The report is in `directory`. */
+/** `path` is the mount point. The report is written to `directory`. */
 export async function openReaderTable(
   { clock, journal }: { readonly clock: Clock; readonly journal: FuseJournal },
   { directory, path }: { readonly directory: string; readonly path: string },
@@ -34,7 +37,7 @@ export async function openReaderTable(
     const isKnown = failed.get(reader.pid)?.startTicks === reader.startTicks;
     if (!isKnown) failed.set(reader.pid, { ...reader, atMs: clock.wallMs() });
   };
-  // The handles of an earlier mount never work again.
+  // Readers of a previous mount count as failed, because their handles will never work again.
   if (earlier?.mountId !== mountId) earlier?.readers.filter(isRunning).forEach(addFailed);
   let saved = '';
   let isSaving = false;
@@ -52,14 +55,15 @@ export async function openReaderTable(
     for (const reader of failed.values()) failed.set(reader.pid, await withInstance(reader));
     const server = { bootId: readBootId(), mountId, path, serverPid: process.pid };
     const text = JSON.stringify({ ...server, readers, failed: [...failed.values()] } satisfies ReaderReport);
-    // A report is void after a reboot, so it needs no sync.
+    // No sync is needed, because a reboot invalidates the report.
     if (text !== saved) asOwnerOf(directory, () => replaceFileNow(reportPath, text, 0o640));
     saved = text;
   };
   return {
     noteFailure(node, thread) {
       const sender = processOf(thread);
-      // The thread of an asynchronous read may have ended. Then any reader of the file may have had the error.
+      // The thread that issued an asynchronous read may have exited. In that case, any reader of the file could be
+      // affected.
       const ofFile = (): number[] => journal.handles.rows().flatMap(([, [open, pid]]) => (open === node ? pid : []));
       (sender === 0 ? ofFile() : [sender]).flatMap(describe).forEach(addFailed);
     },
@@ -71,7 +75,10 @@ export async function openReaderTable(
   };
 }
 
-/** A loop device or a child keeps a handle after its opener has ended. The report then has the pid of this server. */
+/**
+ * A loop device or child process can hold a handle after the process that opened it has exited. Such a reader is
+ * reported under this server's PID.
+ */
 function describeOpener(pid: number): Reader[] {
   const known = describe(pid);
   if (known.length > 0) return known;
@@ -87,9 +94,12 @@ function isRunning({ pid, startTicks }: Reader): boolean {
   return describeTask(pid)?.startTicks === startTicks;
 }
 
-/** Adds the instance of a QEMU. The read is asynchronous, because it can block while QEMU waits for this server. */
+/**
+ * Adds the instance UUID to a QEMU process. Its command line is read asynchronously, because that read can block while
+ * QEMU is waiting for this server.
+ */
 async function withInstance<Known extends Reader>(reader: Known): Promise<Known> {
   if (reader.instance !== undefined || !/qemu|kvm/.test(reader.program)) return reader;
-  const words = await readFile(`/proc/${reader.pid}/cmdline`, 'utf8').catch(() => ''); // it may have ended
+  const words = await readFile(`/proc/${reader.pid}/cmdline`, 'utf8').catch(() => ''); // the process may have exited
   return { ...reader, instance: / -uuid ([0-9a-f-]{36}) /.exec(words.replaceAll('\0', ' '))?.[1] };
 }

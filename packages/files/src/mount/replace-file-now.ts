@@ -1,6 +1,9 @@
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 
-/** Like `replaceFile`, but without a promise and without a sync. It follows no link that the daemon has planted. */
+/**
+ * Like `replaceFile`, but synchronous and without fsync. Does not follow symbolic links that the daemon may have
+ * planted.
+ */
 export function replaceFileNow(path: string, text: string, mode: number): void {
   const beside = `${path}.new`;
   rmSync(beside, { force: true });

@@ -1,4 +1,4 @@
-/** `quarry fuse`: serves the lazy base files of Nova. */
+/** The `quarry fuse` command, which serves Nova's lazy base files. */
 import { closeSync, constants, openSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import process from 'node:process';
@@ -15,27 +15,36 @@ import type { KeptMount, MountSource } from './kept-mount.ts';
 export interface FilesDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** An error stops only a new mount, and no restart for which guests wait. */
+  /** An error prevents only a new mount. It does not prevent a restart, which guests are waiting for. */
   readonly readSettings: () => FilesSettings;
-  /** Why the file system of this directory of instances can have no lazy files. Undefined: it can. */
+  /**
+   * Returns the reason why the file system of this instances directory cannot support lazy files, or undefined if it
+   * can.
+   */
   readonly findUnfitReason: (instancesPath: string) => Promise<string | undefined>;
 }
 
 export interface FilesSettings {
-  /** Nova's directory of instances. */
+  /** Nova's instances directory. */
   readonly instancesPath: string;
-  /** The control socket and the user of the daemon. */
+  /** The daemon's control socket. `user` is the user that the daemon runs as. */
   readonly controlSocket: string;
   readonly user: MountSource['user'];
 }
 
-/** The disk of the instances may be mounted late, or be full for a moment. Stopped guests may need their lazy files. */
+/**
+ * Errors that are worth retrying, because stopped guests may need their lazy files. The instances disk can be mounted
+ * late or be temporarily full.
+ */
 const TRANSIENT_ERRORS = new Set<string | undefined>(['ENOENT', 'ENOSPC', 'EDQUOT', 'EROFS', 'EIO', 'ENOMEM']);
-/** systemd restarts this service at once, because guests wait after a crash. */
+/**
+ * Delay before exiting on a transient error. systemd restarts this service immediately, because guests are blocked
+ * after a crash.
+ */
 const RESTART_PAUSE_MS = 10_000;
 
 /**
- * Serves until the signal aborts. It never unmounts, because a restart must not disturb the guests.
+ * Serves until the signal is aborted. Never unmounts, because a restart must not disturb running guests.
  * @throws MountError
  */
 export async function runFuseServer(deps: FilesDeps, { signal }: Abortable): Promise<void> {
@@ -48,7 +57,8 @@ export async function runFuseServer(deps: FilesDeps, { signal }: Abortable): Pro
   const owner = statSync('.').uid;
   dropRoot(user, owner);
   const restart = new AbortController();
-  // Only root can take the id of a new owner. systemd keeps the mount for the next process.
+  // Restart if the directory's owner changes, because only root can assume the new user ID. systemd preserves the mount
+  // for the next process.
   const onSweep = (): void => {
     if (user.uid === 0 || !isUnderSystemd() || statSync('.').uid === owner) return;
     logger.info('restarts, because the directory has a new owner', { directory });
@@ -62,7 +72,9 @@ export async function runFuseServer(deps: FilesDeps, { signal }: Abortable): Pro
   });
 }
 
-/** The operator may have moved the data directory of the daemon, and its socket with it. */
+/**
+ * Updates the socket path, because the operator may have moved the daemon's data directory, which contains the socket.
+ */
 function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps): KeptMount {
   try {
     const socket = resolve(lazySocketPath(readSettings().controlSocket));
@@ -73,16 +85,16 @@ function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps
   }
 }
 
-/** Becomes the user of the daemon. The saved user id is that of the directory's owner, for `asOwnerOf`. */
+/** Switches to the daemon's user. The directory owner's ID is retained as the saved user ID, for `asOwnerOf`. */
 function dropRoot({ uid, gid }: MountSource['user'], owner: number): void {
-  // The daemon may then signal this process. Without a listener, this signal opens Node's debugger.
+  // The daemon can now signal this process, and without a listener SIGUSR1 would start the Node.js debugger.
   process.on('SIGUSR1', () => {});
   process.setgroups?.([]);
   process.setgid?.(gid);
   callLibc('int setresuid(unsigned int, unsigned int, unsigned int)', uid, uid, owner === 0 ? uid : owner);
 }
 
-/** @throws MountError MOUNT_UNUSABLE if a restart cannot end the cause */
+/** @throws MountError MOUNT_UNUSABLE if a restart would not resolve the problem */
 async function mountOrGiveUp(deps: FilesDeps, options: Abortable): Promise<KeptMount> {
   const { clock, readSettings, findUnfitReason } = deps;
   try {
@@ -90,7 +102,7 @@ async function mountOrGiveUp(deps: FilesDeps, options: Abortable): Promise<KeptM
     const settings = readSettings();
     const unfit = await findUnfitReason(resolve(settings.instancesPath));
     if (unfit === undefined) return await mountAnew(settings);
-    notify('READY=1'); // nothing needs a repair, so the service must not count as failed
+    notify('READY=1'); // there is nothing to fix, so the service must not be marked as failed
     throw new MountError('MOUNT_UNUSABLE', `this host has no lazy files, because ${unfit}. Nova works without them`);
   } catch (cause) {
     if (cause instanceof MountError) throw cause;
@@ -120,7 +132,10 @@ async function mountAnew({ instancesPath, controlSocket, user }: FilesSettings):
   return createMount(path, { directory, socket, user });
 }
 
-/** Nova can change the path. From here on root uses relative paths, so no link leads it elsewhere. */
+/**
+ * Changes into the directory. Nova can modify its path, so root uses only relative paths from here on and cannot be
+ * redirected by a symbolic link.
+ */
 function enter(directory: string): void {
   const fd = openSync(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW);
   process.chdir(`/proc/self/fd/${fd}`);

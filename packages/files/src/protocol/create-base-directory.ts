@@ -1,6 +1,7 @@
 /**
- * `_base/quarry` belongs to Nova's user, like every name in it. An access control list lets the daemon list it, and write
- * the bytes of unfinished files. So the daemon cannot put a link there, and a `chown` takes nothing from it.
+ * `_base/quarry` and every entry in it are owned by Nova's user. An ACL allows the daemon to list the directory and
+ * write to incomplete files. As a result, the daemon cannot create links there, and a `chown` does not revoke its
+ * access.
  */
 import { constants, fstatSync, lstatSync } from 'node:fs';
 import { mkdir, open, readdir, stat } from 'node:fs/promises';
@@ -9,7 +10,7 @@ import { basename, dirname, join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import { setAcl } from '@quarry/runtime/linux';
 
-/** QEMU has another user, and opens lazy files below the directory. */
+/** World-searchable, because QEMU runs as a different user and opens lazy files below this directory. */
 const DIRECTORY_MODE = 0o771;
 const PRIVATE_FILE_MODE = 0o640;
 const OTHERS_READ = 0o004;
@@ -23,11 +24,12 @@ interface Owner {
 }
 
 /**
- * Creates `_base/quarry` for the daemon with the user `uid`, or repairs its permissions. Creates a missing `_base` as Nova
- * would. Rejects with the system's error, also if Nova's `instances_path` is missing.
+ * Creates `_base/quarry` for a daemon running as `uid`, or fixes its permissions. Creates `_base` as Nova would if it
+ * is missing. Rejects with the system error, for example if Nova's `instances_path` does not exist.
  */
 export async function createBaseDirectory(baseDirectory: string, uid: number): Promise<void> {
-  // Each directory gets its owner from its real parent, also if Nova's user exchanges the path meanwhile.
+  // Use open handles so that each directory inherits the owner of its real parent, even if Nova's user swaps the path
+  // concurrently.
   await using instances = await open(dirname(baseDirectory), constants.O_DIRECTORY);
   const ofInstances = await instances.stat();
   const basePath = join(pathOf(instances, dirname(baseDirectory)), basename(baseDirectory));
@@ -37,7 +39,8 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
   const path = join(pathOf(base, basePath), 'quarry');
   await using directory = await openOrCreate(path);
   const names = await readdir(pathOf(directory, path));
-  // Nova's user can replace each part of the path by a link. So root changes only what is empty, or in Nova's tree.
+  // Nova's user can replace any path component with a symbolic link, so root modifies only a directory that is empty or
+  // belongs to Nova's tree.
   const isOfNova =
     nova.uid !== ROOT && nova.uid === ofInstances.uid && [nova.uid, uid].includes((await directory.stat()).uid);
   if (names.length > 0 && !isOfNova) return;
@@ -47,26 +50,31 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
     for (const name of names.filter((each) => each.includes('.')))
       await shareFile(join(pathOf(directory, path), name), nova, uid);
   }
-  // `quarry fuse` changes names as the owner of this directory, and must not stay root.
+  // `quarry fuse` changes directory entries as this directory's owner, which must therefore not be root.
   await setOwner(directory, { uid: nova.uid === ROOT ? uid : nova.uid, gid: nova.gid }, DIRECTORY_MODE);
 }
 
-/** Whether `createBaseDirectory` has succeeded for this directory. The mode is its last step. */
+/** Whether `createBaseDirectory` has succeeded for this directory. Setting the mode is its last step. */
 export async function isProvided(directory: string): Promise<boolean> {
-  const found = await stat(directory).catch(() => undefined); // it is missing before the first start
+  const found = await stat(directory).catch(() => undefined); // missing before the first start
   return found !== undefined && (found.mode & 0o777) === DIRECTORY_MODE;
 }
 
-/** A copy to a new disk drops the list of a file, and a `chmod` limits it. A base file (two names) needs none. */
+/**
+ * Restores a file's ACL, which is lost when the file is copied to a new disk and restricted by `chmod`. A base file,
+ * which has two hard links, needs no ACL.
+ */
 async function shareFile(path: string, nova: Owner, uid: number): Promise<void> {
-  // The writer may have removed the file meanwhile.
+  // The disk writer may have removed the file in the meantime.
   await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK).catch(() => undefined);
   if (!file) return;
-  // Nothing waits from here on. Otherwise the writer could take the file for `_base`, and check its mode too early.
+  // Everything from here on is synchronous. Otherwise the disk writer could move the file into `_base` and check its
+  // mode too early.
   const found = fstatSync(file.fd);
   if (!found.isFile() || found.uid !== nova.uid) return;
   if (found.nlink > 1 && found.mode & OTHERS_READ) return;
-  // The only name may be the one in `_base`. No name returns from there, so this test must come second.
+  // The only remaining link could be the one in `_base`. Files never move back from there, so this check must follow
+  // the link count check.
   if (lstatSync(path, { throwIfNoEntry: false })?.ino !== found.ino) return;
   setAcl(file.fd, 'access', { mode: PRIVATE_FILE_MODE, uid, permissions: READ_AND_WRITE });
 }
@@ -74,7 +82,10 @@ async function shareFile(path: string, nova: Owner, uid: number): Promise<void> 
 const pathOf = ({ fd }: FileHandle, path: string): string =>
   process.platform === 'linux' ? `/proc/self/fd/${fd}` : path;
 
-/** Nova's user can replace each part of the path by a link. So root changes only a directory that is empty. */
+/**
+ * Creates a directory with the given owner and mode. Nova's user can replace any path component with a symbolic link,
+ * so root modifies the directory only if it is empty.
+ */
 export async function ensureDirectory(path: string, owner: Owner, mode: number): Promise<void> {
   await using directory = await openOrCreate(path);
   if ((await readdir(pathOf(directory, path))).length === 0) await setOwner(directory, owner, mode);

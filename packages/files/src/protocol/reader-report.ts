@@ -1,4 +1,7 @@
-/** Which processes read through a mount. Only its server sees them, so it writes them into a file for all others. */
+/**
+ * Reports which processes are reading through a mount. Only the FUSE server can see them, so it writes them to a file
+ * for other processes.
+ */
 import { readFileSync } from 'node:fs';
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -12,21 +15,21 @@ const pid = v.pipe(v.number(), v.safeInteger(), v.minValue(1));
 
 export interface Reader {
   readonly pid: number;
-  /** Distinguishes two processes with one id. */
+  /** The process start time, which distinguishes processes that reuse a PID. */
   readonly startTicks: number;
   readonly program: string;
-  /** The UUID of the guest, if the process is a QEMU. */
+  /** The instance UUID, if the process is QEMU. */
   readonly instance?: string | undefined;
 }
 
 export interface ReaderReport {
   readonly bootId: string;
-  /** Changes when the path is mounted anew, which cuts off the earlier readers. */
+  /** Changes whenever the path is mounted again, which disconnects the previous readers. */
   readonly mountId: string;
   readonly path: string;
   readonly serverPid: number;
   readonly readers: readonly Reader[];
-  /** The readers that have had an I/O error. `atMs` is the Unix time of the first one. */
+  /** Readers that have received an I/O error. `atMs` is the Unix time of their first error. */
   readonly failed: readonly (Reader & { readonly atMs: number })[];
 }
 
@@ -38,24 +41,27 @@ const reportSchema = v.object({
   failed: v.array(v.object({ ...readerSchema.entries, atMs: v.number() })),
 });
 
-/** Each entry names a reader for operators, such as "instance 5c3f…". */
+/** Each entry is an operator-facing description of a reader, such as "instance 5c3f…". */
 export interface LazyReaders {
-  /** Readers with an open file. They need the server of their mount until they end, also if the file is complete. */
+  /**
+   * Readers that have a file open. They depend on their mount's FUSE server until they exit, even if the file is
+   * complete.
+   */
   readonly open: readonly string[];
-  /** The part of `open` whose server does not run. */
+  /** The subset of `open` whose FUSE server is not running. */
   readonly unserved: readonly string[];
   readonly failed: readonly string[];
 }
 
 export const readBootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
 
-/** Undefined if the report is missing or damaged, or is from before the last boot. */
+/** Returns undefined if the report is missing, corrupt, or from before the last boot. */
 export async function readReaderReport(path: string): Promise<ReaderReport | undefined> {
-  const report = tryJson(reportSchema, await readFile(path, 'utf8').catch(() => '')); // a new mount has none
+  const report = tryJson(reportSchema, await readFile(path, 'utf8').catch(() => '')); // a new mount has no report yet
   return report && report.bootId === readBootId() ? report : undefined;
 }
 
-/** The readers of all mounts that show files of these directories. */
+/** Returns the readers of all mounts that serve files from these directories. */
 export async function findLazyReaders(directories: readonly string[]): Promise<LazyReaders> {
   const found = { open: new Set<string>(), unserved: new Set<string>(), failed: new Set<string>() };
   for (const { path, serverPid, readers, failed } of (await Promise.all(directories.map(readReports))).flat()) {
@@ -80,11 +86,11 @@ export function nameOf(reader: Reader, path: string): string {
   return `${reader.program} (process ${reader.pid}) on ${path}`;
 }
 
-/** The daemon's unit hides other users' processes in /proc. */
+/** Probes with signal 0, because the daemon's systemd unit hides other users' processes in /proc. */
 export function isRunning(id: number): boolean {
   try {
     return process.kill(id, 0);
   } catch (error) {
-    return errorCode(error) !== 'ESRCH'; // AppArmor refuses with another code than the kernel
+    return errorCode(error) !== 'ESRCH'; // AppArmor denies with a different error code than the kernel
   }
 }

@@ -8,7 +8,9 @@ import { publishRawImage } from './sample-raw-image.ts';
 
 const SEEDS = [1, 2, 0, 3, 4];
 
-/** Opens a lazy file, reads its start, and restarts the host with a new seeder that has signed nothing yet. */
+/**
+ * Opens a lazy file, reads its first bytes, and restarts the host with a new seeder that has not signed anything yet.
+ */
 async function changeKey(host: LazyHost) {
   const rawImage = await publishRawImage(host.world.seeder, 'disk', SEEDS);
   const { name } = await host.daemon.files.open(rawImage, {

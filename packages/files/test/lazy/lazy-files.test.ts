@@ -15,9 +15,9 @@ import { createLazyHost } from './lazy-host.ts';
 import type { LazyHost } from './lazy-host.ts';
 
 const seeder = createTestNode();
-/** Has zeros, and chunks that occur twice. */
+/** Contains zero runs and duplicate chunks. */
 let rawImage: SampleRawImage;
-/** Chunk `i` of the image is chunk `i` of its only pack. */
+/** Chunk `i` of this image is chunk `i` of its only pack. */
 let plain: SampleRawImage;
 beforeAll(async () => {
   rawImage = await publishRawImage(
@@ -81,7 +81,7 @@ test('each read has the bytes of the raw image, and each owner gets the file, wh
       else if (step === 'seeder') world.isSeederAway = true;
       else world[step] = !world[step];
       const wanted = rawImage.bytes.subarray(offset, offset + length);
-      // As `quarry fuse` does, after the daemon has released the file.
+      // Fall back to the complete file once the daemon has released it, as `quarry fuse` does.
       const readRaw = async () =>
         (await readFile(join(host.directory, `${name}.raw`))).subarray(offset, offset + length);
       const reading = host.read(name, offset, wanted.length).catch(readRaw);
@@ -319,7 +319,7 @@ test('no chunk comes twice', async () => {
 test('the scattered reads of a boot fetch only their own chunks', async () => {
   await using host = await createLazyHost(seeder);
   const name = await open(host, plain);
-  // Descending, so that no read continues another one.
+  // Read in descending order so that no read triggers readahead.
   const boot = numbers(0, 10).flatMap((i) => [79 - i, 9 - i]);
   for (const chunk of [...boot, ...boot]) await host.read(name, chunk * CHUNK + 512, 512);
   expect(host.world.directChunks).toBe(boot.length);

@@ -1,4 +1,4 @@
-// A host with a real cache, real files and the real socket. Other hosts are a cache in memory.
+// A test host with a real cache, real files and the real socket. Other hosts are simulated by an in-memory cache.
 import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -23,46 +23,46 @@ export async function createLazyHost(seeder: TestNode) {
   const root = await mkdtemp(join(tmpdir(), 'quarry-lazy-'));
   const directory = join(root, 'quarry');
   await mkdir(directory);
-  /** Conditions that a test changes, and counts that it checks. */
+  /** Conditions that tests can change, and counters that they check. */
   const world = {
     /** The seeder that the host trusts after its next start. */
     seeder,
-    /** The raw image that this seeder has signed for the image of an earlier one. */
+    /** The raw image that the current seeder has signed for an image from a previous seeder. */
     signed: undefined as RawImage | undefined,
     mayFill: false,
     isSeederAway: false,
-    /** No host has the chunks. Each fetch then gives up after five minutes of the clock. */
+    /** No host has the chunks, so each fetch fails after five minutes of simulated time. */
     isSourceLost: false,
     skippedMs: 0,
     /** The value of `skippedMs` when the links were first abandoned. */
     abandonedAtMs: undefined as number | undefined,
     isCacheFailing: false,
     isWriterAway: false,
-    /** A `chmod` has taken the right to write the file. */
+    /** Simulates a `chmod` that revoked the daemon's write permission for the file. */
     isClosedToDaemon: false,
-    /** QEMU owns the complete file, so Linux refuses a second name for it. */
+    /** Simulates QEMU owning the complete file, in which case Linux refuses to hard-link it. */
     refusesLinks: false,
     isKept: true,
     /** The manifests whose chunks the seeder has evicted. */
     evicted: new Set<string>(),
-    /** The manifests that the host has asked the seeder to keep. */
+    /** The manifests that the host has asked the seeder to retain. */
     requested: new Set<string>(),
     isDraining: false,
-    /** Whether a disk names the link of an idle owner. */
+    /** Whether a disk references the link of an idle owner. */
     isLinkUsed: false,
     hasLink: true,
     linkChecks: 0,
     freeBytes: Infinity,
-    /** Whether this run of the daemon has asked for the rest of a file. */
+    /** Whether the current run of the daemon has started a background fill. */
     isFilling: false,
     references: 0,
     directChunks: 0,
-    /** The manifests for which the host has reported that it finds no source. */
+    /** The manifests for which the host has reported that it found no source. */
     reported: new Set<string>(),
-    /** For each fetch in the background, the numbers of its chunks within their packs. */
+    /** The chunk indexes, within their packs, of each background fetch. */
     fetches: [] as number[][],
   };
-  /** Pauses are shorter. No test depends on their length. */
+  /** A clock with shortened sleeps. No test depends on their duration. */
   const clock: Clock = {
     ...systemClock,
     now: () => systemClock.now() + world.skippedMs,

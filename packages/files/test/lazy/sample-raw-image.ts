@@ -10,7 +10,7 @@ export type SampleRawImage = RawImage & { readonly bytes: Buffer };
 
 export const numbers = (first: number, count: number): number[] => Array.from({ length: count }, (_, i) => first + i);
 
-/** Publishes a disk whose chunks depend only on these seeds. Seed 0 gives zeros. */
+/** Publishes a disk whose chunks are generated from these seeds. Seed 0 produces a chunk of zeros. */
 export async function publishRawImage(
   seeder: TestNode,
   name: string,
@@ -20,7 +20,7 @@ export async function publishRawImage(
   const bytes = Buffer.concat(
     seeds.map((seed) => (seed ? createSeededRandom(seed).bytes(CHUNK) : Buffer.alloc(CHUNK))),
   );
-  bytes.writeUInt16BE(0x55aa, 510); // a boot sector, so that the disk is cut every 64 KiB
+  bytes.writeUInt16BE(0x55aa, 510); // a boot signature, so that the disk is split into fixed 64 KiB chunks
   const source = {
     ref: imageRef(name),
     dedupScope: project ? dedupScope(project) : publicScope,

@@ -10,15 +10,15 @@ import type { UpstreamAnswer } from './upstream-messages.ts';
 export interface GlanceMetadata extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
   /** `queued`, `saving`, `active`, `deactivated`, … */
   readonly status: string;
-  /** Undefined while there is no data. */
+  /** Undefined until the image has data. */
   readonly imageBytes: number | undefined;
-  /** Undefined if the image has no data yet, or no hash with a supported algorithm. */
+  /** Undefined if the image has no data yet, or no hash that uses a supported algorithm. */
   readonly hash: ImageHash | undefined;
-  /** MD5 in lower-case hex, which Glance repeats as `Content-Md5`. Proves nothing. */
+  /** The MD5 checksum in lowercase hex, which Glance also sends as `Content-Md5`. It is not proof of the content. */
   readonly checksum: string | undefined;
 }
 
-/** Glance's answer about an image, for one caller. */
+/** The result of an image metadata request made with one caller's credentials. */
 export interface ImageDetails {
   readonly status: number;
   /** Undefined unless the status is 200. */
@@ -26,9 +26,9 @@ export interface ImageDetails {
 }
 
 /**
- * Gets the metadata of an image from Glance, with the headers of the caller.
- * @throws GatewayError as Upstream.request, GATEWAY_BAD_RESPONSE where a 200 is no record of this image, and the signal's
- * reason
+ * Fetches image metadata from Glance, using the caller's headers.
+ * @throws GatewayError the errors of `Upstream.request`; GATEWAY_BAD_RESPONSE if a 200 response does not contain valid
+ *   metadata for this image; the signal's abort reason
  */
 export async function showImage(
   deps: GlanceDeps,
@@ -45,17 +45,22 @@ export async function showImage(
   return { status: answer.status, record: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
 }
 
-/** Maximum number of tries of a request that the gateway adds. Nova tries its own requests as often. */
+/**
+ * Maximum number of attempts for a request that the gateway makes itself. Nova uses the same limit for its requests.
+ */
 const MAX_TRIES = 4;
 
-/** Whether the status is that of a proxy whose Glance is busy or restarts. It says nothing about the image. */
+/**
+ * Whether the status is one that a proxy returns while Glance is overloaded or restarting. Such a status says nothing
+ * about the image.
+ */
 export function isBusy(status: number): boolean {
   return [429, 502, 503, 504].includes(status);
 }
 
 /**
- * Repeats a request that a busy Glance has reset, or that its proxy has given up. There is no pause: such a request has
- * waited in a queue already, and a client must learn at once that Glance is down.
+ * Retries a request that an overloaded Glance has reset or that its proxy has abandoned. There is no backoff, because
+ * the request has already waited in a queue, and because the client must find out immediately if Glance is down.
  */
 async function repeatIfBusy({ upstream }: GlanceDeps, send: () => Promise<UpstreamAnswer>): Promise<UpstreamAnswer> {
   for (let tries = 1; tries < MAX_TRIES; tries += 1) {
@@ -70,7 +75,7 @@ async function repeatIfBusy({ upstream }: GlanceDeps, send: () => Promise<Upstre
   return await send();
 }
 
-/** Headers that describe the client's transfer, not the client. */
+/** Headers that describe the client's transfer rather than its identity, and are omitted from metadata requests. */
 const TRANSFER_HEADERS = [
   'accept',
   'accept-encoding',
@@ -81,7 +86,7 @@ const TRANSFER_HEADERS = [
   'range',
 ];
 
-/** @throws GatewayError GATEWAY_BAD_RESPONSE where it is no record of the image `ref` */
+/** @throws GatewayError GATEWAY_BAD_RESPONSE if `json` is not valid metadata for the image `ref` */
 export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   let value: unknown;
   try {
@@ -99,7 +104,7 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   return { ref, dedupScope, status, name, isOfUser, imageBytes, hash, checksum, ...forNova };
 }
 
-/** Whether two images have the same bytes, whatever they are called. */
+/** Whether two images have the same size and hash, regardless of their names and IDs. */
 export function isSameContent(one: GlanceImage, other: GlanceImage): boolean {
   return (
     one.imageBytes === other.imageBytes &&
@@ -108,7 +113,10 @@ export function isSameContent(one: GlanceImage, other: GlanceImage): boolean {
   );
 }
 
-/** The image of a record. Undefined if it has no data yet, or no hash with a supported algorithm. */
+/**
+ * Converts metadata to a `GlanceImage`. Returns undefined if the image has no data yet, or no hash that uses a
+ * supported algorithm.
+ */
 export function boundImage(metadata: GlanceMetadata): GlanceImage | undefined {
   const { status: _, checksum: __, imageBytes, hash, ...image } = metadata;
   return imageBytes === undefined || hash === undefined ? undefined : { ...image, imageBytes, hash };
@@ -120,20 +128,24 @@ function notARecord(ref: ImageRef, why: string): GatewayError {
   });
 }
 
-/** Whether the answer to a probe allows the download. If a proxy removes the range, Glance begins to send the image. */
+/**
+ * Whether the response to an authorization probe shows that the download is allowed. Normally that is a 416, but if a
+ * proxy strips the `Range` header, Glance starts sending the image with a 200.
+ */
 export function isAllowedBy({ status, header }: Pick<UpstreamAnswer, 'status' | 'header'>): boolean {
   return status === 416 || (status === 200 && header('content-type') === 'application/octet-stream');
 }
 
 /**
- * A range beyond the end of the image. Glance answers it with 416 only if the caller may read the image: it checks
- * policy and status first, then the range, and reads the data last.
+ * Returns a range past the end of the image, for use as an authorization probe. Glance checks the policy and the image
+ * status, then validates the range, and only then reads data, so it returns 416 only if the caller can download the
+ * image.
  */
 export function probeRange(image: Pick<GlanceImage, 'imageBytes'>): string {
   return `bytes=${image.imageBytes}-`;
 }
 
-/** Asks Glance whether a caller may have the data of an image, without reading any. See probeRange. */
+/** Checks with Glance whether a caller is allowed to download an image, without reading any data. See `probeRange`. */
 export function probeImage(
   deps: GlanceDeps,
   { path, rawHeaders, image }: { readonly path: string; readonly rawHeaders: RawHeaders; readonly image: GlanceImage },
@@ -145,9 +157,10 @@ export function probeImage(
 }
 
 /**
- * Asks Glance about an image, and whether a caller with these headers may have its data. The image is undefined if not,
- * or if it has no hash. The status is that of Glance's last answer.
- * @throws GatewayError as showImage; GATEWAY_GLANCE_UNREACHABLE if Glance reports a failure of its own
+ * Looks up an image in Glance and checks that a caller with these headers is allowed to download it. In the result,
+ * `image` is undefined if access is denied or the image has no hash, and `status` is the status of Glance's last
+ * response.
+ * @throws GatewayError the errors of `showImage`; GATEWAY_GLANCE_UNREACHABLE if Glance reports a server-side failure
  */
 export async function findAllowedImage(
   deps: GlanceDeps,
@@ -159,7 +172,7 @@ export async function findAllowedImage(
   const probe = image && (await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal }));
   if (probe) deps.upstream.discardAnswer(probe);
   const { status } = probe ?? details;
-  // Glance rejects an expired service token, also beside a user's token that is still valid.
+  // Glance rejects an expired service token even if the user token is still valid, so retry with only the user token.
   if (status === 401 && findHeader(rawHeaders, 'x-service-token') !== undefined)
     return await findAllowedImage(
       deps,

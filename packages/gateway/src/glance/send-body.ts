@@ -1,27 +1,27 @@
 import type { ClientRequest } from 'node:http';
 import { Readable } from 'node:stream';
 
-/** Reports whether the server keeps up with a body. */
+/** Callbacks that report backpressure from the server while a request body is being sent. */
 export interface BodyProgress {
-  /** The server accepts no more data for now. */
+  /** Called when the server stops accepting data. */
   waiting(): void;
-  /** The server accepts data again. */
+  /** Called when the server accepts data again. */
   moving(): void;
-  /** The system has taken a buffer, which may be changed now. */
+  /** Called once the kernel has accepted a buffer, which can then be reused. */
   readonly done?: ((bytes: Uint8Array) => void) | undefined;
 }
 
 /**
- * Sends a body and ends the request. Resolves when all of it is sent, or when the server has stopped reading: the rest
- * of the client's body is then read and dropped, as Glance does, because the client reads the answer only afterwards.
- * Rejects with the error of the body.
+ * Sends a body and ends the request. Resolves when the entire body has been sent or the server has stopped reading. In
+ * the second case, the rest of the client's body is read and discarded, as Glance would do, because the client reads
+ * the response only after it has finished sending. Rejects if reading the body fails.
  */
 export async function sendBody(
   body: AsyncIterable<Uint8Array> | Readable,
   request: ClientRequest,
   progress: BodyProgress,
 ): Promise<void> {
-  // The client's request must not be destroyed, because the response needs its connection.
+  // Do not destroy the client's request stream, because the response still needs its connection.
   const bytes = body instanceof Readable ? body.iterator({ destroyOnReturn: false }) : body;
   for await (const chunk of bytes as AsyncIterable<Uint8Array>) {
     if (isDisconnected(request)) break;

@@ -26,20 +26,20 @@ export interface GlanceServer {
   readonly host: string;
   readonly port: number;
   readonly lookup: LookupFunction;
-  /** Returns the options for one new connection. Undefined: without encryption. */
+  /** Returns the TLS options for a new connection. Undefined for plain HTTP. */
   readonly tls: (() => ConnectionOptions) | undefined;
-  /** Adds the path of Glance's base URL to the path of a request. */
+  /** Prefixes a request path with the path of Glance's base URL. */
   readonly pathOf: (path: string) => string;
   readonly limits: Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxHeaderBytes'>;
   readonly clock: Clock;
-  /** Aborts when the gateway closes. */
+  /** Aborts when the gateway shuts down. */
   readonly closing: AbortSignal;
 }
 
-/** Methods that the gateway or the client may repeat without harm (RFC 9110, 9.2.1). */
+/** Methods that the gateway or the client can safely retry (RFC 9110, 9.2.1). */
 export const SAFE_METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS']);
 
-/** Without a length these would be sent chunked by Node. */
+/** Methods for which Node uses chunked encoding unless `Content-Length` is set. */
 const EXPECTS_BODY = new Set(['POST', 'PUT', 'PATCH']);
 
 /** @throws GatewayError GATEWAY_BAD_ADDRESS */
@@ -52,7 +52,7 @@ export function findGlance(
   const isTls = address.protocol === 'https:';
   const host = address.hostname.replace(/^\[|\]$/g, '');
   if (isTls) checkCaCertificates(caFile);
-  // Named here: Node would take it from the Host header, which is the client's.
+  // Set the TLS server name explicitly, or Node would derive it from the client's Host header.
   const servername = isIP(host) ? '' : host;
   return {
     ...deps,
@@ -67,7 +67,10 @@ export function findGlance(
   };
 }
 
-/** Reads the data of an image with less CPU time than `sendRequest`. Undefined: the answer needs `sendRequest`. */
+/**
+ * Downloads image data using less CPU time than `sendRequest`. Resolves to undefined if this fast path cannot handle
+ * the response, in which case the caller must use `sendRequest`.
+ */
 export function readData(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamAnswer | undefined> {
   return whileAnswering(glance, request, async (sent) => {
     const { host, port } = glance;
@@ -76,7 +79,7 @@ export function readData(glance: GlanceServer, request: UpstreamRequest): Promis
   });
 }
 
-/** Sends a GET of the gateway itself. Its answer is no image, and no client gets it. */
+/** Sends one of the gateway's own GET requests, whose response is not image data and is not relayed to a client. */
 export function readMetadata(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamAnswer> {
   return whileAnswering(glance, request, async (sent) => {
     const url = glance.address.origin + glance.pathOf(request.path);
@@ -93,7 +96,7 @@ export function readMetadata(glance: GlanceServer, request: UpstreamRequest): Pr
 
 type Sent = Pick<DataRequest, 'lookup' | 'tls' | 'signal' | 'onConnect'> & { readonly headers: string[] };
 
-/** Limits the time to connect and the time until the headers arrive, for a request without a body. */
+/** Sends a request without a body, with one timeout for connecting and another for receiving the response headers. */
 async function whileAnswering<Answer>(
   glance: GlanceServer,
   { method, rawHeaders, ...request }: UpstreamRequest,
@@ -130,8 +133,8 @@ async function whileAnswering<Answer>(
 }
 
 /**
- * Sends a request with Node's HTTP client. Rejects with a StaleConnection if a kept connection had just been closed by
- * Glance.
+ * Sends a request with Node's HTTP client. Rejects with `StaleConnection` if Glance had just closed the keep-alive
+ * connection that the request reused.
  */
 export function sendRequest(
   glance: GlanceServer,
@@ -178,7 +181,7 @@ export function sendRequest(
       const ready = (): void => {
         isConnected = true;
         watch.stop();
-        // Requests that change something may take any time. They stall only if Glance does not accept their body.
+        // Requests that modify state have no response timeout. They time out only if Glance stops accepting their body.
         watch = createStallWatch(clock, isSafe ? limits.answerMs : limits.acceptMs, silent);
         if (isSafe) watch.expect();
       };
@@ -189,10 +192,11 @@ export function sendRequest(
     sent.on('response', (answer) => {
       answered = answer;
       watch.stop();
-      answer.on('error', () => {}); // the reader of the body gets the error too
+      answer.on('error', () => {}); // the error also reaches the body's reader
       answer.once('close', () => {
         stop();
-        // A server that answered in the middle of the body may not read on. This frees the writer that waits for it.
+        // A server that responds before the request body is complete might stop reading. Destroy the request to unblock
+        // the code that is writing the body.
         if (!sent.writableEnded) sent.destroy();
       });
       resolve(answerOf(answer));
@@ -214,14 +218,14 @@ export function sendRequest(
       moving: () => watch.pause(),
       done: onDone,
     }).catch((error: unknown) => {
-      // A body that breaks off must not look like one that ended.
+      // Abort the request, so that Glance cannot mistake a truncated body for a complete one.
       if (!answered) end(error);
       else sent.destroy();
     });
   });
 }
 
-/** A kept connection was closed by the other side while we wrote to it. */
+/** The server closed a keep-alive connection while a request was being written to it. */
 export class StaleConnection extends Error {
   constructor(cause: GatewayError) {
     super(cause.message, { cause });
@@ -301,7 +305,9 @@ function checkCaCertificates(caFile: string | undefined): void {
   }
 }
 
-/** Node puts the bytes that it could not parse into its errors: they must not get into a log. */
+/**
+ * Keeps only the error's message, because Node attaches the bytes that it failed to parse, and they must not be logged.
+ */
 function bare(cause: unknown): unknown {
   if (!(cause instanceof Error)) return undefined;
   return new Error(cause.message);

@@ -1,6 +1,7 @@
 /**
- * A server that answers in the middle of an upload and closes resets the connection. Node's own socket destroys itself
- * at the next write, and the unread answer (for example 413) with it. The connections of this agent read it first.
+ * An HTTP agent for uploads that preserves early error responses. When a server responds in the middle of an upload and
+ * then closes, the connection is reset. A standard Node socket destroys itself on the next write, which loses the
+ * unread response (a 413, for example). This agent's sockets read the response first.
  */
 import http from 'node:http';
 import https from 'node:https';
@@ -11,7 +12,7 @@ import type { Clock } from '@quarry/runtime';
 type Done = (error?: Error | null) => void;
 type Chunks = Parameters<NonNullable<Socket['_writev']>>[0];
 
-/** Reports a failed write only when reading has ended too, or after `graceMs`. */
+/** A socket that defers a write error until the readable side has also ended, or until `graceMs` has elapsed. */
 class UploadSocket extends Socket {
   readonly #clock: Clock;
   readonly #graceMs: number;
@@ -45,7 +46,10 @@ class UploadSocket extends Socket {
   }
 }
 
-/** TLS would take a socket's file descriptor and write to it directly. It must use the methods of any other stream. */
+/**
+ * Wraps a socket in a plain stream. Given a real socket, TLS writes directly to its file descriptor, which would bypass
+ * the write methods of `UploadSocket`.
+ */
 function asStream(socket: Socket): Duplex {
   const stream = new Duplex({
     read: () => void socket.resume(),
@@ -62,7 +66,7 @@ function asStream(socket: Socket): Duplex {
   return stream;
 }
 
-/** An agent that opens a new connection for each request. `graceMs`: see `UploadSocket`. */
+/** Creates an agent that opens a new connection for each request. See `UploadSocket` for `graceMs`. */
 export function createUploadAgent(
   clock: Clock,
   { isTls, graceMs, ...options }: https.AgentOptions & { readonly isTls: boolean; readonly graceMs: number },
@@ -75,9 +79,9 @@ export function createUploadAgent(
       return super.createConnection(tlsOptions)?.once('close', () => socket.destroy());
     }
   }
-  // Without `Connection: close`: a server that answers in the middle of a body would close with unread data, and the
-  // reset that follows can overtake its answer.
+  // Enable keep-alive only to avoid sending `Connection: close`. With that header, a server that responds in the middle
+  // of a body would close with unread data, and the resulting reset can overtake the response.
   const agent = new UploadAgent({ ...options, keepAlive: true });
-  agent.maxFreeSockets = 0; // the constructor would replace 0 by its default
+  agent.maxFreeSockets = 0; // the constructor would replace 0 with its default
   return agent;
 }

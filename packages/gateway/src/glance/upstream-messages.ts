@@ -7,29 +7,32 @@ export interface UpstreamRequest {
   readonly path: string;
   /** The client's headers. Hop-by-hop headers are not sent. */
   readonly rawHeaders: RawHeaders;
-  /** Sent chunked unless the headers have a `Content-Length`. The caller destroys the stream. */
+  /**
+   * Sent with chunked encoding unless the headers include `Content-Length`. The caller is responsible for destroying
+   * the stream.
+   */
   readonly body?: AsyncIterable<Uint8Array> | Readable | undefined;
-  /** Called with each buffer of the body when the system has taken it. */
+  /** Called for each buffer of the body once the kernel has accepted it. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
   readonly signal: AbortSignal;
-  /** Called when Glance answers `100 Continue`. */
+  /** Called when Glance sends `100 Continue`. */
   readonly onContinue?: () => void;
-  /** The answer is probably the data of an image. */
+  /** A hint that the response is probably image data. */
   readonly isData?: boolean | undefined;
 }
 
 export interface UpstreamAnswer {
   readonly status: number;
   readonly statusMessage: string;
-  /** In the order and the case in which they were sent, those of the connection included. */
+  /** The headers in their original order and case, including hop-by-hop headers. */
   readonly rawHeaders: RawHeaders;
-  /** `name` in lower case. Returns the first value of a repeated header. */
+  /** Returns a header's value, or the first value if the header is repeated. `name` must be lowercase. */
   header(name: string): string | undefined;
   /**
-   * Must be read or destroyed. It ends, or fails if the connection broke. It has no time limit of its own: see
-   * readBody and readAnswer.
+   * The response body, which the caller must consume or destroy. The stream fails if the connection breaks. It has no
+   * timeout of its own: see `readBody` and `readResponse`.
    */
   readonly body: Readable;
-  /** See DataAnswer. */
+  /** Returns a buffer of `body` for reuse. See `DataAnswer`. */
   readonly recycle?: (bytes: Uint8Array) => boolean;
 }

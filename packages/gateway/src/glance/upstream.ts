@@ -11,40 +11,47 @@ import type { UpstreamRequest, UpstreamAnswer } from './upstream-messages.ts';
 type BodyFilter = (body: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>;
 
 export interface Upstream {
-  /** Scheme, host and port, and whatever path Glance is under. */
+  /** Glance's base URL: scheme, host, port and any path prefix. */
   readonly url: string;
   /**
-   * Resolves with the headers of the answer, whatever the status. The request's body may still be under way. Redirects
-   * are not followed. An answer is decompressed if a proxy has ignored `Accept-Encoding: identity`.
-   * @throws GatewayError GATEWAY_GLANCE_UNREACHABLE, GATEWAY_STALLED, GATEWAY_BAD_RESPONSE (`canRetry` tells whether the
-   * client may try again), the error of the body, and the signal's reason
+   * Sends a request and resolves when the response headers arrive, whatever the status. The request body might still be
+   * in transit at that point. Redirects are not followed. If a proxy ignored `Accept-Encoding: identity`, the response
+   * is decompressed.
+   * @throws GatewayError GATEWAY_GLANCE_UNREACHABLE, GATEWAY_STALLED or GATEWAY_BAD_RESPONSE (`canRetry` indicates
+   *   whether the client can safely retry); any error from the request body; the signal's abort reason
    */
   request(request: UpstreamRequest): Promise<UpstreamAnswer>;
-  /** Like `request`, for a GET of the gateway itself whose answer is no image. The headers come in lower case. */
+  /**
+   * Like `request`, but for the gateway's own GET requests that do not return image data. Response header names are
+   * lowercase.
+   */
   get(request: Pick<UpstreamRequest, 'path' | 'rawHeaders' | 'signal'>): Promise<UpstreamAnswer>;
   /**
-   * The whole body of a small answer, after `filter`.
-   * @throws GatewayError as readBody; GATEWAY_BAD_RESPONSE if it is too large
+   * Reads the entire body of a small response into memory, passing it through `filter`.
+   * @throws GatewayError the errors of `readBody`; GATEWAY_BAD_RESPONSE if the body is too large
    */
   readAnswer(answer: UpstreamAnswer, filter?: BodyFilter): Promise<Buffer>;
-  /** Drops an answer. A small one is read to its end, so that the connection can be used again. */
+  /** Discards a response. A small body is drained so that the connection can be reused. */
   discardAnswer(answer: UpstreamAnswer): void;
-  /** Another server of the same cloud: with the same certificate authorities and limits. It closes with this one. */
+  /**
+   * Creates a client for another server in the same cloud, with the same CA certificates and limits. Closing this
+   * client also closes the new one.
+   */
   at(url: string): Upstream;
-  /** Aborts all running requests. */
+  /** Aborts all in-flight requests. */
   close(): void;
 }
 
 export interface UpstreamOptions extends Partial<Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'answerMs'>> {
-  /** Base URL of the real Glance. It may have a path. */
+  /** Base URL of the upstream Glance server, optionally with a path prefix. */
   readonly url: string;
-  /** Certificate authorities for Glance, as PEM; default: those that the host trusts. */
+  /** PEM file with the CA certificates for Glance. Defaults to the host's trust store. */
   readonly caFile?: string | undefined;
 }
 
 /**
- * HTTP/1.1 to one Glance. Headers are sent as the client sent them, except `Host`, which names Glance: a proxy in
- * front of Glance may route by host name.
+ * Creates an HTTP/1.1 client for one Glance endpoint. The client's headers are forwarded unchanged, except that `Host`
+ * is set to Glance's address, because a proxy in front of Glance might route by host name.
  */
 export function createUpstream({ clock }: { readonly clock: Clock }, options: UpstreamOptions): Upstream {
   const limits = { ...gatewayDefaults, ...options };
@@ -56,14 +63,14 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
     noDelay: true,
     highWaterMark: gatewayDefaults.socketBufferBytes,
   };
-  // Firewalls forget idle connections and drop what is sent on them, so a connection is not kept for long.
+  // Close idle connections quickly, because firewalls expire them and then silently drop their packets.
   const timeout = gatewayDefaults.idleUpstreamMs;
   const maxFreeSockets = gatewayDefaults.maxIdleUpstreamConnections;
   const kept = new Agent({ ...common, keepAlive: true, maxFreeSockets, timeout, scheduling: 'lifo' });
-  // Requests that must not be sent twice get a new connection: the server may just be closing a kept one, and it would
-  // be unknown what arrived.
+  // Requests that are unsafe to retry use a new connection. The server could be closing a keep-alive connection at the
+  // same moment, and there would be no way to tell how much of the request arrived.
   const fresh = createUploadAgent(clock, { ...common, isTls: glance.tls !== undefined, graceMs: limits.stallMs });
-  // Loaded now: later the disk may hang, or an upgrade may have replaced the files of the program.
+  // Load undici eagerly, because later the disk could hang or an upgrade could have replaced the program's files.
   loadUndici().catch(() => {});
 
   return {
@@ -82,14 +89,14 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       return asRequested(request, answer);
     },
     async get(given) {
-      await loadUndici(); // this time does not count as silence of Glance
+      await loadUndici(); // load time must not count toward the response timeout
       const request = { ...given, method: 'GET' };
       return asRequested(request, await readMetadata(glance, request));
     },
     readAnswer: (answer, filter) => readSmall(answer, clock, limits, filter),
     discardAnswer(answer) {
       const isSmall = Number(answer.header('content-length')) <= limits.maxDiscardedBytes;
-      // The body is read only to keep the connection.
+      // Drain the body only so that the connection can be reused. Errors do not matter.
       if (isSmall) readSmall(answer, clock, limits).catch(() => {});
       else answer.body.destroy();
     },
@@ -120,7 +127,7 @@ function asRequested({ method, rawHeaders: requested }: UpstreamRequest, answer:
   return { status, statusMessage, rawHeaders, header, body: decompressed(body, encoding) };
 }
 
-/** What a request to Glance needs. */
+/** The dependencies needed to send a request to Glance. */
 export interface GlanceDeps {
   readonly upstream: Upstream;
   readonly clock: Clock;
@@ -128,8 +135,8 @@ export interface GlanceDeps {
 }
 
 /**
- * The body of an answer. `stallMs` limits the wait for each block; the time that the reader takes does not count.
- * @throws GatewayError GATEWAY_GLANCE_TRUNCATED, GATEWAY_STALLED, or the GatewayError that destroyed the body
+ * Yields a response body. `stallMs` limits the wait for each block, excluding time spent in the consumer.
+ * @throws GatewayError GATEWAY_GLANCE_TRUNCATED, GATEWAY_STALLED, or the GatewayError that the body was destroyed with
  */
 export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs: number): AsyncGenerator<Buffer> {
   let readBytes = 0;

@@ -5,10 +5,10 @@ import { contentRange, parseRange } from './parse-range.ts';
 import { answerError, writeBody, type Reply } from './write-body.ts';
 
 /**
- * A file whose bytes may still have to arrive. Laws:
- * - `open` gets a range that is inside the file and not empty. It resolves when the first bytes are ready, so that the
- *   client gets an earlier failure as a status.
- * - The signal aborts when the answer has ended, for any reason.
+ * A file whose data might not have been fetched yet. Contract:
+ * - `open` is called with a non-empty range within the file. It resolves once the first bytes are available, so that
+ *   any earlier failure can be reported to the client as an HTTP status.
+ * - The signal aborts when the response ends for any reason.
  */
 export interface RangeFile {
   readonly sizeBytes: number;
@@ -16,21 +16,21 @@ export interface RangeFile {
 }
 
 export interface RangeBody {
-  /** Exactly the bytes of the range, in order; otherwise it throws. */
+  /** Yields exactly the bytes of the range, in order, or throws. */
   readonly bytes: AsyncIterable<Uint8Array>;
-  /** Called with each buffer of `bytes` when the system has copied it. */
+  /** Called for each buffer of `bytes` once the kernel has copied it. */
   readonly recycle?: ((bytes: Uint8Array) => void) | undefined;
 }
 
-/** A GET, and its response. */
+/** A GET request and its response. */
 export interface RangeExchange extends Reply {
   readonly request: IncomingMessage;
 }
 
 /**
- * Answers a request for one range of a file with 206, and all others with 416. If it rejects, the caller sends an
- * error, or aborts the connection if the headers were sent.
- * @throws GatewayError GATEWAY_CLIENT_GONE; the errors of the file; the signal's reason
+ * Responds with 206 to a request for a single range of the file, and with 416 to any other request. If this function
+ * rejects, the caller must send an error response, or abort the connection if the headers have already been sent.
+ * @throws GatewayError GATEWAY_CLIENT_GONE; any error from the file; the signal's abort reason
  */
 export async function serveRanges(exchange: RangeExchange, file: RangeFile): Promise<void> {
   const { request, response, signal } = exchange;

@@ -2,30 +2,33 @@ import type { ServerResponse } from 'node:http';
 import { printable } from '@quarry/runtime';
 import { clientDisconnected } from '../gateway-error.ts';
 
-/** A response, and the signal that aborts when its client leaves or its server closes. */
+/** A response, and a signal that aborts when the client disconnects or the server shuts down. */
 export interface Reply {
   readonly response: ServerResponse;
   readonly signal: AbortSignal;
 }
 
-/** Sends an error as plain text. */
+/** Sends a plain-text error response. */
 export function answerError(response: ServerResponse, status: number, message: string): void {
-  const body = Buffer.from(`${printable(message)}\n`); // Nova logs it
+  const body = Buffer.from(`${printable(message)}\n`); // Nova writes this body to its log
   response.writeHead(status, { 'Content-Type': 'text/plain; charset=UTF-8', 'Content-Length': body.length });
   response.end(body);
 }
 
-/** Follows a body on its way to the client. */
+/** Callbacks that track a body as it is written to the client. */
 export interface BodyListener {
-  /** A block is about to be written. */
+  /** Called before each block is written. */
   readonly onSent?: (bytes: number) => void;
-  /** The system has copied a block, so its buffer may change. */
+  /** Called once the kernel has copied a block, after which its buffer can be reused. */
   readonly onDone?: ((block: Uint8Array) => void) | undefined;
-  /** The client does not keep up. Returns a function that is called at the end of the wait. */
+  /** Called when the client applies backpressure. Returns a function to call when the wait ends. */
   readonly onWait?: () => () => void;
 }
 
-/** Sends a body as fast as the client reads, and ends the response. If it rejects, the connection must be aborted. */
+/**
+ * Writes a body, honoring backpressure from the client, and ends the response. If this function rejects, the caller
+ * must abort the connection.
+ */
 export async function writeBody(
   reply: Reply,
   bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
@@ -42,7 +45,7 @@ export async function writeBody(
   await waitForClient(reply, 'finish');
 }
 
-/** @throws GatewayError GATEWAY_CLIENT_GONE; the signal's reason */
+/** @throws GatewayError GATEWAY_CLIENT_GONE; the signal's abort reason */
 function waitForClient({ response, signal }: Reply, event: 'drain' | 'finish'): Promise<void> {
   return new Promise((resolve, reject) => {
     const settle = (error?: unknown): void => {

@@ -11,26 +11,29 @@ import { freeBuffer } from '../tee.ts';
 import { isEncoded, isExpected, type AllowedRead } from './decide-read.ts';
 import type { ReservedAnswer } from './reserved-answer.ts';
 
-/** One image in Glance, read with the headers of the client that asked for it. */
+/** An origin that reads one image from Glance, using the headers of the client that requested it. */
 export interface CallersOrigin extends GlanceOrigin {
-  /** The client's token. Clients take turns within the limit on reads. */
+  /** The client's token, which is used to share the read rate limit fairly between clients. */
   readonly caller: string | undefined;
-  /** Glance's answer to the client's own request, if that was sent. */
+  /** Glance's response to the client's original request, if that request was forwarded. */
   firstAnswer(): UpstreamAnswer | undefined;
-  /** Reuses or frees a buffer that came from Glance. Ignores other buffers. */
+  /** Reuses or frees a buffer that was received from Glance. Other buffers are ignored. */
   recycle(bytes: Uint8Array): void;
 }
 
-/** An answer whose body begins `skipBytes` before the requested range. */
+/** A response whose body starts `skipBytes` before the requested range. */
 interface Opened {
   readonly answer: UpstreamAnswer;
   readonly skipBytes: number;
 }
 
-/** Maximum number of answers from the first byte that break off before an earlier one did, or at the same place. */
+/** Maximum number of full-image responses that are interrupted without getting further than an earlier attempt. */
 const MAX_WASTED_ANSWERS = 2;
 
-/** A read rejects with a GatewayError, which has `canRetry` if Glance may succeed later. */
+/**
+ * Creates the origin for one download. Failed reads reject with a GatewayError, with `canRetry` set if a later attempt
+ * could succeed.
+ */
 export function createCallersOrigin(
   deps: HandlerDeps,
   exchange: Exchange,
@@ -40,7 +43,7 @@ export function createCallersOrigin(
   const answers = new WeakMap<Uint8Array, UpstreamAnswer>();
   let firstAnswer: UpstreamAnswer | undefined;
   let canRange = true;
-  // A preparation and the download after it share these counts.
+  // These counters are shared by a preparation and the download that follows it.
   const breaks = { furthestBytes: 0, wastedAnswers: 0 };
 
   const requestFirst = async (requesting: Exchange): Promise<Opened> => {
@@ -65,10 +68,11 @@ export function createCallersOrigin(
       if (opened && (opened.answer.status === 206 || range.length === allowed.image.imageBytes)) return opened;
     } catch (error) {
       if (!(error instanceof GatewayError) || error.details.status !== 401) throw error;
-      opened = isToEnd ? await reserved.take(range) : undefined; // the token has expired
+      opened = isToEnd ? await reserved.take(range) : undefined; // 401: the token has expired
       if (isToEnd && !opened) throw error;
     }
-    // Each further request would begin at the first byte, or be refused. So only a read to the end may continue.
+    // Any further request would restart at byte 0 or be rejected, so continue only if this read extends to the end of
+    // the download.
     canRange = false;
     if (opened && isToEnd) return opened;
     opened?.answer.body.destroy();
@@ -123,8 +127,8 @@ export function createCallersOrigin(
 }
 
 /**
- * Asks Glance first whether the image is still the same, since an id can be reused. Resolves to undefined if the store
- * has no ranges, and the range ends before the download does.
+ * Requests a byte range from Glance, after checking that the image is unchanged, because an image ID can be reused.
+ * Resolves to undefined if the Glance store does not support ranges and the range ends before the end of the download.
  */
 async function requestRange(
   deps: HandlerDeps,
@@ -143,7 +147,7 @@ async function requestRange(
   if (!now || !isSameContent(now, image)) throw changed('the image changed in Glance');
 
   const headers = endToEndHeaders(request.rawHeaders, ['accept-encoding', 'content-length', 'content-range', 'range']);
-  headers.push('Accept-Encoding', 'identity'); // the client has received uncompressed data so far
+  headers.push('Accept-Encoding', 'identity'); // the data sent so far was uncompressed
   const path = request.url ?? '/';
   const query = (range: readonly string[]): Promise<UpstreamAnswer> =>
     deps.upstream.request({ method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true });
@@ -151,7 +155,7 @@ async function requestRange(
   const span = `${offset}-${offset + length - 1}`;
   let answer = await query(isWhole ? [] : ['Range', `bytes=${span}`]);
   if (answer.status === 400 && !isWhole) {
-    deps.upstream.discardAnswer(answer); // that is how Glance reports that its store has no ranges
+    deps.upstream.discardAnswer(answer); // 400 means that the Glance store does not support ranges
     if (!isToEnd) return undefined;
     answer = await query([]);
   }

@@ -4,22 +4,22 @@ import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import type { GlanceImage } from '../ports.ts';
 import { contentRange, parseRange } from '../ranges/parse-range.ts';
 
-/** The parts of a download request that decide how it is answered. */
+/** The properties of a download request that determine how it is served. */
 export interface ReadRequest {
   /** The `Range` header. Repeated headers are joined by commas. */
   readonly range: string | undefined;
-  /** The old spelling of `Range`, which Glance still knows. */
+  /** Whether the request has `Content-Range`, a legacy alternative to `Range` that Glance still accepts. */
   readonly hasContentRange: boolean;
   readonly hasBody: boolean;
 }
 
-/** The requested part of an image. */
+/** The requested byte range of an image. */
 export interface RequestedRange extends ByteRange {
-  /** Whether the request has no `Range` header. */
+  /** True if the request has no `Range` header, and therefore asks for the entire image. */
   readonly isWhole: boolean;
 }
 
-/** Glance answers the request as it is. `reason` is for the audit. */
+/** The decision to forward the request to Glance unchanged. `reason` is written to the audit log. */
 export interface PassRead {
   readonly kind: 'pass';
   readonly reason: string;
@@ -27,7 +27,7 @@ export interface PassRead {
 
 export type ReadStep =
   | PassRead
-  /** Ask Glance whether this caller may have the data: see probeRange. */
+  /** Check with Glance whether this caller is allowed to download the image. See `probeRange`. */
   | {
       readonly kind: 'probe';
       readonly image: GlanceImage;
@@ -37,9 +37,9 @@ export type ReadStep =
 
 export type AllowedRead = Extract<ReadStep, { readonly kind: 'probe' }>;
 
-/** Decides from the metadata whether Quarry can serve a download. Unusual cases are passed on to Glance. */
+/** Decides from the image metadata whether Quarry can serve a download. Unusual cases are forwarded to Glance. */
 export function decideRead(request: ReadRequest, details: ImageDetails, minImageBytes: number): ReadStep {
-  // Glance itself answers these with 204, 400, 403, 404 or 416.
+  // Leave these cases to Glance, which has its own responses for them (204, 400, 403, 404 or 416).
   const refusal = findRefusal(request, details, minImageBytes);
   if (refusal !== undefined) return { kind: 'pass', reason: refusal };
   const { record } = details as { readonly record: GlanceMetadata };
@@ -64,7 +64,7 @@ function findRefusal(
   return record.imageBytes < minImageBytes ? 'small' : undefined;
 }
 
-/** What an answer to the probe means. */
+/** Interprets Glance's response to the authorization probe. */
 export function decideByProbe(
   probe: Pick<UpstreamAnswer, 'status' | 'header'>,
 ): PassRead | { readonly kind: 'allowed' | 'refused' } {
@@ -75,8 +75,8 @@ export function decideByProbe(
 }
 
 /**
- * The bytes that a `Range` header requests. Undefined if Glance has to validate it: several ranges, an impossible one,
- * or another spelling.
+ * Returns the byte range that a `Range` header requests. Returns undefined if validation must be left to Glance: for
+ * multiple ranges, an unsatisfiable range, or any other syntax.
  */
 export function findRange(header: string | undefined, imageBytes: number): RequestedRange | undefined {
   if (header === undefined) return { offset: 0, length: imageBytes, isWhole: true };
@@ -84,7 +84,7 @@ export function findRange(header: string | undefined, imageBytes: number): Reque
   return range && { ...range, isWhole: false };
 }
 
-/** Status and headers as Glance 25.1 sends them, in its order and case. */
+/** Builds the status and headers of a download response as Glance 25.1 sends them, in the same order and case. */
 export function servedHead(
   { image, checksum, range }: AllowedRead,
   { requestId, date }: { readonly requestId: string | undefined; readonly date: Date },
@@ -100,8 +100,8 @@ export function servedHead(
 }
 
 /**
- * Whether an answer has the expected size and checksum. Only then another source can continue it. A proxy may omit
- * both, so the reader must count the bytes.
+ * Whether a response has the expected size and checksum, which is required before another source can resume it. A proxy
+ * can strip both headers, so the reader must still count the bytes.
  */
 export function isExpected(answer: UpstreamAnswer, { image, checksum, range }: AllowedRead): boolean {
   const isPage = answer.header('content-type')?.startsWith('text/html') === true;
@@ -115,7 +115,10 @@ export function isExpected(answer: UpstreamAnswer, { image, checksum, range }: A
   );
 }
 
-/** Size that the body of a download (200 or 206) must have, also without `Content-Length`. Undefined if unknown. */
+/**
+ * Returns the expected body size of a 200 or 206 download response, even if it has no `Content-Length`. Returns
+ * undefined if the size is unknown.
+ */
 export function lengthOf(answer: UpstreamAnswer, imageBytes: number | undefined): number | undefined {
   const length = answer.header('content-length');
   if (length !== undefined) return Number(length);

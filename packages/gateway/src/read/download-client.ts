@@ -1,13 +1,13 @@
-/** How long a client of the gateway can wait for a seeder. See `DownloadClient`. */
+/** Determines how long a gateway client can wait for a seeder. See `DownloadClient`. */
 import type { ImageRef, DownloadClient } from '@quarry/content';
 import { CodedError, errorCode, setRecent, type Abortable } from '@quarry/runtime';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { endToEndHeaders } from '../headers.ts';
 import { tokenExpires } from '../token-expiry.ts';
 
-/** Maximum number of ended waits that are remembered. */
+/** Maximum number of abandoned waits to remember. */
 const MAX_ENDED_WAITS = 1024;
-/** The life of a token whose end Keystone does not state. That is half of Keystone's default. */
+/** The lifetime assumed for a token whose expiry Keystone does not report. This is half of Keystone's default. */
 const ASSUMED_LIFE_MS = 30 * 60_000;
 
 export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: ImageRef): DownloadClient {
@@ -28,12 +28,12 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
       const signal = AbortSignal.any([exchange.signal, ending.signal]);
       tokenExpires(deps, exchange.request.rawHeaders, { signal, assumedLifeMs: ASSUMED_LIFE_MS }).then(
         () => ending.abort(notSigned("the client's token expires soon")),
-        () => {}, // the wait has ended first
+        () => {}, // the wait finished before the token expired
       );
       try {
         await work({ signal });
       } catch (error) {
-        // After a timeout of Nova or of a proxy, Nova repeats its request with the same id.
+        // If Nova or a proxy times out, Nova retries with the same request ID. The retry must not wait again.
         if (exchange.signal.aborted) remember(notSigned('the client has stopped waiting'));
         else if (errorCode(error) === 'SWARM_NOT_SIGNED') remember(error);
         throw error;
@@ -49,7 +49,10 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
   };
 }
 
-/** Resolves to false if Glance reports a failure of its own. A refusal is an answer, which the client should get. */
+/**
+ * Checks that the Glance store responds by reading the first byte of the image. Resolves to false on a server error. A
+ * denied request counts as a response, because the client should receive that denial.
+ */
 async function requestFirstByte(
   { upstream }: HandlerDeps,
   { request }: Exchange,
@@ -61,12 +64,12 @@ async function requestFirstByte(
     upstream.request({ method: 'GET', path: `/v2/images/${ref}/file`, rawHeaders: [...headers, ...range], signal });
   let answer = await query(['Range', 'bytes=0-0']);
   if (answer.status === 400) {
-    upstream.discardAnswer(answer); // Glance reports that its store has no ranges without asking the store
+    upstream.discardAnswer(answer); // Glance rejects unsupported ranges without contacting the store
     answer = await query([]);
   }
   try {
     if (answer.status >= 300) return answer.status < 500;
-    // Glance may send the headers before it has asked the store.
+    // Wait for data, because Glance can send the headers before it has contacted the store.
     await answer.body[Symbol.asyncIterator]().next();
     return true;
   } finally {

@@ -1,8 +1,8 @@
 /**
- * What the gateway does if this host prepares a base file or a disk. Nova's download has three requests:
- * 1. The metadata. Nova gets it without the hash, because glanceclient would compare the empty body with it.
- * 2. The data (serve-file.ts). The body is empty, and Nova's file is replaced with the raw form of the image.
- * 3. The metadata again. Nova compares its file with `disk_format`, so that is "raw" now.
+ * The gateway's role when this host prepares a base file or a disk. A Nova download consists of three requests:
+ * 1. Image metadata. The gateway removes the hash, because glanceclient would check the empty body against it.
+ * 2. Image data (serve-file.ts). The body is empty, and Nova's file is replaced with the raw image.
+ * 3. Image metadata again. Nova checks its file against `disk_format`, so the gateway now reports "raw".
  */
 import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
@@ -17,20 +17,20 @@ import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import type { GlanceImage, Preparation } from '../ports.ts';
 import { downloadClientOf } from './download-client.ts';
 
-/** Maximum number of preparations that wait for their downloads. */
+/** Maximum number of planned preparations that are waiting for their download request. */
 const MAX_PREPARATIONS = 256;
 
-/** `GET /v2/images/{id}`: Glance's answer, changed only for a download that a prepared disk replaces. */
+/** Handles `GET /v2/images/{id}`. Glance's response is modified only if a preparation replaces the download. */
 export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   const answer = await withLinksToClient(deps, exchange, await requestFromGlance(deps, exchange));
-  // Nova then copies the base file from another host.
+  // If the metadata request fails, Nova falls back to copying the base file from another host.
   if (answer.status !== 200 && exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);
   await relayAnswer(deps, exchange, await withChanges(deps, exchange, answer));
 }
 
 async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamAnswer): Promise<UpstreamAnswer> {
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
-  // An earlier record is out of date, also if this answer has none.
+  // Invalidate any previously stored metadata, even if this response contains none to replace it.
   deps.records.note(exchange, undefined);
   if (!isPlain || downloadKey(exchange) === undefined) return answer;
   const blocks: Buffer[] = [];
@@ -38,7 +38,8 @@ async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: Upstre
   for (let next = await rest.next(), readBytes = 0; !next.done; next = await rest.next()) {
     blocks.push(next.value);
     readBytes += next.value.length;
-    // A user can make a record very large. The client then gets it unchanged, and downloads the image as usual.
+    // A user can make image metadata very large. In that case, relay it unchanged and let the client download the image
+    // as usual.
     if (readBytes > deps.tuning.maxRecordBytes) return { ...answer, body: Readable.from(joined(blocks, rest)) };
   }
   const body = Buffer.concat(blocks);
@@ -55,13 +56,13 @@ async function* joined(start: readonly Buffer[], rest: AsyncIterable<Buffer>): A
   yield* rest;
 }
 
-/** Fields of the metadata that get another value. The value undefined removes a field. */
+/** Returns the metadata fields to override. A value of undefined removes the field. */
 async function findChanges(
   deps: HandlerDeps,
   exchange: Exchange,
   metadata: GlanceMetadata | undefined,
 ): Promise<object | undefined> {
-  takePreparation(deps, exchange); // an earlier one is out of date
+  takePreparation(deps, exchange); // discard any stale preparation
   if (metadata?.status !== 'active') return undefined;
   const { request, caller, signal } = exchange;
   const image = boundImage(metadata);
@@ -71,7 +72,7 @@ async function findChanges(
   }
   const findAllowed = async (ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> => {
     const allowed = await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options);
-    // An expired token does not show that the image is gone.
+    // A 401 means that the token has expired, and must not be mistaken for a deleted image.
     if (allowed.status === 401) throw new GatewayError('GATEWAY_BAD_RESPONSE', 'Glance no longer accepts the token');
     if (allowed.image) deps.images.noteCaller?.(ref, caller);
     return allowed.image;
@@ -80,7 +81,7 @@ async function findChanges(
   const client = downloadClientOf(deps, exchange, image.ref);
   const preparation = await deps.preparedDisks?.plan(image, { caller, client, findAllowed, signal });
   if (preparation === 'placed') return { disk_format: 'raw' };
-  // Without a checksum for `Content-Md5`, the client could not check the image if the preparation fails.
+  // Require a checksum, because if the preparation fails, `Content-Md5` is the client's only way to verify the image.
   if (!preparation || metadata.checksum === undefined) return undefined;
   remember(deps, exchange, preparation);
   return { checksum: undefined, os_hash_algo: undefined, os_hash_value: undefined };
@@ -90,7 +91,7 @@ function metadataIn(body: Buffer, { route }: Exchange): GlanceMetadata | undefin
   try {
     return route.image && parseMetadata(body.toString(), route.image);
   } catch {
-    return undefined; // the client gets what Glance sent
+    return undefined; // unparsable metadata is relayed to the client unchanged
   }
 }
 
@@ -100,7 +101,7 @@ function remember({ preparations }: HandlerDeps, exchange: Exchange, preparation
   if (preparations.size > MAX_PREPARATIONS) preparations.delete(oldest);
 }
 
-/** Returns the preparation that was planned with the metadata of this download, and forgets it. */
+/** Removes and returns the preparation that was planned during this download's metadata request. */
 export function takePreparation({ preparations }: HandlerDeps, exchange: Exchange): Preparation | undefined {
   const key = downloadKey(exchange) ?? '';
   const preparation = preparations.get(key);
@@ -108,7 +109,10 @@ export function takePreparation({ preparations }: HandlerDeps, exchange: Exchang
   return preparation;
 }
 
-/** Registers a download until the result is disposed. Waits while another download of the image excludes it. */
+/**
+ * Registers a download until the result is disposed. First waits for any other download that has exclusive access to
+ * the image.
+ */
 export async function enterDownload(deps: HandlerDeps, exchange: Exchange): Promise<Disposable> {
   if (exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);
   if (downloadKey(exchange) !== undefined) {
@@ -120,7 +124,7 @@ export async function enterDownload(deps: HandlerDeps, exchange: Exchange): Prom
   return { [Symbol.dispose]: () => void deps.downloads.delete(exchange) };
 }
 
-/** See `Preparation.run`. */
+/** Gives this download exclusive access to its image. See `Preparation.run`. */
 export function excludeOthers(deps: HandlerDeps, exchange: Exchange): Disposable {
   if (othersOf(deps, exchange).length > 0) throw new Error('another client downloads it at the same time');
   const { promise, resolve } = Promise.withResolvers<void>();
@@ -138,7 +142,10 @@ function othersOf({ downloads }: HandlerDeps, exchange: Exchange): readonly (Pro
   return others.map(([, exclusion]) => exclusion);
 }
 
-/** Passes an image on. If its hash is not the one in Glance, it throws instead of yielding the last block. */
+/**
+ * Yields the image data while hashing it. If the hash does not match the one in Glance, throws instead of yielding the
+ * last block.
+ */
 export async function* checkedBytes(
   { ref, hash }: GlanceImage,
   bytes: AsyncIterable<Uint8Array>,

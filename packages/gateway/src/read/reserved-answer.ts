@@ -8,29 +8,33 @@ import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import { tokenExpires } from '../token-expiry.ts';
 
 /**
- * Glance checks a token only when a request begins, but a long download may need Glance after its token has expired. So
- * the client's request is sent to Glance shortly before that. uWSGI closes a connection that is not read, so the gateway
- * reads this answer slowly into temporary files.
+ * A fallback response for a download that outlives its token. Glance validates a token only at the start of a request,
+ * but a long download might need Glance after the token has expired, so the gateway forwards the client's request
+ * shortly before that happens. Because uWSGI closes connections that are not being read, the gateway slowly reads the
+ * response into temporary files.
  */
 export interface ReservedAnswer {
   /**
-   * Hands over the answer, if there is one that contains `range` of the image; the caller ends it. `skipBytes`: how
-   * much of its body lies before that range.
+   * Returns the reserved response if there is one and it covers `range` of the image. The caller must then close it.
+   * `skipBytes` is the number of body bytes that precede the range.
    */
   take(range: ByteRange): Promise<{ readonly answer: UpstreamAnswer; readonly skipBytes: number } | undefined>;
-  /** Glance sends the rest of the download. A reserved answer that is open would hold a second worker, so it ends. */
+  /**
+   * Reports that another Glance response is delivering the rest of the download. An open reserved response is then
+   * closed, because it would occupy a second Glance worker.
+   */
   noteOwnAnswer(answer: UpstreamAnswer): void;
-  /** Ends the request, unless its answer was taken. */
+  /** Cancels the reserved request, unless `take` has already claimed its response. */
   close(): void;
 }
 
-/** The part of the image that the client asked for. */
+/** The byte range of the image that the client requested. */
 export interface ReservedDownload extends ByteRange {
-  /** Whether an answer is the download that Glance has allowed. */
+  /** Whether a response matches the download that Glance authorized. */
   readonly isExpected: (answer: UpstreamAnswer) => boolean;
 }
 
-/** The reading pauses at this size in memory, if the temporary files have no room. */
+/** If the spool is full, reading pauses once this many bytes are buffered in memory. */
 const MAX_MEMORY_BYTES = 4 * 2 ** 20;
 const BLOCK_BYTES = 2 ** 20;
 
@@ -40,7 +44,7 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
   const signal = AbortSignal.any([exchange.signal, closing.signal]);
   const backlog = new Backlog({ spool: deps.overflow, onDone() {} });
   let requesting: Promise<UpstreamAnswer | undefined> | undefined;
-  /** Resolves to whether the answer of `noteOwnAnswer` was read to its end. */
+  /** Resolves to true if the response passed to `noteOwnResponse` was read to the end. */
   let ownAnswer: Promise<boolean> | undefined;
   const close = (): void => {
     if (taking.signal.aborted) return;
@@ -49,7 +53,7 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
   };
 
   const request = async (): Promise<UpstreamAnswer | undefined> => {
-    // Not as a request for data: the buffers of such an answer are reused.
+    // Do not set `isData`, because that path reuses its buffers and the backlog needs to retain them.
     const answer = await requestFromGlance(deps, { ...exchange, signal });
     if (download.isExpected(answer)) return answer;
     answer.body.destroy();
@@ -64,7 +68,7 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
     if (answer) await readSlowly(deps, answer.body, backlog, { signal: AbortSignal.any([signal, taking.signal]) });
     return answer;
   };
-  // Without a reserved answer, the download can still try its token later.
+  // A failed reservation is not fatal, because the download can still try its token later.
   const reserving = reserve().catch(() => void requesting?.then((answer) => answer?.body.destroy(), close));
 
   return {
@@ -94,7 +98,8 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
 }
 
 /**
- * Moves `reserveBytesPerSecond` from the body into the backlog. Resolves when the signal aborts or the body has closed.
+ * Moves data from the body to the backlog at `reserveBytesPerSecond`. Resolves when the signal aborts or the body
+ * closes.
  * @throws GatewayError GATEWAY_NO_SPOOL
  */
 async function readSlowly(
@@ -108,7 +113,7 @@ async function readSlowly(
     const bytes = hasSpace ? (body.read() as Buffer | null) : null;
     if (bytes) backlog.push(bytes);
     const pauseMs = (1000 * (bytes?.length ?? BLOCK_BYTES / 16)) / tuning.reserveBytesPerSecond;
-    await clock.sleep(pauseMs, { signal }).catch(() => {}); // the loop looks at the signal
+    await clock.sleep(pauseMs, { signal }).catch(() => {}); // the loop condition handles an abort
   }
 }
 

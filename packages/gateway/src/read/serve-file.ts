@@ -15,17 +15,18 @@ import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './p
 import { downloadClientOf } from './download-client.ts';
 import { reserveAnswer } from './reserved-answer.ts';
 
-/** A download that Glance has allowed. `requestId` is that of Glance's answer. */
+/** A download that Glance has authorized. `requestId` comes from Glance's response to the authorization probe. */
 type Allowed = AllowedRead & { readonly requestId: string | undefined };
 
 /**
- * `GET /v2/images/{id}/file`. Asks Glance each time about the image and whether this caller may read it. The bytes come
- * from the node's download, which may read them from Glance. Unusual requests and images are passed on to Glance.
+ * Handles `GET /v2/images/{id}/file`. For every request, it fetches the image metadata from Glance and checks that the
+ * caller is authorized. The data comes from the node's download, which can itself read from Glance. Unusual requests
+ * and images are forwarded to Glance.
  */
 export class FileRequest {
   readonly #deps: HandlerDeps;
   readonly #exchange: Exchange;
-  /** Values for the audit log. See ServedDownload. */
+  /** Values for the audit log. See `ServedDownload`. */
   readonly #audit = {
     dedupScope: 'unknown',
     served: 'passed' as Served,
@@ -60,7 +61,9 @@ export class FileRequest {
     }
   }
 
-  /** Resolves to undefined if Glance has answered the client instead. */
+  /**
+   * Authorizes the download with Glance. Resolves to undefined if a Glance response was relayed to the client instead.
+   */
   async #authorize(): Promise<Allowed | undefined> {
     const { route, request, signal } = this.#exchange;
     const { headers, rawHeaders, url: path = '/' } = request;
@@ -104,7 +107,10 @@ export class FileRequest {
     }
   }
 
-  /** The headers wait for the first bytes, so that Glance can still answer the client if the download fails before. */
+  /**
+   * Delays the response headers until the first bytes are available, so that the request can still be forwarded to
+   * Glance if the download fails before then.
+   */
   async #serveImage(allowed: Allowed, origin: CallersOrigin): Promise<void> {
     const { response, signal } = this.#exchange;
     let opened: OpenedImage;
@@ -129,7 +135,7 @@ export class FileRequest {
     const { offset, length, isWhole } = range;
     const { signal } = this.#exchange;
     const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
-    // A client that wants a small range must not wait until a seeder has read the whole image.
+    // A client that requests only a small range must not have to wait for a seeder to read the entire image.
     const wait = { awaitsSeeder: isWhole, client: downloadClientOf(this.#deps, this.#exchange, image.ref) };
     const options = { offset, length, signal, origin, ...wait, onTrouble, follow: this.#counter.follow };
     this.#counter.setSize(length);
@@ -140,15 +146,15 @@ export class FileRequest {
   }
 
   /**
-   * Sends an empty body if the files of Nova can be prepared, else the image. The headers wait for that result,
-   * because the client got no hash: with the image it gets `Content-Md5`, by which it notices a download that breaks
-   * off behind a proxy. Unless a seeder has signed the image, the gateway compares the real hash, and cuts the
-   * connection before the end of a wrong image.
+   * Serves a client that received image metadata without the hash. Sends an empty body if Nova's files can be prepared,
+   * and the image otherwise. The headers are delayed until the outcome is known, because the image must be sent with
+   * `Content-Md5`, which lets the client detect a truncated download behind a proxy. Unless a seeder has signed the
+   * image, the gateway also verifies the real hash, and on a mismatch closes the connection before the last block.
    */
   async #serveWithoutHash(allowed: Allowed, origin: CallersOrigin, preparation: Preparation): Promise<void> {
     const { response, caller, signal } = this.#exchange;
     const beginAnswer = (): void => {
-      response.setHeader('X-Accel-Buffering', 'no'); // nginx would keep the headers until the body ends
+      response.setHeader('X-Accel-Buffering', 'no'); // or nginx holds the headers until the body ends
       this.#writeHead(allowed, ['content-length', 'content-md5']);
       response.flushHeaders();
     };
@@ -202,7 +208,7 @@ export class FileRequest {
     return this.#deps.clock.now() - this.#exchange.startedAtMs;
   }
 
-  /** The record of this download begins with the first call. */
+  /** Starts recording this download. Only the first call has an effect. */
   #beginRecord(): void {
     this.#endRecord ??= this.#deps.observer.began?.(this.#exchange.route.image ?? 'unknown', this.#counter.bytes);
   }
@@ -235,7 +241,8 @@ export class FileRequest {
   #reportEarlyFailure(): void {
     const { response, caller, signal } = this.#exchange;
     const isGlanceFailing = response.headersSent && response.statusCode >= 500;
-    // Glance logs what it refuses. And a client without a token must not fill the list by closing its connections.
+    // Do not record requests that Glance denied, because Glance logs them. Also skip clients that disconnected before
+    // authorization, or a client without a token could flood the download list.
     const isUnlisted = (response.headersSent && !isGlanceFailing) || (signal.aborted && !this.#isAllowed);
     if (isUnlisted && !this.#endRecord) return;
     const reason = isGlanceFailing ? 'GATEWAY_GLANCE_UNREACHABLE' : this.#audit.reason;

@@ -4,31 +4,31 @@ import { createStallWatch } from '@quarry/runtime';
 import { hasBody } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
 
-/** The body that a client sends. It is read only on demand, by one reader at a time. */
+/** The body of a client's upload. It is read only on demand, by one reader at a time. */
 export interface ClientBody {
   /** Whether the request has no body. */
   readonly isEmpty: boolean;
   readonly readBytes: number;
-  /** Whether the client may have begun to send: see uploadAnswer. */
+  /** Whether the client might have started sending the body. See `uploadResponseStatus`. */
   readonly hasBegun: boolean;
-  /** Whether all of it was read. */
+  /** Whether the entire body has been read. */
   readonly isWhole: boolean;
   /**
-   * Reads the remaining bytes. The first call of `next` sends `100 Continue` if the client waits for it.
-   * @throws GatewayError GATEWAY_CLIENT_GONE, GATEWAY_STALLED after `idleMs` without data, or the reason of `stop`
+   * Yields the remaining bytes. The first call to `next` sends `100 Continue` if the client is waiting for it.
+   * @throws GatewayError GATEWAY_CLIENT_GONE; GATEWAY_STALLED after `idleMs` without data; the reason passed to `stop`
    */
   read(): AsyncGenerator<Uint8Array, void, undefined>;
-  /** Returns blocks that were just read, so that the next `read` begins with them. */
+  /** Pushes back blocks that were just read, so that the next `read` starts with them. */
   unread(blocks: readonly Uint8Array[]): void;
-  /** Ends a waiting `read`. The rest can be drained, or read by another reader. */
+  /** Aborts a pending `read`. The rest of the body can still be drained or consumed by another reader. */
   stop(reason: unknown): void;
   /**
-   * Reads and drops the rest of the body, because many clients read the answer only after they have sent everything.
-   * Resolves to true if the connection can be used again, and to false if the client left or sent nothing for `idleMs`.
-   * Does not send `100 Continue`.
+   * Reads and discards the rest of the body, because many clients read the response only after they have finished
+   * sending. Resolves to true if the connection can be reused, or false if the client disconnected or was idle for
+   * `idleMs`. Does not send `100 Continue`.
    */
   drain(): Promise<boolean>;
-  /** Stops listening to the connection, which may be used for other requests. */
+  /** Removes the listener from the connection, which can be reused for other requests. */
   close(): void;
 }
 
@@ -45,7 +45,7 @@ export function createClientBody(
   let isContinued = false;
   let readBytes = 0;
   let hasEnded = false;
-  let generation = 0; // number of the current reader; earlier readers were stopped
+  let generation = 0; // identifies the current reader; all earlier readers have been stopped
   let stopReason: unknown;
   let wake: (() => void) | undefined;
   const queue: Uint8Array[] = [];
@@ -62,11 +62,12 @@ export function createClientBody(
     onEvent();
   });
   for (const event of ['close', 'error']) request.on(event, onEvent);
-  // After its response, a request emits no event when the connection closes.
+  // Listen on the socket, because once the response has been sent, the request emits no event when the connection
+  // closes.
   const { socket } = request;
   socket.on('close', onEvent);
 
-  /** The next bytes; undefined at the end. */
+  /** Returns the next block of data, or undefined at the end of the body. */
   const pull = async (mine: number): Promise<Uint8Array | undefined> => {
     for (;;) {
       if (mine !== generation) throw stopReason;
@@ -90,7 +91,10 @@ export function createClientBody(
       watch.pause();
     }
   };
-  /** Uses events, because `read` would copy all waiting data into one buffer. */
+  /**
+   * Consumes the request through `data` events, because the stream's `read` would copy all pending data into one
+   * buffer.
+   */
   const listen = (): void => {
     if (isListening) return;
     isListening = true;
@@ -108,7 +112,7 @@ export function createClientBody(
       return readBytes;
     },
     get hasBegun() {
-      // Some clients wait only a second for `100 Continue`, and then send anyway.
+      // Some clients wait only one second for `100 Continue` and then send the body anyway.
       return !isEmpty && (!waitsToSend || isContinued || readBytes > 0 || request.readableLength > 0);
     },
     get isWhole() {
@@ -137,13 +141,13 @@ export function createClientBody(
     async drain() {
       const mine = ++generation;
       stopReason = new GatewayError('GATEWAY_CLOSED', 'another reads on');
-      if (waitsToSend && !isContinued) return true; // Node closes the connection behind such an answer
+      if (waitsToSend && !isContinued) return true; // no body was requested, and Node closes the connection
       listen();
       try {
         while ((await pull(mine)) !== undefined);
         return true;
       } catch {
-        return false; // the client has left, or another reader has begun
+        return false; // the client disconnected, or another reader took over
       }
     },
     close() {
@@ -153,7 +157,10 @@ export function createClientBody(
   };
 }
 
-/** Returns the next `bytes` bytes, or fewer at the end, and leaves them for `read`. Rejects as `read` does. */
+/**
+ * Returns the next `bytes` bytes without consuming them, or fewer if the body ends first. Rejects with the same errors
+ * as `read`.
+ */
 export async function peekBody(
   body: ClientBody,
   bytes: number,

@@ -10,18 +10,21 @@ import { freeBuffer, Tee } from '../tee.ts';
 import type { ClientBody } from './client-body.ts';
 import type { Seeding } from './seeding.ts';
 
-/** Starts to ingest an upload. */
+/** Starts ingesting an upload into the cache. */
 type Seed = (record: GlanceMetadata, read: ReadUpload) => Seeding;
 
 interface Upload {
   readonly exchange: Exchange;
   readonly client: ClientBody;
-  /** The metadata before the upload. Undefined if Glance did not show it. The image is then not ingested. */
+  /**
+   * The image metadata before the upload. Undefined if Glance did not return it, in which case the image is not
+   * ingested.
+   */
   readonly record: GlanceMetadata | undefined;
   readonly seed: Seed;
 }
 
-/** Passes the data on to Glance as it comes, and to the ingest. */
+/** Streams the client's data to Glance as it arrives, and tees it to the ingest. */
 export async function streamUpload(deps: HandlerDeps, { exchange, client, record, seed }: Upload): Promise<PutAnswer> {
   const { overflow, clock, tuning } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
@@ -43,28 +46,29 @@ export async function streamUpload(deps: HandlerDeps, { exchange, client, record
   }
 }
 
-/** The data of an upload. */
+/** The source of an upload's data. */
 interface UploadSource {
-  /** Called with each buffer that is sent and no longer needed here. */
+  /** Called for each buffer once it has been sent and the upload no longer needs it. */
   readonly onDone?: (bytes: Uint8Array) => void;
-  /** Reads the data, once. */
+  /** Reads the data. Can be called only once. */
   read(): AsyncIterable<Uint8Array>;
-  /** Ends a `read` that waits: it rejects with `reason`. */
+  /** Makes a pending `read` reject with `reason`. */
   stop(reason: unknown): void;
 }
 
-/** Glance's answer with its complete body. */
+/** Glance's response to an upload, with its complete body. */
 export interface PutAnswer {
   readonly answer: UpstreamAnswer;
   readonly body: Buffer;
 }
 
 /**
- * Tries once to send an image's data to Glance. The source is read only when Glance has answered `100 Continue`, or
- * nothing for `continueMs`, since Glance refuses most uploads by their headers. If Glance answers before the end, the
- * source is stopped. `source` is undefined if the client sends no body.
- * @throws GatewayError as Upstream.request and readAnswer; GATEWAY_BAD_RESPONSE if Glance reports success without having
- * received all; GATEWAY_STALLED if it does not answer within `uploadAnswerMs`; the error of the source
+ * Makes a single attempt to upload image data to Glance. Because Glance rejects most bad uploads based on their
+ * headers, the source is not read until Glance sends `100 Continue` or `continueMs` elapses. If Glance responds before
+ * the upload is complete, the source is stopped. `source` is undefined if the request has no body.
+ * @throws GatewayError the errors of `Upstream.request` and `readResponse`; GATEWAY_BAD_RESPONSE if Glance reports
+ *   success before it has received all data; GATEWAY_STALLED if it does not respond within `uploadResponseMs`; any
+ *   error from the source
  */
 async function putImage(
   deps: GlanceDeps,
@@ -77,7 +81,7 @@ async function putImage(
   const ending = new AbortController();
   const { signal } = ending;
   const going = Promise.withResolvers<void>();
-  going.promise.catch(() => {}); // an unused promise must not end the process
+  going.promise.catch(() => {}); // an unhandled rejection would terminate the process
   const sent = Promise.withResolvers<void>();
   let wasRequested = false;
   let hasSent = false;
@@ -99,8 +103,8 @@ async function putImage(
     yield* from.read();
     onSent();
   };
-  // If the client leaves in the middle, the upload ends and Glance resets the image to queued. If Glance has received
-  // everything, it accepts the image in any case, so its answer is still awaited.
+  // If the client disconnects mid-upload, abort the upload, and Glance resets the image to queued. If all data has
+  // already been sent, Glance accepts the image regardless, so keep waiting for its response.
   let cancelGrace: (() => void) | undefined;
   const onAbort = (): void => {
     const end = (): void => ending.abort(exchange.signal.reason);
@@ -124,7 +128,7 @@ async function putImage(
       signal,
       onContinue: go,
     });
-    // An HTTP/1.0 proxy in front of Glance may refuse `Expect`.
+    // An HTTP/1.0 proxy in front of Glance can reject the `Expect` header, so retry without it.
     if (answer.status === 417 && source && expects && !wasRequested) {
       answer.body.destroy();
       going.reject(new GatewayError('GATEWAY_BAD_RESPONSE', 'Glance or a proxy does not support 100-continue'));
@@ -132,7 +136,7 @@ async function putImage(
     }
     const body = await upstream.readAnswer(answer);
     if (source && !hasSent && answer.status < 300) {
-      // The answer may arrive just before the client's body reports its end.
+      // Glance's response can arrive just before the client's body signals its end, so wait briefly.
       await Promise.race([sent.promise, clock.sleep(tuning.continueMs, { signal })]);
       if (!hasSent)
         throw new GatewayError(

@@ -10,15 +10,18 @@ export interface SeedingEnd {
   readonly reason: string | undefined;
 }
 
-/** The ingest of an upload. Its failure does not affect the upload. */
+/** The ingest of an upload into the cache. If the ingest fails, the upload is not affected. */
 export interface Seeding {
   /** Bytes that the ingest has read so far. */
   readBytes(): number;
-  /** Glance has accepted the upload. The image is offered with Glance's hash, if Glance reports the same size. */
+  /**
+   * Signals that Glance has accepted the upload. If Glance reports the same size, the image is offered to the seeders
+   * with Glance's hash.
+   */
   accept(): void;
   /** Aborts the ingest and deletes its data. */
   refuse(reason: unknown): void;
-  /** Resolves when it is published, or nothing of it remains. */
+  /** Resolves once the image has been published or all of its data has been discarded. */
   readonly ended: Promise<SeedingEnd>;
 }
 
@@ -36,7 +39,7 @@ export function startSeeding({ images, logger, stored }: SeedingDeps, image: Pen
     accept = resolve;
     signal.addEventListener('abort', () => reject(signal.reason), { once: true });
   });
-  accepted.catch(() => {}); // the ingest may fail before it awaits this
+  accepted.catch(() => {}); // the ingest can fail before it awaits this promise
 
   const confirm = async (uploadedBytes: number): Promise<ImageHash> => {
     await accepted;

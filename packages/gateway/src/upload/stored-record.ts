@@ -1,6 +1,6 @@
 /**
- * Finds Glance's record of an upload that it has accepted. The first answer is not final: a busy Glance resets
- * requests, a replica of its database may lag, and the tokens of a long upload have expired.
+ * Obtains an image's metadata after Glance has accepted its upload. A single request is not enough, because an
+ * overloaded Glance resets requests, a database replica can lag, and the tokens of a long upload can have expired.
  */
 import type { ImageRef } from '@quarry/content';
 import { messageOf, type Abortable } from '@quarry/runtime';
@@ -11,17 +11,21 @@ import type { RawHeaders } from '../headers.ts';
 
 export interface StoredRecord extends Disposable {
   /**
-   * Resolves to the first record with data that the uploader or the gateway gets.
-   * @throws GatewayError GATEWAY_UPLOAD_REJECTED if there is none in time; the signal's reason
+   * Resolves to the first metadata that reflects the uploaded data, whether the uploading client or the gateway fetched
+   * it.
+   * @throws GatewayError GATEWAY_UPLOAD_REJECTED on timeout; the signal's abort reason
    */
   readonly find: (options: Abortable) => Promise<GlanceMetadata>;
 }
 
-/** The pause between two requests doubles. */
+/** Initial delay between metadata requests. It doubles after each request. */
 const FIRST_PAUSE_MS = 250;
 const MAX_PAUSE_MS = 30_000;
 
-/** Call this before the uploader gets its answer. `onDeleted` is called if a client of this gateway deletes the image. */
+/**
+ * Starts watching for the uploaded image's metadata. Must be called before the upload response is sent. `onDeleted` is
+ * called if a client of this gateway deletes the image.
+ */
 export function watchStoredRecord(
   deps: HandlerDeps,
   exchange: Exchange,
@@ -45,7 +49,8 @@ export function watchStoredRecord(
     const beganMs = clock.now();
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let why: string;
-      // A database catches up sooner than a busy evening ends.
+      // Use the longer timeout while Glance is overloaded, because a mass shelve lasts longer than database replication
+      // lag.
       let limitMs = tuning.uploadAnswerMs;
       try {
         const { status, record } = await showImage(deps, ref, rawHeaders, { signal });
@@ -72,7 +77,10 @@ export function watchStoredRecord(
   };
 }
 
-/** Whether the record is older than the end of the upload. With only a checksum, Glance's hash is not supported. */
+/**
+ * Whether the metadata predates the end of the upload. An active image with only a checksum is up to date, but uses a
+ * hash that Quarry does not support.
+ */
 function lacksData({ status, hash, checksum }: GlanceMetadata): boolean {
   return status === 'queued' || status === 'saving' || (status === 'active' && !hash && checksum === undefined);
 }

@@ -1,29 +1,33 @@
 /**
- * The answer to an upload that Glance did not take.
+ * Chooses the status to return for an upload that Glance rejected.
  *
- * Nova sends a file once: it passes an open file to glanceclient, and a second try sends only the rest of it. After
- * three kinds of answer the client tries again, and each was seen to make an empty or incomplete image, which Glance
- * accepts with a 204; Nova then deletes the original disk (glanceclient 4.1, keystoneauth1 5.0):
- * - 503: Nova itself, up to [glance]num_retries times;
- * - 401: keystoneauth, once, if it can get a new token, as for a service token (`[service_user]
- *   send_service_user_token`);
- * - 3xx: keystoneauth follows with the same body.
- * A reset has the same effect; see upload-permits.ts. Answers that Nova does not repeat are passed on unchanged.
+ * Nova can send a file only once. It passes an open file to glanceclient, so a retry sends only the unread remainder.
+ * Three kinds of response trigger a retry, and each has been observed to produce an empty or incomplete image. Glance
+ * accepts that image with a 204, and Nova then deletes the original disk (glanceclient 4.1, keystoneauth1 5.0):
+ * - 503: Nova retries up to [glance]num_retries times.
+ * - 401: keystoneauth retries once if it can obtain a new token, as it can for a service token (`[service_user]
+ *   send_service_user_token`).
+ * - 3xx: keystoneauth follows the redirect with the same body.
  *
- * It does not matter how much of the body was read here: a client that does not wait for `100 Continue` sends its whole
- * file before it looks at the answer. Only a client that still waits can start again.
+ * A connection reset has the same effect (see upload-permits.ts). Responses that do not trigger a retry are relayed
+ * unchanged.
+ *
+ * How much of the body the gateway has read is irrelevant, because a client that does not wait for `100 Continue` sends
+ * its entire file before it reads the response. Only a client that is still waiting can safely retry.
  */
 export interface UploadProgress {
   /**
-   * Whether the client may have begun to send. Clients that still wait for `100 Continue`, and those without a body,
-   * have not.
+   * Whether the client might have started sending the body. False if it is still waiting for `100 Continue` or the
+   * request has no body.
    */
   readonly hasBegun: boolean;
-  /** Whether the request holds a service token, or another that can be renewed. */
+  /** Whether the request carries a renewable token, such as a service token. */
   readonly canRenewToken: boolean;
 }
 
-/** The status for the client: Glance's own, or 502 instead of one that would make it send a consumed file again. */
+/**
+ * Returns Glance's status, or 502 if that status would make the client retry with a file that it has already consumed.
+ */
 export function uploadAnswer(status: number, { hasBegun, canRenewToken }: UploadProgress): number {
   if (!hasBegun) return status;
   if (status === 503 || (status >= 300 && status < 400)) return 502;

@@ -1,7 +1,7 @@
 /**
- * `PUT /v2/images/{id}/file`: a shelve. The data goes to Glance and also into the chunks of this host, so that a later
- * unshelve needs nothing from the store. Glance decides the answer. If the ingest fails or stalls, the upload goes on
- * without it.
+ * Handles `PUT /v2/images/{id}/file`, the upload in a shelve. The data is sent to Glance and also chunked into this
+ * host's cache, so that a later unshelve does not have to read from the Glance store. Glance alone determines the
+ * response. If the ingest fails or stalls, the upload continues without it.
  */
 import { errorCode, isCodedError } from '@quarry/runtime';
 import { writeHeadOf } from '../exchange.ts';
@@ -19,7 +19,9 @@ import { findDoubt, HEAD_BYTES, isFromService, mayBeSnapshot } from './upload-pe
 import type { UploadHistory, UploadPermits } from './upload-permits.ts';
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
-/** Maximum age of the record that an upload uses. Nova sends its upload as soon as it has the record. */
+/**
+ * Maximum age of remembered metadata that an upload can reuse. Nova starts its upload as soon as it has the metadata.
+ */
 const MAX_RECORD_AGE_MS = 60_000;
 
 export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): Handler {
@@ -71,7 +73,11 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
   };
 }
 
-/** @throws GatewayError GATEWAY_UPLOAD_PARTIAL if the body may be only the rest of a file; as ClientBody.read */
+/**
+ * Rejects an upload that could be a retry.
+ * @throws GatewayError GATEWAY_UPLOAD_PARTIAL if the body might be only the remainder of a file; the errors of
+ *   `ClientBody.read`
+ */
 async function requireFirstTry(
   exchange: Exchange,
   client: ClientBody,
@@ -92,10 +98,13 @@ function notTaken(status: number): GatewayError {
   });
 }
 
-/** Waits briefly for the ingest, because another host may need the image as soon as Nova has its answer. */
+/**
+ * Waits briefly for the ingest to finish, because another host might need the image as soon as Nova receives the
+ * response.
+ */
 async function published({ clock, tuning }: HandlerDeps, seeding: Seeding): Promise<void> {
   const waited = new AbortController();
-  // The sleep rejects only when the ingest has ended first.
+  // The sleep rejects only if the ingest finished first, so the rejection can be ignored.
   await Promise.race([seeding.ended, clock.sleep(tuning.publishMs, { signal: waited.signal }).catch(() => {})]);
   waited.abort();
 }
@@ -123,20 +132,24 @@ function answerFailure({ response, signal }: Exchange, client: ClientBody, error
   answerError(response, failureStatusOf(client, error), `The upload failed: ${message}`);
 }
 
-/** Avoids statuses after which the client would send a partly consumed file again. See uploadAnswer. */
+/**
+ * Chooses the status for a failed upload, avoiding any that would make the client retry with a partly consumed file.
+ * See `uploadResponseStatus`.
+ */
 function failureStatusOf(client: ClientBody, error: unknown): number {
   if (errorCode(error) === 'GATEWAY_STALLED') return 504;
   return !client.hasBegun && isCodedError(error) && error.canRetry ? 503 : 502;
 }
 
-/** Waits until the client's body is drained, the answer is sent, and the ingest has ended. */
+/** Waits until the client's body has been drained, the response has been sent, and the ingest has finished. */
 async function leave(
   { clock, tuning }: HandlerDeps,
   { request, response, signal }: Exchange,
   client: ClientBody,
   seeding: Seeding | undefined,
 ): Promise<SeedingEnd> {
-  // A reset would make the client send again, so it may finish. If the gateway closes, it gets `drainMs` for that.
+  // Let the client finish sending, because a connection reset would trigger a retry. During shutdown, this is limited
+  // to `drainMs`.
   let cancel: (() => void) | undefined;
   const onClosing = (): void => {
     if (errorCode(signal.reason) === 'GATEWAY_CLIENT_GONE') return;

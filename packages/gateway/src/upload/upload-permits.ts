@@ -1,45 +1,57 @@
 /**
- * Decides whether the upload of a snapshot begins at the first byte of its file.
+ * Decides whether a snapshot upload starts at the first byte of its file.
  *
- * After a reset or a 503, Nova waits one second and sends only the rest of its open file, with the same headers. Glance
- * accepts that, and Nova deletes the disk. The gateway may never have seen the first try, so it does not look for signs
- * of a retry. It rejects every snapshot of Nova that is not known to be a first try.
+ * After a connection reset or a 503, Nova waits one second and then sends only the remainder of its open file, with the
+ * same headers. Glance accepts the truncated image, and Nova deletes the disk. The gateway might never have seen the
+ * first attempt, so it cannot rely on detecting retries. Instead, it rejects every snapshot upload from Nova that is
+ * not known to be a first attempt.
  *
- * Nova reads the record of the image before its first try, and never between tries. That read grants a permit for one
- * upload. Permits are kept in memory only, so a crash can lose one, but cannot make a used one valid again.
+ * Nova fetches the image metadata before its first attempt, but never between attempts, so each metadata request grants
+ * a permit for one upload. Permits are held only in memory, which means that a crash can lose a permit but cannot make
+ * a used permit valid again.
  *
- * An OpenStack service sends a request id, whichever library it uses. Other clients need not read the record first.
+ * OpenStack services send a request ID regardless of which library they use. Other clients are not required to fetch
+ * the metadata first.
  */
 import { setRecent, type Clock } from '@quarry/runtime';
 import { downloadKey, type Exchange } from '../exchange.ts';
 import type { GlanceMetadata } from '../glance/image-metadata.ts';
 
-/** Shows that this process has received no upload since the client read the record of the image. */
+/** Evidence that this process has received no upload since the client fetched the image metadata. */
 interface UploadPermit {
-  /** Milliseconds from the answer with the record to the upload. */
+  /** Milliseconds between the metadata response and the start of the upload. */
   readonly ageMs: number;
-  /** Whether the upload came over the connection that carried the record. */
+  /** Whether the upload arrived on the same connection as the metadata request. */
   readonly isSameConnection: boolean;
 }
 
-/** What this process knows of the time before an upload. `used`: another upload came since the record was read. */
+/**
+ * What this process knows about the requests that preceded an upload. `used` means that another upload has already
+ * arrived since the metadata was fetched.
+ */
 export type UploadHistory = UploadPermit | 'used' | 'unknown';
 
 export interface UploadPermits {
-  /** Call this before the record is sent to the client, so that `ageMs` is never too small. */
+  /**
+   * Grants a permit for one upload. Call this before sending the metadata to the client, so that `ageMs` is never
+   * underestimated.
+   */
   grant(show: Exchange): void;
   /** Returns the permit for an upload, and marks it as used. */
   take(upload: Exchange): UploadHistory;
   /**
-   * Sets whether Nova may also have connections to another process. Its first try can get lost on one of those, and the
-   * second one arrive on the connection of the record. So that connection proves nothing for the permits of this time.
+   * Sets whether Nova might also have connections to another process. If so, its first attempt could be lost on one of
+   * those connections, and the retry could arrive on the connection that carried the metadata. For permits granted
+   * during that period, arriving on the same connection therefore proves nothing.
    */
   setShared(isShared: boolean): void;
 }
 
-/** Maximum number of permits. Downloads also read records; the oldest permit is dropped first. */
+/**
+ * Maximum number of permits. Downloads also fetch metadata and so create permits. The oldest permit is evicted first.
+ */
 const MAX_PERMITS = 4096;
-/** Maximum length of a key in characters. A request id and an image id have 77 together. */
+/** Maximum key length in characters. A key made of a request ID and an image ID is 77 characters long. */
 const MAX_KEY_LENGTH = 128;
 
 export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
@@ -71,33 +83,39 @@ export function isFromService({ request: { headers } }: Exchange): boolean {
   return headers['x-openstack-request-id'] !== undefined || headers['x-service-token'] !== undefined;
 }
 
-/** @param record undefined if Glance did not send it. Then every upload of an OpenStack service may be a snapshot. */
+/**
+ * @param record the image metadata, or undefined if Glance did not return it. In that case, any upload from an
+ *   OpenStack service is treated as a possible snapshot.
+ */
 export function mayBeSnapshot(exchange: Exchange, record: GlanceMetadata | undefined): boolean {
   return record ? record.instance !== undefined : isFromService(exchange);
 }
 
 const QCOW2_MAGIC = Buffer.from('QFI\xfb', 'latin1');
-/** Number of bytes of the body that `findDoubt` needs. */
+/** Number of leading body bytes that `findRetryReason` needs. */
 export const HEAD_BYTES: number = QCOW2_MAGIC.length;
-/** A retry of Nova arrives later than this many milliseconds after the record: Nova sleeps for 1 s between tries. */
+/**
+ * Nova sleeps for 1 s between attempts, so a retry always arrives more than this many milliseconds after the metadata.
+ */
 const BEFORE_RETRY_MS = 900;
 
 export interface SnapshotUpload {
   readonly history: UploadHistory;
   readonly isFromService: boolean;
   readonly diskFormat: string | undefined;
-  /** The first `HEAD_BYTES` of the body, or fewer if it is shorter. */
+  /** The first `HEAD_BYTES` bytes of the body, or the entire body if it is shorter. */
   readonly head: Uint8Array;
 }
 
-/** Returns the reason why an upload may be a retry, or undefined for a first try. */
+/** Returns the reason why an upload might be a retry, or undefined if it is a first attempt. */
 export function findDoubt({ history, isFromService, diskFormat, head }: SnapshotUpload): string | undefined {
   if (history === 'used') return 'an earlier try failed';
   if (history === 'unknown' && isFromService) return 'Quarry has restarted, or the client has not read the record';
-  // A proxy can lose the first try before the gateway sees it. The permit is still unused then.
+  // An unused permit is not enough, because a proxy can drop the first attempt before the gateway sees it.
   if (diskFormat === 'qcow2') return QCOW2_MAGIC.equals(head) ? undefined : 'the data has no qcow2 header';
   if (history === 'unknown' || !isFromService) return undefined;
-  // Other formats may have no header. A lost try closes its connection, and delays the next try.
+  // Other formats might not have a header, so rely on the fact that a lost attempt closes its connection and delays the
+  // retry.
   if (history.isSameConnection || history.ageMs < BEFORE_RETRY_MS) return undefined;
   return `it came on a new connection, ${Math.round(history.ageMs)} ms after the previous request`;
 }

@@ -5,13 +5,16 @@ import type { ScriptedGlance, WireRequest } from './scripted-glance.ts';
 import { startGateway } from './start-gateway.ts';
 import type { TestGateway } from './start-gateway.ts';
 
-/** What the tests of downloads ask for. */
+/** The path that the download tests request. */
 export const FILE: string = `/v2/images/${ID}/file`;
 export const bytes: Buffer = patternBytes(300_001);
 export const image: ReturnType<typeof imageFixture> = imageFixture(bytes);
 export const asGlance: ReturnType<typeof answerAsGlance> = answerAsGlance(image);
 
-/** A gateway before a Glance that answers so. Both end with the test. */
+/**
+ * Starts a gateway in front of a scripted Glance that uses the given request handler. Both are closed when the test
+ * ends.
+ */
 export async function start(
   answer: (request: WireRequest) => void | Promise<void> = answerAsGlance(image),
   options: Parameters<typeof startGateway>[1] = {},
@@ -25,13 +28,16 @@ export async function start(
 
 export const isData = (request: WireRequest): boolean => isFileRequest(request, bytes.length);
 
-/** Answers like Glance, but for the data: the n-th request for that (from 0) is the test's. */
+/**
+ * Returns a handler that behaves like Glance, except that image data requests go to `data`, with their zero-based
+ * index.
+ */
 export function withData(data: (request: WireRequest, n: number) => void): (request: WireRequest) => void {
   let n = 0;
   return (request) => (isData(request) ? data(request, n++) : asGlance(request));
 }
 
-/** The head of the whole image, and nothing more. */
+/** Writes the response headers for the full image, but no body. */
 export function head({ socket }: WireRequest): void {
   socket.write(`HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nContent-Length: ${bytes.length}\r\n\r\n`);
 }
@@ -46,7 +52,7 @@ export const fail = async (): Promise<never> => {
   throw new Error('all peers are gone');
 };
 
-/** Resolves when `what` holds; asked again after each turn of the event loop. */
+/** Polls `what` once per event loop iteration until it returns true. */
 export async function until(what: () => boolean): Promise<void> {
   while (!what()) await new Promise((resolve) => setImmediate(resolve));
 }

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { reply, type WireRequest } from './scripted-glance.ts';
 
-/** An image, visible only with one of the tokens in `readers`. */
+/** The data and Glance metadata of a test image. */
 export interface GlanceImageFixture {
   readonly bytes: Buffer;
   readonly record: Record<string, unknown>;
@@ -31,7 +31,7 @@ export function imageFixture(bytes: Buffer, record: Record<string, unknown> = {}
   };
 }
 
-/** Bytes that are nowhere the same. */
+/** Generates deterministic data that does not repeat. */
 export function patternBytes(length: number, seed = 1): Buffer {
   const bytes = Buffer.alloc(length);
   for (let at = 0; at + 4 <= length; at += 4) bytes.writeUInt32LE((at * 2_654_435_761 + seed) >>> 0, at);
@@ -40,7 +40,10 @@ export function patternBytes(length: number, seed = 1): Buffer {
 
 let requests = 0;
 
-/** Answers as Glance 25.1 does for one image: what the reference tells of its wire, and nothing else. */
+/**
+ * Returns a handler that serves one image the way Glance 25.1 does. It implements only the wire behavior that the
+ * reference documents.
+ */
 export function answerAsGlance(
   image: GlanceImageFixture,
   { hasRanges = true }: { readonly hasRanges?: boolean } = {},

@@ -17,14 +17,14 @@ import type { GlanceImage, ImageService, PendingImage } from '../../src/index.ts
 
 type OpenOptions = { readonly offset: number; readonly length: number; readonly signal: AbortSignal };
 
-/** The bytes that the cluster has, from the offset that was asked for. */
+/** The data that the cluster provides, starting at the requested offset. */
 export interface OpenedImage {
   readonly bytes: AsyncIterable<Uint8Array>;
-  /** Bytes that have arrived in any order. Default: none beside `bytes`. */
+  /** Number of bytes received so far, in any order. By default, only the data yielded by `bytes` counts as progress. */
   readonly progress?: () => number;
 }
 
-/** What one call of `ingest` saw, and how it ended. */
+/** The data that one `ingest` call received, and its outcome. */
 export interface Taken {
   readonly image: PendingImage;
   bytes: Buffer;
@@ -32,18 +32,21 @@ export interface Taken {
   readonly ended: Promise<void>;
 }
 
-/** The real states of a download before a cluster in memory, which knows the images that a test gives it. */
+/**
+ * An image service that runs the real download state machine against an in-memory cluster, whose images are supplied by
+ * the test.
+ */
 export interface MemoryImages extends ImageService {
-  /** Resolves to undefined if no node knows the image. */
+  /** Resolves to undefined if no node has the image. */
   onOpen: (image: GlanceImage, options: OpenOptions) => Promise<OpenedImage | undefined>;
-  /** Resolves when a seeder has signed the image. Default: the seeders refuse. */
+  /** Resolves when a seeder has signed the image. By default, the seeders decline. */
   onAwaitSignature: (image: GlanceImage, abortOptions: Abortable) => Promise<void>;
   onOriginRead: (signal: AbortSignal) => Promise<OriginRead>;
   readonly opened: { readonly image: GlanceImage; readonly offset: number; readonly length: number }[];
   readonly taken: Taken[];
-  /** The images for which this host has asked the seeders. */
+  /** The images that this host asked the seeders to sign. */
   readonly awaited: GlanceImage[];
-  /** Of reads of Glance: how many are held now, and all bytes that were asked for. */
+  /** Glance read accounting: the number of read slots currently held, and the total bytes requested. */
   readonly origin: { held: number; takenBytes: number };
 }
 
@@ -159,7 +162,7 @@ function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): Clu
   };
 }
 
-/** Opens with these bytes, in blocks. */
+/** Returns a source that yields the requested range of `bytes` in blocks. */
 export function openBytes(
   bytes: Uint8Array,
   { offset, length }: { readonly offset: number; readonly length: number },
@@ -175,7 +178,7 @@ export function openBytes(
   };
 }
 
-/** Opens with `bytes` up to `breakAt` of the image, and then does what a broken source does. */
+/** Returns a source that yields `bytes` up to image offset `breakAt`, and then calls `then` to simulate a failure. */
 export function openBroken(
   bytes: Uint8Array,
   options: { readonly offset: number; readonly length: number },

@@ -1,18 +1,18 @@
 import { once } from 'node:events';
 import { createServer, type AddressInfo, type Server, type Socket } from 'node:net';
 
-/** A request as it came over the wire. */
+/** A request exactly as it arrived on the wire. */
 export interface WireRequest {
   readonly method: string;
   readonly target: string;
-  /** Lines of the head after the first, as they came. */
+  /** The raw header lines, without the request line. */
   readonly lines: readonly string[];
-  /** By lower-case name, the last of repeated ones. */
+  /** Headers keyed by lowercase name. If a header is repeated, the last value wins. */
   readonly headers: Readonly<Record<string, string>>;
-  /** Everything after the head, as it comes: chunked bodies still in their chunks. */
+  /** The raw bytes after the headers. Chunked bodies are not decoded. */
   readonly body: AsyncIterable<Buffer>;
   readonly socket: Socket;
-  /** The number of its connection, from 0. */
+  /** Zero-based index of the connection that carried the request. */
   readonly connection: number;
 }
 
@@ -21,16 +21,16 @@ export interface ScriptedGlance {
   readonly port: number;
   readonly requests: WireRequest[];
   readonly sockets: Set<Socket>;
-  /** How many connections there have been. */
+  /** Total number of connections accepted so far. */
   readonly connections: number;
-  /** Takes no more connections: the next are refused. Open ones stay. */
+  /** Refuses new connections, but leaves existing ones open. */
   refuse(): Promise<void>;
   close(): Promise<void>;
 }
 
 /**
- * A server in place of Glance that writes exact bytes, for answers that a real one never gives. `answer` runs for each
- * request. A connection carries several requests if the answers have a length.
+ * Starts a fake Glance that writes exact bytes, so that tests can send responses that a real Glance never would. The
+ * handler runs for each request. A connection can carry multiple requests if the responses have a Content-Length.
  */
 export async function startScriptedGlance(
   answer: (request: WireRequest) => void | Promise<void>,
@@ -65,7 +65,7 @@ export async function startScriptedGlance(
       const headers = Object.fromEntries(
         lines.map((line) => [line.slice(0, line.indexOf(':')).toLowerCase(), line.slice(line.indexOf(':') + 1).trim()]),
       );
-      // A chunked body is never told from what follows: such a connection has one request.
+      // Chunked bodies are not parsed, so their end is unknown and such a connection can carry only one request.
       bodyLeft = headers['transfer-encoding'] ? Infinity : Number(headers['content-length'] ?? 0);
       const queue: (Buffer | undefined)[] = [];
       let wake: (() => void) | undefined;
@@ -120,7 +120,7 @@ export async function startScriptedGlance(
   };
 }
 
-/** Writes an answer with a length. */
+/** Writes a response with a Content-Length header. */
 export function reply(
   { socket }: Pick<WireRequest, 'socket'>,
   status: string,

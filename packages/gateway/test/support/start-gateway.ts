@@ -21,7 +21,7 @@ export interface TestGateway {
   readonly downloads: DownloadTable;
   readonly served: ServedDownload[];
   readonly answered: { readonly route: string; readonly status: number }[];
-  /** All that was logged, as text. */
+  /** All log lines, as text. */
   readonly log: string[];
   close(): Promise<void>;
 }
@@ -96,11 +96,11 @@ export interface Answer {
   readonly rawHeaders: readonly string[];
   readonly headers: http.IncomingHttpHeaders;
   readonly body: Buffer;
-  /** Whether the body ended as its headers said that it would. */
+  /** Whether the body arrived complete, according to the framing in its headers. */
   readonly isWhole: boolean;
 }
 
-/** One request on a connection of its own, as Nova's client makes it. */
+/** Sends one request on a new connection, as Nova's client does. */
 export function query(
   url: string,
   path: string,
@@ -135,7 +135,7 @@ export function query(
   });
 }
 
-/** Everything that comes back for these bytes until the other side closes. */
+/** Sends raw text and resolves to everything received until the server closes the connection. */
 export function requestRaw(port: number, text: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const socket: Socket = connect(port, '127.0.0.1', () => socket.write(text, 'latin1'));

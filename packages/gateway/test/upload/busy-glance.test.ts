@@ -1,4 +1,4 @@
-// Nova's requests around an upload, while Glance is busy, its database lags, or a token expires.
+// Tests Nova's requests before and after an upload while Glance is overloaded, its database lags, or a token expires.
 import type { ServerResponse } from 'node:http';
 import { systemClock, type Clock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
@@ -8,7 +8,7 @@ import type { UploadRecord } from './support/upload-glance.ts';
 const BYTES = 70_000;
 const NOVA = { 'X-OpenStack-Request-ID': 'req-1', 'X-Auth-Token': 'hers', 'X-Service-Token': 'old' };
 
-/** Time passes only in the pauses of the gateway, which end at once. */
+/** Starts a gateway whose clock advances only when the gateway sleeps. Sleeps return immediately. */
 async function start(fields: Partial<UploadRecord> = { instance_uuid: 'vm', disk_format: 'raw' }) {
   const time = { nowMs: 0, isStopped: false };
   const sleep: Clock['sleep'] = async (ms, options) => {

@@ -27,7 +27,7 @@ describe('a spool', () => {
     const file = (await spool.create()) ?? expect.fail('the spool is full');
     await file.append([Buffer.alloc(MIB)]);
     expect((await stat(directory)).mode & 0o777).toBe(0o700);
-    expect(await readdir(directory)).toEqual([]); // so it is gone with its process, however that ends
+    expect(await readdir(directory)).toEqual([]); // unlinked, so it cannot outlive the process
     await file.release();
     expect(spool.usedBytes).toBe(0);
   });

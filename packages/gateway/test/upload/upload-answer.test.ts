@@ -7,8 +7,8 @@ const WAITING = { hasBegun: false, canRenewToken: true };
 
 describe('the answer to an upload', () => {
   test.for([
-    // Glance's status; then the status for a client that has begun to send, for such a client with a service token, and
-    // for a client that still waits for 100 Continue.
+    // Columns: Glance's status, then the expected status for a client that has started sending, for the same client
+    // with a service token, and for a client that is still waiting for 100 Continue.
     [204, 204, 204, 204],
     [301, 502, 502, 301],
     [307, 502, 502, 307],

@@ -26,7 +26,7 @@ describe('an upload', () => {
     expect([answer.status, answer.headers['x-openstack-request-id']]).toEqual([204, 'req-glance']);
     const whole = Buffer.concat([...blocks(5 * MIB + 7)]);
     expect(glance.data.get(id)?.equals(whole)).toBe(true);
-    // Published when Nova has its answer: the image may be fetched elsewhere at once.
+    // The image is published by the time Nova receives the response, because another host could request it immediately.
     expect(images.published.get(id)?.bytes.equals(whole)).toBe(true);
     expect(images.published.get(id)?.image).toMatchObject({
       dedupScope: 'project:project-1',
@@ -105,7 +105,7 @@ describe('an upload', () => {
           scene.answer(status);
         },
       ];
-      // Larger than the buffers of the sockets: the rest of the client's data is read in any case.
+      // The upload is larger than the socket buffers, so it completes only if the gateway drains the rest of the body.
       const answer = await put(id, 16 * MIB);
       expect([answer.status, answer.body, answer.headers['content-type']]).toEqual([
         status,
@@ -146,7 +146,7 @@ describe('an upload', () => {
       async (scene) => {
         await scene.read(afterBytes);
         scene.answer(status);
-        scene.request.resume(); // Glance's server throws the rest away
+        scene.request.resume(); // Glance's server discards the rest
       },
     ];
     expect((await put(id, 16 * MIB)).status).toBe(status);
@@ -195,7 +195,7 @@ describe('an upload', () => {
     glance.puts = [
       async (scene) => {
         await scene.read(MIB);
-        // Time passes while the buffers of the connection fill up.
+        // Advance the clock while the socket buffers fill up.
         for (let turn = 0; turn < 200; turn += 1) await clock.advance(1);
         await scene.take();
       },

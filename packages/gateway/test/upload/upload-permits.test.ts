@@ -27,7 +27,7 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
 
   const add = (format: string): string => running.glance.add({ instance_uuid: 'vm', disk_format: format }).id;
 
-  /** All calls of a test share one connection. */
+  /** Sends a request over the keep-alive connection that all calls in a test share. */
   async function call(method: string, path: string, headers: Record<string, string>, body?: Buffer): Promise<number> {
     const request = http.request(`${running.url}/v2/images/${path}`, { method, headers, agent }).end(body);
     const [response] = (await once(request, 'response')) as [http.IncomingMessage];

@@ -1,4 +1,5 @@
-// The file of an image in the cache. Its new owner only reads it, so it can also be the cache's copy of the chunks.
+// Manages an image's file in the cache. Whoever takes over the file only reads it, so the cache can keep using it as
+// storage for the image's chunks.
 import type { ImageRun, Manifest, PackDescriptor, PackId, PackCache, CachedImage } from '@quarry/content';
 import { errorCode, messageOf, type AbortOptions } from '@quarry/runtime';
 import { ImageError, cacheFailure } from '../image-error.ts';
@@ -13,8 +14,8 @@ interface CacheFileDeps {
 type DescriptorOf = (pack: PackId) => PackDescriptor;
 
 /**
- * From now on, arriving chunks of the image are written into its file. Copies nothing, and can be repeated. Call it
- * again after a restart. The caller prevents the eviction of the packs.
+ * Makes the cache write the image's chunks into the image file as they arrive. This copies no existing data and is
+ * idempotent. Call it again after a restart. The caller must protect the packs from eviction.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_CACHE_FAILED, IMAGE_BAD_MANIFEST; the signal's reason
  */
 export async function beginCacheFile(
@@ -30,10 +31,11 @@ export async function beginCacheFile(
 }
 
 /**
- * Writes what the file of an image lacks, syncs it, and returns a new name of it, with mode 0644. The caller has
- * fetched all chunks. It renames or removes the name within a minute, and never writes to the file.
- * @throws ImageError IMAGE_CHUNKS_ABSENT if chunks are absent or damaged. They are absent afterwards: fetch them, and
- * call again. Also as `beginCacheFile`. TypeError if the cache has no files
+ * Writes any data that is still missing from the image file, syncs it, and returns the path of a new hard link to it,
+ * with mode 0644. The caller must have fetched all chunks, must rename or remove the link within a minute, and must
+ * never write to the file.
+ * @throws ImageError IMAGE_CHUNKS_ABSENT if chunks are absent or corrupt. Corrupt chunks are marked absent, so fetch
+ *   them and retry. Also throws the same errors as `beginCacheFile`, and a TypeError if the cache is not file-backed.
  */
 export async function linkCacheFile(
   { cache }: CacheFileDeps,

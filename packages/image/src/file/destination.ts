@@ -5,8 +5,8 @@ import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 
 /**
- * Resolves to the status of the file that the destination replaces, or to undefined if its name is free. A symbolic
- * link is refused, because a rename would replace the link and not its target.
+ * Resolves to the stats of the existing file that would be replaced, or to undefined if there is none. Symbolic links
+ * are rejected, because a rename would replace the link rather than its target.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE
  */
 export async function checkDestination(destination: string, mayOverwrite: boolean): Promise<Stats | undefined> {
@@ -23,13 +23,16 @@ export async function checkDestination(destination: string, mayOverwrite: boolea
   return found;
 }
 
-/** Refuses before anything is written: a full disk also stops the guests and programs that write there. */
+/**
+ * Checks for free space before anything is written, because filling the disk would also stop the guests and other
+ * programs that write to it.
+ */
 export async function checkSpace(destination: string, neededBytes: number): Promise<void> {
   const free = await statfs(dirname(destination)).catch((cause: unknown) => {
     throw destinationFailure(destination, 'checking its file system', cause);
   });
   const freeBytes = free.bavail * free.bsize;
-  if (neededBytes <= freeBytes || free.blocks === 0) return; // some file systems do not say how large they are
+  if (neededBytes <= freeBytes || free.blocks === 0) return; // some file systems do not report their size
   const message = `${destination} needs ${formatBytes(neededBytes)}, but its file system has only ${formatBytes(freeBytes)} free. Free some space, or choose another file system`;
   throw new ImageError('IMAGE_NO_SPACE', message, { details: { destination, neededBytes, freeBytes } });
 }
@@ -47,7 +50,7 @@ const ADVICE: Readonly<Record<string, string>> = {
   EFBIG: 'the file is too large for this file system',
 };
 
-/** Turns an error of the file system into an ImageError with advice. An ImageError stays as it is. */
+/** Converts a file system error to an ImageError with an explanation. An ImageError is returned unchanged. */
 export function destinationFailure(destination: string, doing: string, cause: unknown): ImageError {
   if (cause instanceof ImageError) return cause;
   const systemCode = errorCode(cause);

@@ -6,33 +6,34 @@ import { createWriteBehind, errorCode, syncDirectory, type AbortOptions, type Ra
 import type { ImageError } from '../image-error.ts';
 import { checkDestination, checkSpace, destinationExists, destinationFailure } from './destination.ts';
 
-/** A file that takes its name only when it is whole. */
+/** A temporary file that is moved to its destination only once it is complete. */
 export interface PartFile {
-  /** Positional; calls may overlap. */
+  /** Writes at the given offset. Calls can run concurrently. */
   write(bytes: Uint8Array, offset: number): Promise<void>;
-  /** Syncs the file and gives it its name. */
+  /** Syncs the file and moves it to its destination. */
   publish(options?: AbortOptions): Promise<void>;
-  /** Removes the file; idempotent, does nothing after `publish`, never rejects. */
+  /** Removes the temporary file. Idempotent, does nothing after `publish`, and never rejects. */
   discard(): Promise<void>;
 }
 
 export interface PartFileOptions {
   readonly fileBytes: number;
-  /** Bytes that will be written. The rest of the file stays a hole. */
+  /** The number of bytes that will be written. The rest of the file remains sparse. */
   readonly dataBytes: number;
   readonly mayOverwrite: boolean;
 }
 
-/** NAME_MAX of every file system that matters. */
+/** NAME_MAX on all relevant file systems. */
 const MAX_NAME_BYTES = 255;
 const RANDOM_BYTES = 6;
 const MAX_PID_DIGITS = 7;
-/** Names of the files that this process is writing. */
+/** Names of the temporary files that this process is currently writing. */
 const active = new Set<string>();
 
 /**
- * Creates `.<name>.quarry-<pid>-<random>.part` beside the destination, a hole of the full size. Removes the files that
- * killed runs left there for the same destination. A file that is replaced keeps its owner and mode.
+ * Creates `.<name>.quarry-<pid>-<random>.part` next to the destination, as a sparse file of the full size. Also removes
+ * temporary files that killed processes left behind for the same destination. When an existing file is replaced, its
+ * owner and mode are preserved.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
  */
 export async function createPartFile(
@@ -50,15 +51,15 @@ export async function createPartFile(
   await checkSpace(destination, options.dataBytes);
   const random = Buffer.from(deps.random.bytes(RANDOM_BYTES)).toString('hex');
   const name = `${prefix}${process.pid}-${random}.part`;
-  // `join` would take `link/..` for another directory than the kernel does.
+  // Avoid `join`, which would resolve `symlink/..` to a different directory than the kernel does.
   const path = `${directory}/${name}`;
   active.add(name);
   let file: FileHandle | undefined;
   const discard = async (): Promise<void> => {
-    await file?.close().catch(() => {}); // the content is not needed
+    await file?.close().catch(() => {}); // the contents are being discarded anyway
     file = undefined;
     if (!active.delete(name)) return;
-    await unlink(path).catch(() => {}); // a later download deletes the leftover
+    await unlink(path).catch(() => {}); // a later download removes the leftover file
   };
   try {
     file = await open(path, 'wx', replaced ? 0o600 : 0o666);
@@ -105,7 +106,10 @@ export async function createPartFile(
   };
 }
 
-/** Where a name is too long to have ours around it, its digest stands for it. */
+/**
+ * Returns the prefix for temporary file names. If the result would exceed NAME_MAX, a digest of the name is used
+ * instead of the name.
+ */
 function partPrefix(name: string): string {
   const prefix = `.${name}.quarry-`;
   if (Buffer.byteLength(prefix) + MAX_PID_DIGITS + 1 + 2 * RANDOM_BYTES + '.part'.length <= MAX_NAME_BYTES)
@@ -140,8 +144,8 @@ function isRunning(pid: number): boolean {
 }
 
 /**
- * Without permission to overwrite, `link` makes the name: it fails if a file with this name was created in the
- * meantime.
+ * Moves the temporary file to its destination. Unless overwriting is allowed, this uses `link`, which fails if the
+ * destination was created in the meantime.
  */
 async function takeName(path: string, destination: string, mayOverwrite: boolean): Promise<void> {
   if (mayOverwrite) return rename(path, destination);
@@ -151,7 +155,7 @@ async function takeName(path: string, destination: string, mayOverwrite: boolean
     const code = errorCode(cause);
     if (code === 'EEXIST') throw destinationExists(destination);
     if (code === 'EPERM' || code === 'ENOTSUP' || code === 'EOPNOTSUPP' || code === 'ENOSYS') {
-      return rename(path, destination); // a file system without hard links
+      return rename(path, destination); // the file system does not support hard links
     }
     throw cause;
   }

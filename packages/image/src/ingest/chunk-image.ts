@@ -11,11 +11,17 @@ import { sourceBlocks, type SourceBytes } from './source-blocks.ts';
 /** Receives the chunks of an image in order, in batches of about `batchBytes`. */
 export interface ChunkSink {
   add(chunks: readonly Uint8Array[]): void;
-  /** `zeroBytes` follow the batch in the image. The sink calls `release` when it no longer needs the chunks. */
+  /**
+   * Ends the batch, which is followed in the image by `zeroBytes` zeros. The sink calls `release` once it no longer
+   * needs the chunks' buffers.
+   */
   endBatch(release: () => void, zeroBytes: number): Promise<void>;
 }
 
-/** Reads the whole source and cuts it into chunks. `onBatch` gets the position in the image after each batch. */
+/**
+ * Reads the entire source and splits it into chunks. After each batch, `onBatch` receives the current position in the
+ * image.
+ */
 export async function chunkImage(
   { blocks: pool }: Pick<Compute, 'blocks'>,
   source: Omit<ImageSource, 'dedupScope'>,
@@ -27,18 +33,20 @@ export async function chunkImage(
   if (announced > limits.maxImageBytes) throw tooLarge(source, announced);
   let chunker: ChunkerSpec | undefined;
   let cut: Chunker | undefined;
-  /** Position in the image, and in the stream, which leaves zeros out. */
+  /**
+   * `readBytes` is the position in the image. `streamedBytes` is the position in the stream, which omits skipped zeros.
+   */
   let readBytes = 0;
   let streamedBytes = 0;
   const skipped = [...(source.skipped ?? [])];
   const begin = (head: Uint8Array): Chunker => {
-    // If the size is unknown, assume whole sectors, as in a disk image.
+    // If the size is unknown, assume a multiple of the sector size, as for a disk image.
     chunker = source.rawImageOf ? fixed64k : chooseChunker(head, source.imageBytes ?? limits.maxImageBytes);
     return createChunker(chunker);
   };
   const blockPool = pool.openPool();
   let blocks: Uint8Array[] = [];
-  /** Settles when the hashing thread has read all blocks so far. */
+  /** Settles when the hashing thread has consumed all blocks submitted so far. */
   let hashed: Promise<unknown> | undefined;
   let batchBytes = 0;
   const endBatch = async (zeroBytes = 0): Promise<void> => {
@@ -46,11 +54,11 @@ export async function chunkImage(
     const usedHashed = hashed;
     const giveBack = (): void => {
       for (const block of used) {
-        blockPool.give(block); // a pool ignores buffers of other pools
+        blockPool.give(block); // each pool ignores buffers that it does not own
         source.pool?.give(block);
       }
     };
-    // A failure of the thread ends the ingest in `hasher.finish`.
+    // If the hashing thread fails, `hasher.finish` reports the error and fails the ingest.
     const release = usedHashed ? () => void usedHashed.then(giveBack, giveBack) : giveBack;
     blocks = [];
     batchBytes = 0;
@@ -66,7 +74,7 @@ export async function chunkImage(
     if (hasher?.isThreaded && block.buffer instanceof SharedArrayBuffer)
       hashed = (await hasher.updateWithoutCopy([{ source: block }])).damaged;
     else await hasher?.update(block);
-    // A source may give far more than a batch at once.
+    // A single block from the source can be much larger than a batch.
     for (let at = 0; at < block.length; at += imageDefaults.batchBytes) {
       const part = block.subarray(at, at + imageDefaults.batchBytes);
       sink.add(cut.push(part));
@@ -108,10 +116,10 @@ function tooLarge({ ref }: SourceBytes, bytes: number): ImageError {
   });
 }
 
-/** Consecutive chunks of an image. Their memory is reused when `onBatch` has resolved. */
+/** Consecutive chunks of an image. Their buffers are reused once `onBatch` has resolved. */
 export interface DigestedBatch {
   readonly chunks: readonly Uint8Array[];
-  /** 32 bytes for each, all zero for a chunk of zeros. */
+  /** 32 bytes per chunk. An all-zero chunk has an all-zero digest. */
   readonly digests: Uint8Array;
 }
 
@@ -121,9 +129,9 @@ export interface DigestedImage {
 }
 
 /**
- * Cuts and hashes an image as an ingest does, but caches nothing. `onBatch` is called in image order, with about 4 MiB
- * each, one call after another.
- * @throws ImageError IMAGE_SOURCE_FAILED, IMAGE_THREAD_FAILED; the error of `onBatch`; the signal's reason
+ * Chunks and hashes an image exactly as an ingest would, but caches nothing. `onBatch` is called sequentially in image
+ * order, with about 4 MiB per call.
+ * @throws ImageError IMAGE_SOURCE_FAILED, IMAGE_THREAD_FAILED; errors from `onBatch`; the signal's reason
  */
 export async function digestImage(
   { compute }: { readonly compute: Compute },
@@ -132,7 +140,7 @@ export async function digestImage(
   { signal }: AbortOptions = {},
 ): Promise<DigestedImage> {
   let batch: Uint8Array[] = [];
-  /** The batch that is being hashed or passed on, while the next one is read. */
+  /** The batch that is being hashed or delivered while the next one is read. */
   let last: Promise<void> = Promise.resolve();
   const sink: ChunkSink = {
     add: (chunks) => void batch.push(...chunks),
@@ -153,6 +161,6 @@ export async function digestImage(
     await last;
     return { imageBytes, chunker: chunker.name };
   } finally {
-    await last.catch(() => {}); // no batch is under way after an error
+    await last.catch(() => {}); // leave no batch in flight after an error
   }
 }

@@ -12,26 +12,28 @@ import { PlacementLog } from './placement-log.ts';
 
 interface Batch {
   readonly chunks: readonly Uint8Array[];
-  /** Resolves when the chunks are hashed and their lookup in the cache has started. */
+  /** Resolves once the chunks have been hashed and their cache lookup has started. */
   readonly lookup: Promise<StartedLookup>;
   readonly onWritten: () => void;
   readonly zeroBytes: number;
 }
 
 interface StartedLookup {
-  /** 32 bytes for each chunk, all zero for a chunk of zeros. */
+  /** 32 bytes per chunk. An all-zero chunk has an all-zero digest. */
   readonly digests: Buffer;
-  /** The cache's answer for the chunks that are not zeros. */
+  /** The lookup result for the nonzero chunks. */
   readonly found: Promise<FoundChunks>;
-  /** Number of new packs that the cache knew when it was asked. Its answer covers only these. */
+  /** How many of this ingest's new packs were in the cache when the lookup started. The result covers only those. */
   readonly finishedPacks: number;
 }
 
 /**
- * Finds a place for each chunk of an image, in image order. Zeros need none. A chunk that the cache has, or that this
- * image added to a pack lately, stays there. Any other is added to a new pack. Works in batches with one question to
- * the cache for each; the next batches are looked up and hashed meanwhile. The place of a chunk depends only on the
- * image and the cache, not on the batches.
+ * Deduplicates an image's chunks and assigns each one to a pack, in image order. All-zero chunks are not stored. If the
+ * cache already has a chunk, or this image recently added it to a pack, that location is reused. Any other chunk is
+ * added to a new pack.
+ *
+ * Chunks are processed in batches with one cache lookup each, while the following batches are hashed and looked up
+ * concurrently. A chunk's location depends only on the image and the cache, not on how the image is batched.
  */
 export class ChunkPacker implements ChunkSink {
   readonly #deps: { readonly cache: PackCache; readonly compute: Compute };
@@ -42,7 +44,7 @@ export class ChunkPacker implements ChunkSink {
   readonly #log = new PlacementLog();
   readonly #sums = { zeroBytes: 0, knownBytes: 0, repeatedBytes: 0, newBytes: 0, chunks: 0 };
   readonly #pending: Batch[] = [];
-  /** Where the last chunk lies, if in a pack that the cache knows, and that pack. */
+  /** The location and pack descriptor of the previous chunk, if it was found in a pack that the cache knows. */
   #previous: { readonly location: ChunkLocation; readonly descriptor: PackDescriptor | undefined } | undefined;
   #chunks: Uint8Array[] = [];
   #hashing: Promise<Uint8Array>[] = [];
@@ -50,9 +52,9 @@ export class ChunkPacker implements ChunkSink {
   constructor(
     deps: { readonly cache: PackCache; readonly compute: Compute },
     options: Omit<PackWriterOptions, 'onPack'> & {
-      /** Packs of earlier manifests of the same image. */
+      /** Packs used by earlier manifests of the same image. */
       readonly earlierPacks?: ReadonlySet<PackId> | undefined;
-      /** As in IngestOptions. */
+      /** See `IngestOptions.remotePacks`. */
       readonly remotePacks?: ReadonlySet<PackId> | undefined;
     },
   ) {
@@ -96,13 +98,16 @@ export class ChunkPacker implements ChunkSink {
     while (this.#pending.length > shareOf(imageDefaults.batchesUnderWay, 0)) await this.#placeFirstBatch();
   }
 
-  /** Writes all chunks, and finishes the last pack. Resolves to the ids of the new packs. No chunk may follow. */
+  /**
+   * Writes all pending chunks, finishes the last pack, and resolves to the IDs of the new packs. No chunks can be added
+   * afterward.
+   */
   async flush(): Promise<readonly PackId[]> {
     while (this.#pending.length > 0) await this.#placeFirstBatch();
     return await this.#writer.finish();
   }
 
-  /** Flushes, and adds all chunks to the manifest. */
+  /** Flushes the packer and adds all chunks to the manifest builder. */
   async finish(builder: ManifestBuilder): Promise<Omit<IngestReport, 'imageBytes' | 'chunker' | 'durationMs'>> {
     const ids = await this.flush();
     for (const pack of this.#log.replay(builder, ids)) {
@@ -112,19 +117,19 @@ export class ChunkPacker implements ChunkSink {
     return { ...this.#sums, newPacks: ids.length };
   }
 
-  /** Drops the pack that is not full; never rejects. */
+  /** Discards the unfinished pack. Never rejects. */
   async discard(): Promise<void> {
-    // The ingest has failed already.
+    // Ignore lookup errors, because the ingest has already failed.
     for (const { lookup } of this.#pending) await lookup.then(({ found }) => found).catch(() => {});
     await this.#writer.discard();
   }
 
-  /** Allows the cache to evict the packs of the image again. */
+  /** Releases the references that protect the image's packs from eviction. */
   release(): void {
     this.#known.release();
   }
 
-  /** Starts lookups in the order of the batches, so that `finishedPacks` never decreases. */
+  /** Starts lookups in batch order, so that `finishedPacks` never decreases. */
   async #startLookup(
     hashes: readonly Promise<Uint8Array>[],
     before: Promise<StartedLookup> | undefined,
@@ -168,7 +173,7 @@ export class ChunkPacker implements ChunkSink {
   #placeOne(bytes: Uint8Array, digest: Buffer, found: FoundChunks, index: number): void {
     const length = bytes.length;
     this.#sums.chunks += 1;
-    const key = digest.toString('latin1'); // 32 characters of one byte each: the cheapest map key that a digest makes
+    const key = digest.toString('latin1'); // 32 one-byte characters, the cheapest map key for a digest
     const own = this.#writer.find(key);
     if (own) {
       this.#sums.repeatedBytes += length;
@@ -194,8 +199,8 @@ export class ChunkPacker implements ChunkSink {
   }
 
   /**
-   * The next chunk of the same pack, if it has this digest. Many chunks lie in more than one pack. Staying in one pack
-   * keeps the extents of a manifest long, and with them the reads of the image.
+   * Returns the chunk that follows the previous one in its pack, if it has this digest. Many chunks exist in several
+   * packs, and staying within one pack keeps the manifest's extents long, and therefore the image's reads too.
    */
   #follow(digest: Uint8Array): ChunkLocation | undefined {
     if (!this.#previous?.descriptor) return undefined;
@@ -215,7 +220,7 @@ function digestAt(digests: Buffer, index: number): Buffer {
 
 const NOTHING = Buffer.alloc(limits.digestBytes);
 
-/** Whether this is the placeholder for a chunk of zeros. */
+/** Whether this is the placeholder digest of an all-zero chunk. */
 function isNothing(digest: Buffer): boolean {
   return digest[0] === 0 && digest.equals(NOTHING);
 }

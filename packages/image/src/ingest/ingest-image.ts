@@ -33,29 +33,29 @@ export interface IngestDeps {
   readonly signer: Signer;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Where chunks are hashed. Default: one of its own, which ends with the ingest. */
+  /** Worker threads that hash the chunks. By default, the ingest creates its own and closes them when it finishes. */
   readonly compute?: Compute | undefined;
 }
 
 export interface IngestOptions {
   readonly signal?: AbortSignal | undefined;
-  /** Called once per batch (about 4 MiB); must not throw. */
+  /** Called once per batch (about 4 MiB). Must not throw. */
   readonly onProgress?: ((progress: IngestProgress) => void) | undefined;
-  /** Whether the data is synced to disk before the image is published. Default true. */
+  /** Whether to sync the data to disk before publishing the image. Default: true. */
   readonly isDurable?: boolean;
   /**
-   * Called when the whole image is cached and hashed, before it is published. If it rejects, the ingest rejects with
-   * the same error, and nothing of the image remains.
+   * Called after the entire image has been cached and hashed, but before it is published. If it rejects, the ingest
+   * rejects with the same error and removes the image's new data.
    */
   readonly confirm?: (() => Promise<void>) | undefined;
   /**
-   * Whether new packs are also deleted after any other failure: for images that the caller may not have been allowed to
-   * read. Default false: a second try finds them.
+   * Whether to delete new packs after any failure, not just when `confirm` rejects. Use this for images that the caller
+   * may not have been authorized to read. Default: false, so that a retry can reuse the packs.
    */
   readonly discardOnFailure?: boolean | undefined;
   /**
-   * Public packs whose descriptors are in the cache, and whose chunks another host has. The image refers to these
-   * chunks although this host may lack them, so the caller must make sure that a host keeps them.
+   * Public packs whose descriptors are cached here and whose chunks are on another host. The image can refer to these
+   * chunks even if this host does not have them, so the caller must ensure that some host retains them.
    */
   readonly remotePacks?: ReadonlySet<PackId> | undefined;
 }
@@ -73,12 +73,14 @@ export interface IngestResult {
 }
 
 /**
- * Cuts an image, writes new chunks into new packs, and publishes manifest and signed record. The same image on the same
- * packs gives the same new packs and manifest. After a failure nothing is published, and the source is ended
- * (`return`). Full packs stay without a name until they are evicted or a second try finds them, unless `confirm`
- * rejected or `discardOnFailure` is set.
+ * Chunks an image, writes its new chunks to new packs, and publishes the manifest and a signed record. Given the same
+ * image and the same existing packs, the new packs and the manifest are identical.
+ *
+ * On failure, nothing is published and the source is closed by calling `return`. Packs that were already finished stay
+ * in the cache as orphans until they are evicted or reused by a retry, unless `confirm` rejected or `discardOnFailure`
+ * is set.
  * @throws ImageError IMAGE_SOURCE_FAILED, IMAGE_SIZE_MISMATCH, IMAGE_HASH_MISMATCH, IMAGE_TOO_LARGE, IMAGE_NO_SPACE,
- * IMAGE_CACHE_FAILED, IMAGE_THREAD_FAILED; the signal's reason
+ *   IMAGE_CACHE_FAILED, IMAGE_THREAD_FAILED; the signal's reason
  */
 export async function ingestImage(
   deps: IngestDeps,
@@ -160,9 +162,10 @@ export async function ingestImage(
 }
 
 /**
- * The packs that this host has for the same image, such as the copy of a snapshot on a seeder. Using them again keeps
- * their other holders as sources. The hash must be equal, because a name can have belonged to another image. A
- * raw image uses the packs of its image, because the same key opens both.
+ * Returns the private packs that this host already has for the same image, such as a seeder's replica of a snapshot.
+ * Reusing them means that other hosts with those packs remain usable as sources. The hash must match, because the name
+ * may previously have belonged to a different image. A raw image can use the packs of its original image, because the
+ * same key grants access to both.
  */
 async function findEarlierPacks(
   catalog: ImageCatalog,
@@ -175,19 +178,19 @@ async function findEarlierPacks(
   for (const record of expectedHash ? await catalog.findRecords(ref, abortOptions) : []) {
     if (record.dedupScope !== dedupScope || record.hash?.value !== expectedHash?.value) continue;
     const manifest = await catalog.findManifest(record.manifest, abortOptions);
-    // Any host can sign a record that names the manifest of another image.
+    // Check the manifest's hash too, because any host can sign a record that points to another image's manifest.
     if (manifest?.hash?.value === expectedHash?.value)
       for (const pack of manifest?.secrets.keys() ?? []) packs.add(pack);
   }
   return packs;
 }
 
-/** A record that is more than a year in the future is forged or damaged, and must not block new records. */
+/** A record dated more than a year ahead is forged or corrupt, and must not block new records. */
 const MAX_AHEAD_MS = 365 * 24 * 3_600_000;
 
 /**
- * Returns a time after all known records. The latest record wins, so a clock that was once ahead, here or on another
- * seeder, would otherwise keep an old version in use.
+ * Returns a publication time that is later than that of all known records. The latest record wins, so otherwise a clock
+ * that once ran ahead, on this host or another seeder, would keep an old version in use.
  */
 export async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Clock): Promise<number> {
   const nowMs = Math.floor(clock.wallMs());
@@ -195,7 +198,10 @@ export async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, cloc
   return Math.max(nowMs, ...known.filter((atMs) => atMs < nowMs + MAX_AHEAD_MS).map((atMs) => atMs + 1));
 }
 
-/** Adds packs again that were discarded with another image during this ingest. The reference has kept their data. */
+/**
+ * Re-adds shared packs that were discarded because another image was removed during this ingest. The ingest's reference
+ * has preserved their data.
+ */
 export async function keepShared(cache: PackCache, { packs }: Manifest): Promise<void> {
   for (const pack of packs) {
     const descriptor = cache.present(pack) ? undefined : await cache.findPack(pack);
@@ -203,7 +209,7 @@ export async function keepShared(cache: PackCache, { packs }: Manifest): Promise
   }
 }
 
-/** Deletes the new packs that no other image has begun to use. */
+/** Deletes the new packs, except those that another image has started to use. */
 async function discardNew({ cache, catalog, logger }: IngestDeps, packs: readonly PackId[]): Promise<void> {
   try {
     if (packs.length > 0) await cache.discard(await withoutThoseInUse(catalog, packs));

@@ -5,27 +5,33 @@ import type { SkippedZeros } from './open-sparse.ts';
 export interface ImageSource {
   readonly ref: ImageRef;
   readonly dedupScope: DedupScope;
-  /** The whole image. The ingest owns the buffers. An incomplete source must throw. */
+  /**
+   * The entire image. The ingest takes ownership of the buffers. A source that cannot deliver all of the data must
+   * throw.
+   */
   readonly bytes: AsyncIterable<Uint8Array>;
-  /** Zeros that `bytes` leaves out. */
+  /** Runs of zeros that are omitted from `bytes`. */
   readonly skipped?: readonly SkippedZeros[] | undefined;
-  /** Where the buffers come from, if they may be used again. Each is given back when its bytes are written or known. */
+  /**
+   * The pool that the buffers come from, if they can be reused. Each buffer is returned once its data has been written
+   * or found in the cache.
+   */
   readonly pool?: BufferPool | undefined;
-  /** Undefined if the size is not known in advance. A different size is IMAGE_SIZE_MISMATCH. */
+  /** The expected size, if it is known in advance. A mismatch causes IMAGE_SIZE_MISMATCH. */
   readonly imageBytes?: number | undefined;
-  /** The expected hash of the whole image. Another hash is IMAGE_HASH_MISMATCH. */
+  /** The expected hash of the entire image. A mismatch causes IMAGE_HASH_MISMATCH. */
   readonly expectedHash?: ImageHash | undefined;
-  /** Algorithm of the hash to compute and publish if there is no expected hash. */
+  /** The hash algorithm to compute and publish if there is no expected hash. */
   readonly hash?: ImageHash['algorithm'] | undefined;
   /**
-   * Called with the size of the image after its last byte. Resolves to the hash that the origin states, which is then
-   * published. The ingest compares it only if it computes a hash, so a signer with the cluster key must also set
-   * `hash`. The record of any other signer is an offer, which a seeder checks.
+   * Called with the image's size after its last byte has been read. Resolves to the hash that the origin reports, which
+   * is then published. The ingest can verify this hash only if it computes one itself, so a signer with the cluster key
+   * must also set `hash`. A record from any other signer is only an offer, which a seeder verifies.
    */
   readonly statedHash?: ((imageBytes: number) => Promise<ImageHash>) | undefined;
   /**
-   * The bytes are the raw form of this image, and are published as its raw image. `ref` must be `rawImageRef` of the
-   * image, and no hash may be asked for.
+   * Publishes the data as the raw image of this image. `ref` must then be the image's `rawImageRef`, and no hash can be
+   * requested.
    */
   readonly rawImageOf?: ImageKey | undefined;
 }
@@ -33,14 +39,14 @@ export interface ImageSource {
 export interface IngestReport {
   readonly imageBytes: number;
   readonly zeroBytes: number;
-  /** Found in packs that were here before. */
+  /** Bytes deduplicated against existing packs. */
   readonly knownBytes: number;
-  /** Found again within the image itself. */
+  /** Bytes deduplicated within the image itself. */
   readonly repeatedBytes: number;
-  /** Put into new packs. */
+  /** Bytes written to new packs. */
   readonly newBytes: number;
   readonly newPacks: number;
-  /** Chunks that are not zeros. */
+  /** Number of nonzero chunks. */
   readonly chunks: number;
   readonly chunker: ChunkerSpec['name'];
   readonly durationMs: number;

@@ -9,25 +9,26 @@ import type {
   PackCache,
 } from '@quarry/content';
 
-/** The result of one lookup. */
+/** The result of one cache lookup. */
 export interface FoundChunks {
-  /** The location of each digest. Undefined if the cache does not have the chunk. */
+  /** The location of each digest's chunk, or undefined if the cache does not have it. */
   readonly locations: readonly (ChunkLocation | undefined)[];
   /** Descriptors of the packs in `locations`. */
   readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
 }
 
 /**
- * The chunks that this host has already, for an ingest. They stay present until `release`, because an ingest must be
- * able to serve the image that it publishes. Chunks of other hosts count only in `remotePacks`. The chunks of other
- * private images never count, because a manifest gives its reader the secrets of whole packs.
+ * Finds the existing chunks that an ingest can deduplicate against. They are protected from eviction until `release`,
+ * because a host must be able to serve the image that it publishes. Chunks on other hosts qualify only if their pack is
+ * in `remotePacks`. Chunks of other private images never qualify, because a manifest gives its reader the secrets to
+ * entire packs.
  */
 export interface KnownChunks {
-  /** `digests` are 32 bytes each, concatenated. */
+  /** Looks up concatenated 32-byte digests. */
   find(digests: Uint8Array): Promise<FoundChunks>;
-  /** Whether the chunk is present or in a remote pack. A present chunk stays until `release`. */
+  /** Whether the chunk is present or in a remote pack. A present chunk is protected from eviction until `release`. */
   isKnown(location: ChunkLocation): boolean;
-  /** Protects a new pack of this ingest from eviction. */
+  /** Protects one of this ingest's new packs from eviction. */
   retain(pack: PackId): void;
   release(): void;
 }
@@ -55,13 +56,13 @@ export function createKnownChunks(
   const retain = (pack: PackId): void => {
     if (!references.has(pack)) references.set(pack, cache.reference([pack]));
   };
-  /** Takes the reference before it checks, because the pack may have been evicted since the lookup. */
+  /** Takes the reference before checking, because the pack may have been evicted since the lookup. */
   const isKnown = ({ pack, chunk }: ChunkLocation): boolean => {
     retain(pack);
     if (isRemote(pack)) return true;
     let present = presence.get(pack);
     if (!present || !hasChunk(present, chunk)) {
-      present = cache.present(pack); // maybe more has arrived since
+      present = cache.present(pack); // more chunks may have arrived in the meantime
       if (present) presence.set(pack, present);
     }
     return present !== undefined && hasChunk(present, chunk);

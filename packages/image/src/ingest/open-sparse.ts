@@ -2,11 +2,11 @@ import { limits } from '@quarry/content';
 import type { Origin, OriginImage, ZeroRun } from '@quarry/content';
 import type { AbortOptions, BufferPool } from '@quarry/runtime';
 
-/** Zeros that are left out of a stream. */
+/** A run of zeros that is omitted from a stream. */
 export interface SkippedZeros {
-  /** The zeros are inserted after the block with which the stream reaches this position. */
+  /** The zeros are inserted after the block that reaches this position in the stream. */
   readonly afterBytes: number;
-  /** A multiple of every chunk size that a run of zeros is cut into. */
+  /** A multiple of every chunk size that a chunker produces for a run of zeros. */
   readonly length: number;
 }
 
@@ -15,7 +15,7 @@ export interface SparseSource {
   readonly skipped: readonly SkippedZeros[];
 }
 
-/** Options for `Origin.open`. Only an origin with a limit uses `onQueued` and `caller`. */
+/** Options for `Origin.open`. Only a rate-limited origin uses `onQueued` and `caller`. */
 interface SparseOptions extends AbortOptions {
   readonly pool?: BufferPool | undefined;
   readonly onQueued?: ((isQueued: boolean) => void) | undefined;
@@ -23,15 +23,16 @@ interface SparseOptions extends AbortOptions {
 }
 
 /**
- * Bytes that are read at the start of each hole. After two chunks of the maximum size, the chunker cuts zeros evenly, so
- * whole chunks can be skipped without changing other chunks. The rest is a margin for the block size of the stream.
+ * How much of each hole is read before skipping. After two maximum-size chunks, the chunker splits zeros at regular
+ * intervals, so entire chunks can be skipped without shifting any other boundary. The remainder is a margin for the
+ * stream's block size.
  */
 const READ_BYTES = 16 * 2 ** 20;
 const SETTLED_BYTES = 2 * limits.maxChunkBytes;
 
-/** Reads an image without the inside of its large holes, where the origin knows them. */
+/** Opens an image for reading, and skips the interior of its large holes if the origin can report them. */
 export async function openSparse(origin: Origin, image: OriginImage, options: SparseOptions): Promise<SparseSource> {
-  // an image that cannot be read fails when it is opened
+  // Ignore errors here. If the image is unreadable, opening it reports the error.
   const holes = (await origin.holesOf?.(image, options).catch(() => [])) ?? [];
   const { ranges, skipped } = planSparse(image.imageBytes, holes);
   if (skipped.length === 0) return { bytes: origin.open(image, options), skipped };
@@ -41,7 +42,7 @@ export async function openSparse(origin: Origin, image: OriginImage, options: Sp
   return { bytes: read(), skipped };
 }
 
-/** Which ranges are read, and where zeros are left out between them. Pure. */
+/** Computes which ranges to read, and which runs of zeros to skip between them. */
 export function planSparse(
   imageBytes: number,
   holes: readonly ZeroRun[],

@@ -11,15 +11,15 @@ export interface OwnLocation {
   readonly chunk: number;
 }
 
-/** A pack that an ingest fills. */
+/** A pack that an ingest is filling. */
 export interface NewPack {
   readonly packNumber: number;
   readonly digests: Uint8Array;
   readonly lengths: number[];
   readonly chunks: Map<string, OwnLocation>;
-  /** Added and not yet handed to the cache. */
+  /** Chunk data that has been added but not yet passed to the cache. */
   readonly unsent: Uint8Array[];
-  /** No chunk is added any more. */
+  /** Whether the pack accepts no more chunks. */
   isFull: boolean;
 }
 
@@ -30,7 +30,7 @@ export interface PackWriterDeps {
 
 export interface PackWriterOptions {
   readonly dedupScope: DedupScope;
-  /** From `saltSeed`. Undefined for public packs. */
+  /** The result of `saltSeed`, or undefined for public packs. */
   readonly seed?: Uint8Array | undefined;
   readonly signal?: AbortSignal | undefined;
   /** Called before a pack becomes evictable, so that the ingest can reference it. */
@@ -38,16 +38,16 @@ export interface PackWriterOptions {
 }
 
 /**
- * Writes an ingest's new chunks into new packs, in the order in which they are added. Adding only notes the bytes. A
- * loop in the background passes them to the cache and finishes each full pack, while the next chunks are hashed.
- * A pack has no id before it is full, so chunks refer to the number of the pack: 0 is the first pack of this writer.
+ * Writes an ingest's new chunks to new packs, in the order in which they are added. `add` only queues the data. A
+ * background loop passes it to the cache and finishes each full pack while the next chunks are being hashed. A pack has
+ * no ID until it is full, so chunks refer to it by sequence number, starting at 0 for this writer's first pack.
  */
 export class PackWriter {
   readonly #deps: PackWriterDeps;
   readonly #options: PackWriterOptions;
-  /** The packs whose chunks `find` knows. The last one takes chunks unless it is full. */
+  /** The packs that `find` searches. New chunks are added to the last one unless it is full. */
   readonly #packs: NewPack[] = [];
-  /** The packs that the loop has not begun to write. */
+  /** Packs that the background loop has not started writing yet. */
   readonly #queue: NewPack[] = [];
   readonly #stages = new Set<PackStage>();
   readonly #running: Promise<void>;
@@ -59,11 +59,11 @@ export class PackWriter {
   #packCount = 0;
   #addedBytes = 0;
   #writtenBytes = 0;
-  /** By number of the pack. */
+  /** Pack IDs, indexed by sequence number. */
   readonly #ids: PackId[] = [];
-  /** The packs that were finished and not known before. */
+  /** Finished packs that were not already in the cache. */
   readonly newPacks: PackId[] = [];
-  /** How many packs the cache knows by now, with all their chunks. */
+  /** The number of packs that have been added to the cache with all of their chunks. */
   finishedPacks = 0;
 
   constructor(deps: PackWriterDeps, options: PackWriterOptions) {
@@ -72,17 +72,17 @@ export class PackWriter {
     this.#running = this.#run().catch(this.#fail('a pack was begun'));
   }
 
-  /** Where an added chunk lies, unless its pack was forgotten. */
+  /** Returns the location of an added chunk, unless `forget` has dropped its pack. */
   find(key: string): OwnLocation | undefined {
     return this.#packs.find(({ chunks }) => chunks.has(key))?.chunks.get(key);
   }
 
-  /** Forgets the chunks of the first `count` packs, which the cache finds by now. */
+  /** Drops the first `count` packs from the index, because cache lookups now find their chunks. */
   forget(count: number): void {
     while (this.#packs[0] && this.#packs[0].packNumber < count) this.#packs.shift();
   }
 
-  /** `bytes` must not change until a later `whenWritten` calls back. */
+  /** Queues a chunk. `bytes` must not be modified until a subsequent `whenWritten` callback has run. */
   add(key: string, digest: Uint8Array, bytes: Uint8Array): OwnLocation {
     const last = this.#packs.at(-1);
     const pack = last && !last.isFull ? last : this.#start();
@@ -97,13 +97,16 @@ export class PackWriter {
     return location;
   }
 
-  /** Calls back when all chunks so far are written. */
+  /** Calls `callback` once all chunks added so far have been written. */
   whenWritten(callback: () => void): void {
     if (this.#writtenBytes === this.#addedBytes) callback();
     else this.#waitingForWrites.push({ addedBytes: this.#addedBytes, callback });
   }
 
-  /** Resolves when at most `maxUnwrittenBytes` wait. Rejects with the error of the loop. */
+  /**
+   * Applies backpressure: resolves once at most `maxUnwrittenBytes` are queued. Rejects if the background loop has
+   * failed.
+   */
   async awaitSpace(): Promise<void> {
     const maxBytes = shareOf(imageDefaults.maxUnwrittenBytes, limits.maxPieceBytes);
     while (!this.#failure && this.#addedBytes - this.#writtenBytes > maxBytes)
@@ -111,7 +114,7 @@ export class PackWriter {
     if (this.#failure) throw this.#failure.error;
   }
 
-  /** Finishes the last pack. Returns the ids of all packs, by number. */
+  /** Finishes the last pack, and returns the IDs of all packs in sequence order. */
   async finish(): Promise<readonly PackId[]> {
     this.#isComplete = true;
     this.#wake?.();
@@ -120,7 +123,7 @@ export class PackWriter {
     return this.#ids;
   }
 
-  /** Drops what is not finished; never rejects. */
+  /** Discards all unfinished packs. Never rejects. */
   async discard(): Promise<void> {
     this.#isComplete = true;
     this.#failure ??= { error: new TypeError('this pack writer was discarded') };
@@ -160,7 +163,7 @@ export class PackWriter {
     };
   }
 
-  /** Resolves when there is more to write, or the pack has ended. */
+  /** Resolves when there is more data to write, or the pack has ended. */
   #more(): Promise<void> {
     return new Promise((resolve) => (this.#wake = resolve));
   }
@@ -179,7 +182,7 @@ export class PackWriter {
       const stage = await cache.stagePack({ signal });
       this.#stages.add(stage);
       await this.#writeAll(pack, stage);
-      await finishing; // one at a time, while the next pack is being written
+      await finishing; // finish one pack at a time, overlapped with writing the next
       if (this.#failure) break;
       finishing = this.#finishPack(pack, stage).catch(this.#fail('a pack was finished'));
     }
@@ -219,14 +222,14 @@ export class PackWriter {
     this.#ids[pack.packNumber] = descriptor.id;
     const isNew = cache.present(descriptor.id) === undefined;
     onPack(descriptor.id);
-    if (isNew) this.newPacks.push(descriptor.id); // listed first, so that a failure can delete it
+    if (isNew) this.newPacks.push(descriptor.id); // record it first, so that it can be deleted on failure
     await stage.finish(descriptor, { signal });
     this.#stages.delete(stage);
     this.finishedPacks += 1;
   }
 }
 
-/** Adds a view, or extends the last one if they are adjacent, so that consecutive chunks need one write. */
+/** Appends a view, merging it with the last one if they are adjacent so that consecutive chunks need only one write. */
 function appendView(views: Uint8Array[], view: Uint8Array): void {
   const last = views.at(-1);
   if (last && last.buffer === view.buffer && last.byteOffset + last.byteLength === view.byteOffset) {
@@ -239,8 +242,8 @@ function isShared(view: Uint8Array | undefined): boolean {
 }
 
 /**
- * Takes views from the front: at most `maxBytes`, but at least one; a larger one is split. With `onlyShared` it ends
- * before the first view that is not shared.
+ * Removes and returns up to `maxBytes` from the front of `views`, splitting a view if necessary. With `onlyShared`,
+ * stops before the first view that is not in shared memory.
  */
 function takeFirst(views: Uint8Array[], maxBytes: number, onlyShared: boolean): Uint8Array[] {
   const taken: Uint8Array[] = [];

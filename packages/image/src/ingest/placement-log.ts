@@ -3,17 +3,17 @@ import type { ManifestBuilder, PackId } from '@quarry/content';
 import { ImageError } from '../image-error.ts';
 
 const ZEROS = -1;
-/** The values of a run: index of its pack or ZEROS, first chunk, number of chunks, and bytes. */
+/** Values stored per run: the pack index or ZEROS, the first chunk, the chunk count and the length in bytes. */
 const FIELDS = 4;
 const FIRST_RUNS = 1024;
 
 /**
- * The places of the chunks in image order. The manifest has to wait, because a new pack has no id until it is full.
- * Takes 32 bytes for each run of zeros or of consecutive chunks, and at most 128 MiB.
- * @throws ImageError IMAGE_TOO_LARGE if no manifest can have that many runs
+ * Records the location of each chunk in image order. The manifest cannot be built directly, because a new pack has no
+ * ID until it is full. Uses 32 bytes per run of zeros or consecutive chunks, up to a total of 128 MiB.
+ * @throws ImageError IMAGE_TOO_LARGE if there are more runs than a manifest can hold
  */
 export class PlacementLog {
-  /** Numbers the packs. A key that is a number stands for a new pack. */
+  /** Assigns an index to each pack. A numeric key is the sequence number of a new pack. */
   readonly #indexes = new Map<PackId | number, number>();
   #runs = new Float64Array(FIELDS * FIRST_RUNS);
   #end = 0;
@@ -28,7 +28,7 @@ export class PlacementLog {
     this.#add(index, chunk, 1, length);
   }
 
-  /** Adds all runs to a manifest, and returns the packs that they use. */
+  /** Adds all runs to a manifest builder, and returns the packs that they use. */
   replay(builder: Pick<ManifestBuilder, 'addZeros' | 'addChunks'>, newPacks: readonly PackId[]): readonly PackId[] {
     const packs = [...this.#indexes.keys()].map((key) => (typeof key === 'number' ? (newPacks[key] as PackId) : key));
     for (let at = 0; at < this.#end; at += FIELDS) {

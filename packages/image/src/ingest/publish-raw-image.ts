@@ -4,8 +4,8 @@ import type { AbortOptions } from '@quarry/runtime';
 import { nextPublishTime, type IngestDeps } from './ingest-image.ts';
 
 /**
- * Publishes a manifest as the raw image of the image with this key. No chunk is read or written.
- * A hash in `disk` is left out, so it can be the manifest of a raw image.
+ * Publishes a manifest as the raw image of `image`, without reading or writing any chunks. Any hash in `disk` is
+ * removed, because the manifest of a raw image has none.
  */
 export async function publishRawImage(
   { catalog, signer, clock }: IngestDeps,

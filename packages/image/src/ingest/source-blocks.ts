@@ -5,7 +5,7 @@ import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { shareOf } from './ingest-share.ts';
 
-/** The bytes of a whole image, and the pool that gets their buffers back. */
+/** The data of an entire image, and the pool to which its buffers are returned. */
 export interface SourceBytes {
   readonly ref: ImageRef;
   readonly bytes: AsyncIterable<Uint8Array>;
@@ -53,8 +53,9 @@ function joined(blocks: readonly Uint8Array[]): Uint8Array {
 }
 
 /**
- * Combines a source's small buffers into blocks of the pool's size. Buffers of at least half a block pass without a
- * copy. A network delivers 16 KiB at a time, and each block costs CPU time in later steps.
+ * Coalesces a source's small buffers into blocks of the pool's buffer size, because the network delivers 16 KiB at a
+ * time and each block has a CPU cost in later stages. Buffers of at least half a block are passed through without
+ * copying.
  */
 export async function* gatherBlocks(
   source: AsyncIterable<Uint8Array>,
@@ -90,9 +91,9 @@ export async function* gatherBlocks(
 }
 
 /**
- * Reads a source ahead while its reader works: at most `maxBytes` wait in between. Buffers are passed on unchanged and
- * in order. An error is thrown after everything that was read before it. If the reader stops early, the source is ended
- * (`return`) but not waited for, because a source that hangs in `next` never returns.
+ * Reads ahead from a source while the consumer is busy, buffering up to `maxBytes`. Buffers are yielded unchanged and
+ * in order, and an error is thrown only after all data that preceded it. If the consumer stops early, the source's
+ * `return` is called but not awaited, because it would never settle for a source that hangs in `next`.
  */
 export async function* readAhead(
   source: AsyncIterable<Uint8Array>,
@@ -144,14 +145,16 @@ export async function* readAhead(
     signal?.removeEventListener('abort', onAbort);
     const isUnfinished = !isOver && !failure;
     isOver = true;
-    // No more bytes of the source are needed.
+    // Ignore errors, because no more data is needed from the source.
     if (isUnfinished) void Promise.resolve(iterator.return?.()).catch(() => {});
   }
 }
 
-/** A source that can be ended before it is read. Otherwise a writer would wait for a reader. */
+/**
+ * A source that can be closed before it has been read, so that its producer does not wait indefinitely for a reader.
+ */
 export interface EndableSource extends AsyncIterable<Uint8Array> {
-  /** Ends the source. Does nothing once reading has begun, because the reader ends it then. */
+  /** Closes the source. Does nothing once reading has started, because closing is then the reader's responsibility. */
   end(): void;
 }
 
@@ -164,7 +167,7 @@ export function beginLater(source: AsyncIterable<Uint8Array>): EndableSource {
   return {
     [Symbol.asyncIterator]: begin,
     end() {
-      if (!hasBegun) void Promise.resolve(begin().return?.()).catch(() => {}); // no byte of the source is needed
+      if (!hasBegun) void Promise.resolve(begin().return?.()).catch(() => {}); // the source's data is not needed
     },
   };
 }

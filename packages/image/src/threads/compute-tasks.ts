@@ -4,7 +4,7 @@ import { digestRangesSync } from '@quarry/content/digest-ranges';
 import type { FileRange } from '@quarry/runtime';
 import { imageDefaults } from '../options.ts';
 
-/** A task for another thread. The thread reads shared memory without a copy. */
+/** A task for a worker thread. Data in shared memory is read without copying. */
 export type ComputeTask = DigestTask | RangesTask | WriteTask;
 
 export interface DigestTask {
@@ -14,7 +14,7 @@ export interface DigestTask {
   readonly lengths: readonly number[];
 }
 
-/** See `DigestRanges`. For other threads: it waits for the disk. */
+/** See `DigestRanges`. Intended for worker threads, because it blocks on disk I/O. */
 export interface RangesTask {
   readonly kind: 'ranges';
   readonly ranges: readonly FileRange[];
@@ -40,7 +40,9 @@ export function perform(task: ComputeTask): ComputeReplies[ComputeTask['kind']] 
   }
 }
 
-/** The digests one after another; 32 zero bytes for a chunk of nothing but zeros, which has none. */
+/**
+ * Returns the concatenated digests of the chunks. An all-zero chunk has no digest, and yields 32 zero bytes instead.
+ */
 function digestEach({ bytes, lengths }: DigestTask): Uint8Array {
   const digests = new Uint8Array(lengths.length * DIGEST_BYTES);
   let at = 0;
@@ -61,22 +63,22 @@ function digestOrFail({ ranges }: RangesTask): Uint8Array | WriteFailure {
   }
 }
 
-/** Bytes in shared memory to be written one after another. For other threads: it waits for the disk. */
+/** Writes shared-memory buffers to a file, back to back. Intended for worker threads, because it blocks on disk I/O. */
 export interface WriteTask {
   readonly kind: 'write';
-  /** All threads of a process share file descriptors. */
+  /** Valid on the worker too, because all threads of a process share file descriptors. */
   readonly fd: number;
   readonly position: number;
   readonly parts: readonly Uint8Array[];
 }
 
-/** A system error as plain data, because errors lose their codes between threads. */
+/** A system error as plain data, because an Error loses its code when it is sent between threads. */
 export interface WriteFailure {
   readonly code: string;
   readonly message: string;
 }
 
-/** Undefined when all is written. */
+/** Returns undefined if everything was written. */
 function writeViews({ fd, position, parts }: WriteTask): WriteFailure | undefined {
   try {
     let at = position;

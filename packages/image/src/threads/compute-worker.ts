@@ -1,4 +1,5 @@
-// A thread behind createCompute: takes { id, task }, answers { id, reply } or { id, error }, and says 'ready' first.
+// Worker thread for `createCompute`. Posts 'ready' at startup, then responds to each { id, task } with { id, reply } or
+// { id, error }.
 import { parentPort } from 'node:worker_threads';
 import { perform, type ComputeTask } from './compute-tasks.ts';
 

@@ -15,37 +15,41 @@ import { DIGEST_BYTES, perform } from './compute-tasks.ts';
 import type { ComputeReplies, ComputeTask, WriteFailure, WriteTask } from './compute-tasks.ts';
 
 /**
- * Hashing and writing for ingests and reads: on other threads if one runs, otherwise on the calling one, with the same
- * results. Bytes that are not in shared memory are copied for the thread. They must not change before the call ends.
+ * Hashes and writes data for ingests and reads. The work runs on worker threads if any are running, and otherwise on
+ * the calling thread, with identical results. Data that is not in shared memory is copied for the worker. Input buffers
+ * must not be modified until the call has settled.
  * @throws ImageError IMAGE_THREAD_FAILED
  */
 export interface Compute {
-  /** Shared memory in blocks of `blockBytes`, which threads can read without a copy. */
+  /** Allocates shared-memory blocks of `blockBytes`, which worker threads can read without copying. */
   readonly blocks: BufferAllocator;
-  /** The digests of the chunks one after another, 32 bytes each, all zero for a chunk of zeros. */
+  /** Returns the concatenated 32-byte digests of the chunks. An all-zero chunk has an all-zero digest. */
   digests(chunks: readonly Uint8Array[]): Promise<Uint8Array>;
-  /** Always runs on other threads, which read the ranges themselves, unless `maxThreads` is 0. */
+  /** Always runs on worker threads, which read the ranges themselves, unless `maxThreads` is 0. */
   readonly digestRanges: DigestRanges;
-  /** Whether a thread runs. */
+  /** Whether a worker thread is running. */
   readonly isThreaded: boolean;
-  /** Writes shared memory to a file. Requires `isThreaded`, because it blocks. Rejects with the system's error. */
+  /**
+   * Writes shared memory to a file. Requires `isThreaded`, because the write blocks its thread. Rejects with the system
+   * error.
+   */
   write(task: Omit<WriteTask, 'kind'>): Promise<void>;
-  /** Begins the first thread now; resolves when it runs, or when none can. */
+  /** Starts the first worker thread now. Resolves once it is running, or if no thread can be started. */
   warmUp(): Promise<void>;
-  /** Ends the threads. */
+  /** Stops the worker threads. */
   close(): Promise<void>;
 }
 
 export interface ComputeOptions {
-  /** 0: all work on the calling thread. Default: the number of cores, at most 4. */
+  /** 0 runs all work on the calling thread. Default: the number of cores, up to 4. */
   readonly maxThreads?: number | undefined;
-  /** With a clock, threads end after a minute without work. Default: they end with `close`. */
+  /** If a clock is given, threads exit after being idle for a minute. Otherwise they run until `close`. */
   readonly clock?: Clock | undefined;
 }
 
 /**
- * The number of threads for an ingest. One core is left to the calling thread, which has as much work as a thread that
- * hashes and writes: on two cores a second such thread cost 0.4 CPU s/GB and made nothing faster.
+ * Returns the number of worker threads for an ingest. One core is reserved for the calling thread, which is as busy as
+ * a worker. On two cores, a second worker cost 0.4 CPU seconds per GB and gave no speedup.
  */
 export function threadsForIngest(): number {
   return Math.max(1, Math.min(availableParallelism() - 1, imageDefaults.maxThreads));
@@ -98,7 +102,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
   };
 }
 
-/** All tasks end before an error is passed on, because the caller then closes the files. */
+/** Waits for all tasks before throwing, because the caller closes the files after an error. */
 async function digestOnThreads(pool: ThreadPool, ranges: Parameters<DigestRanges>[0]): Promise<Uint8Array> {
   const { rangesPerTask } = imageDefaults;
   const digests = new Uint8Array(ranges.length * DIGEST_BYTES);
@@ -114,7 +118,7 @@ async function digestOnThreads(pool: ThreadPool, ranges: Parameters<DigestRanges
   return digests;
 }
 
-/** Counts recent bytes. Without a clock, it counts all bytes. */
+/** A leaky-bucket count of recently processed bytes. Without a clock, it counts all bytes. */
 function createRecentBytes(clock: Clock | undefined): { add(bytes: number): number } {
   let recent = 0;
   let atMs = clock?.now() ?? 0;
@@ -128,7 +132,10 @@ function createRecentBytes(clock: Clock | undefined): { add(bytes: number): numb
   };
 }
 
-/** A message copies all memory behind a view that is not shared. So a part of a buffer gets memory of its own. */
+/**
+ * Copies a partial view into its own buffer, because posting a view of unshared memory would copy its entire underlying
+ * buffer.
+ */
 function forThread(task: ComputeTask): ComputeTask {
   if (!('bytes' in task)) return task;
   const { buffer, length } = task.bytes;
@@ -152,7 +159,7 @@ export function diedError(cause: unknown): ImageError {
   });
 }
 
-/** Chunks that lie one after another in one buffer, put together. */
+/** Merges chunks that are adjacent in the same buffer into runs. */
 function adjacentRuns(chunks: readonly Uint8Array[]): { bytes: Uint8Array; readonly lengths: number[] }[] {
   const runs: { bytes: Uint8Array; readonly lengths: number[] }[] = [];
   for (const chunk of chunks) {
@@ -166,7 +173,10 @@ function adjacentRuns(chunks: readonly Uint8Array[]): { bytes: Uint8Array; reado
   return runs;
 }
 
-/** Starts a script beside this file. It is TypeScript in the sources, and JavaScript after a build or in the bundle. */
+/**
+ * Starts a worker script from this directory. The script is TypeScript when running from source, and JavaScript after a
+ * build or in the bundle.
+ */
 export function startThread(script: 'compute-worker' | 'hash-worker'): Worker {
   const extension = import.meta.url.endsWith('.ts') ? 'ts' : 'js';
   return new Worker(new URL(`./${script}.${extension}`, import.meta.url), { name: script });

@@ -2,37 +2,40 @@ import type { Hash } from 'node:crypto';
 import { readSync } from 'node:fs';
 import { digestOf, isZero } from '@quarry/content/chunk-bytes';
 
-/** Bytes of an open file. All threads of a process share file descriptors. */
+/** A byte range of an open file. Any thread can use `fd`, because all threads of a process share file descriptors. */
 export interface FileRange {
   readonly fd: number;
   readonly position: number;
   readonly length: number;
 }
 
-/** Data that the hashing thread reads where it is. */
+/** Data that the hashing thread reads in place. */
 export interface DataPart {
-  /** Memory should be shared, because a message copies any other buffer as a whole. */
+  /** A buffer should be in shared memory, because posting any other buffer to the thread copies all of it. */
   readonly source: Uint8Array | FileRange;
-  /** The BLAKE3 digest that the data must have, in base64. Undefined: the data is not checked. */
+  /** The expected BLAKE3 digest in base64. If undefined, the data is not verified. */
   readonly digest?: string | undefined;
-  /** True for a chunk of a pack. It counts as damaged if it has only zeros, as in `DigestRanges`. */
+  /** True for a chunk of a pack, which counts as corrupt if it contains only zeros, as in `DigestRanges`. */
   readonly isChunk?: boolean;
 }
 
 export type HashPart = DataPart | { readonly zeros: number };
 
-/** What is hashed next: parts in their order, or the start of a buffer that was moved to the thread. */
+/**
+ * The next input to the hash: either a list of parts, or the first `length` bytes of a buffer that was transferred to
+ * the thread.
+ */
 export type HashTask =
   | { readonly parts: readonly HashPart[] }
   | { readonly bytes: ArrayBuffer; readonly length: number };
 
 const zeros = new Uint8Array(1024 * 1024);
-/** Grows to the longest range that this thread has read. */
+/** Read buffer, which grows to the longest range that this thread has read. */
 let scratch = new Uint8Array(0);
 
 /**
- * Adds the parts to the hash. Waits for the disk. Returns the indexes of the damaged parts, which cannot be read or
- * have another digest. The hash is worthless if there is one.
+ * Feeds the parts to the hash, blocking on disk I/O. Returns the indexes of any parts that are unreadable or do not
+ * match their digest. If there are any, the resulting hash is meaningless.
  */
 export function hashParts(hash: Hash, parts: readonly HashPart[]): number[] {
   const damaged: number[] = [];
@@ -56,7 +59,10 @@ function hasDigest(bytes: Uint8Array, digest: string | undefined): boolean {
   return digest === undefined || Buffer.from(digest, 'base64').equals(digestOf(bytes));
 }
 
-/** The result is valid until the next call. Undefined if the file does not have these bytes. */
+/**
+ * Reads a range into a scratch buffer that is valid until the next call. Returns undefined if the range cannot be read
+ * in full.
+ */
 function readRange({ fd, position, length }: FileRange): Uint8Array | undefined {
   if (scratch.length < length) scratch = new Uint8Array(length);
   try {
@@ -67,6 +73,6 @@ function readRange({ fd, position, length }: FileRange): Uint8Array | undefined 
     }
     return scratch.subarray(0, length);
   } catch {
-    return undefined; // a bad sector
+    return undefined; // for example, a bad sector
   }
 }

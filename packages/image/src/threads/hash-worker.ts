@@ -1,4 +1,5 @@
-// A thread of createImageHasher. Returns the buffer or the damaged parts of each task, and the hash after 'finish'.
+// Worker thread for `createImageHasher`. Responds to each task with the transferred buffer or the list of corrupt
+// parts, and to 'finish' with the hash.
 import { createHash } from 'node:crypto';
 import { parentPort } from 'node:worker_threads';
 import { serveJobs } from '@quarry/runtime';

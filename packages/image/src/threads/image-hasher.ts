@@ -8,30 +8,30 @@ import { diedError, startThread } from './compute.ts';
 import { hashParts, type HashPart, type HashTask } from './hash-tasks.ts';
 
 /**
- * The hash of a whole image, computed on another thread: SHA-512 runs at 300 to 660 MB/s, slower than any other step.
- * All images of this process share the threads, and the memory for the bytes that wait for them.
- * Each update resolves as soon as the threads are not too far behind. One call at a time, in order.
+ * Computes the hash of an entire image on a worker thread, because SHA-512 runs at only 300 to 660 MB/s and is slower
+ * than any other stage. All images in this process share the threads and the memory for queued data. Each update
+ * resolves as soon as the threads' backlog is small enough. Calls must be made one at a time, in image order.
  */
 export interface ImageHasher {
-  /** Copies the bytes. */
+  /** Copies the data, so the caller can reuse the buffer afterward. */
   update(bytes: Uint8Array): Promise<void>;
   /**
-   * Copies nothing. The parts must stay as they are until `damaged` has settled, or `discard` has resolved. `damaged`
-   * resolves as `hashParts` returns, and rejects if the thread fails.
+   * Hashes the parts in place. They must not be modified until `damaged` has settled or `discard` has resolved.
+   * `damaged` resolves to the result of `hashParts`, and rejects if the thread fails.
    */
   updateWithoutCopy(parts: readonly HashPart[]): Promise<{ readonly damaged: Promise<readonly number[]> }>;
-  /** Whether another thread hashes. If not, a part in a file would make the calling thread wait for the disk. */
+  /** Whether hashing runs on a worker thread. If not, hashing a file range blocks the calling thread on disk I/O. */
   readonly isThreaded: boolean;
   /** Hashes `count` zero bytes without sending them to the thread. */
   updateZeros(count: number): Promise<void>;
   finish(): Promise<ImageHash>;
-  /** Ends without a result; idempotent, does nothing after `finish`. */
+  /** Abandons the hash. Idempotent, and does nothing after `finish`. */
   discard(): Promise<void>;
 }
 
 const MAX_ZEROS_PER_TASK = 16 * 1024 * 1024;
 
-/** A thread starts only when the others are busy. A seeder can thus hash one image on each core. */
+/** Allows a seeder to hash one image per core. A new thread starts only when all existing ones are busy. */
 const MAX_THREADS = availableParallelism();
 const MAX_UNHASHED_BLOCKS = imageDefaults.unhashedBlocksPerThread * Math.max(2, MAX_THREADS);
 
@@ -42,14 +42,14 @@ const threads = createSharedThreads<string, HashTask | 'finish', Reply>({
   maxThreads: MAX_THREADS,
   diedError,
 });
-/** A block is taken only while a thread has it, so an image whose source or reader stalls holds none. */
+/** A block is held only while a thread has it, so an image whose source or reader stalls holds no blocks. */
 const blocks = createSemaphore(MAX_UNHASHED_BLOCKS);
 const free: ArrayBuffer[] = [];
 
-/** Bytes that wait in all hashers that do not know yet whether their image is small. */
+/** Total bytes buffered by hashers that do not yet know whether their image is small. */
 let bufferedBytes = 0;
 
-/** A small image is hashed on the calling thread, because that takes less time than the start of another one. */
+/** Small images are hashed on the calling thread, because that is faster than starting a worker thread. */
 export function createImageHasher(algorithm: ImageHash['algorithm'], imageBytes?: number): ImageHasher {
   if (imageBytes === undefined) return hashUnknownSize(algorithm);
   return imageBytes <= imageDefaults.threadsFromBytes ? hashHere(algorithm) : hashOnThread(algorithm, imageBytes);
@@ -90,7 +90,7 @@ function hashUnknownSize(algorithm: ImageHash['algorithm']): ImageHasher {
 function hashOnThread(algorithm: ImageHash['algorithm'], imageBytes: number): ImageHasher {
   const { hashBlockBytes } = imageDefaults;
   const job = threads.open(algorithm, imageBytes);
-  /** Resolves when the thread has the task. If a task fails, `finish` fails too. */
+  /** Resolves once the task has been submitted to the thread. If a task fails, `finish` fails too. */
   const add = (makeTask: () => HashTask): Promise<{ readonly hashing: Promise<Reply> }> =>
     new Promise((resolve, reject) => {
       const hash = async (): Promise<void> => {
@@ -104,7 +104,7 @@ function hashOnThread(algorithm: ImageHash['algorithm'], imageBytes: number): Im
     });
   const discard = async (): Promise<void> => {
     await job.close();
-    // At once, because the garbage collector underestimates their size.
+    // Free the buffers immediately, because the garbage collector underestimates their size.
     for (const buffer of free.splice(0)) buffer.transfer(0);
   };
   return {

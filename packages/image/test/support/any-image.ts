@@ -9,7 +9,7 @@ interface Segment {
   readonly seed: number;
 }
 
-/** Lengths at, just below and just above whole chunks, and anything between. */
+/** Lengths at or near multiples of the chunk size, and arbitrary lengths in between. */
 const anyLength: fc.Arbitrary<number> = fc.oneof(
   fc
     .tuple(fc.integer({ min: 1, max: 5 }), fc.integer({ min: -2, max: 2 }))
@@ -25,8 +25,9 @@ const anySegment: fc.Arbitrary<Segment> = fc.record({
 });
 
 /**
- * Up to about 2 MiB of zeros, data, and repeated data. With `isDisk` it has the head of a partitioned disk and whole
- * sectors, so that the fixed chunker is used; otherwise the content-defined one.
+ * Generates up to about 2 MiB of zeros, unique data and repeated data. With `isDisk`, the image starts with a partition
+ * table and consists of complete sectors, which selects fixed-size chunking. Otherwise content-defined chunking is
+ * used.
  */
 export const anyImage: fc.Arbitrary<Uint8Array> = fc
   .record({ segments: fc.array(anySegment, { maxLength: 8 }), isDisk: fc.boolean() })
@@ -37,7 +38,7 @@ export const anyImage: fc.Arbitrary<Uint8Array> = fc
     return isDisk ? Buffer.concat([bytes, Buffer.alloc(-bytes.length & 511)]) : bytes;
   });
 
-/** `bytes` bytes that no other seed gives, quickly made. */
+/** Quickly generates pseudorandom data that is unique to the seed. */
 export function noise(bytes: number, seed: number): Buffer {
   const random = createSeededRandom(seed);
   const block = Buffer.from(random.bytes(4096));
@@ -49,7 +50,7 @@ export function noise(bytes: number, seed: number): Buffer {
   return out;
 }
 
-/** One sector that ends like a master boot record. */
+/** Returns a sector that ends with the MBR boot signature. */
 export function diskHead(): Buffer {
   const head = noise(512, 99);
   head[510] = 0x55;
@@ -57,13 +58,13 @@ export function diskHead(): Buffer {
   return head;
 }
 
-/** A disk image of `chunks` chunks of 64 KiB, each different from any of another seed. */
+/** Returns a disk image of `chunks` 64 KiB chunks, none of which occurs in an image with another seed. */
 export function diskImage(chunks: number, seed: number): Buffer {
   return Buffer.concat([diskHead(), noise(chunks * CHUNK - 512, seed)]);
 }
 
 function segmentBytes({ kind, bytes, seed }: Segment): Buffer {
   if (kind === 'zeros') return Buffer.alloc(bytes);
-  // `again` draws from few seeds at chunk size, so that the same chunks turn up in one image.
+  // `again` segments use only two seeds and a multiple of the chunk size, so that an image contains duplicate chunks.
   return kind === 'again' ? noise(2 * CHUNK, 1000 + (seed % 2)) : noise(bytes, seed + bytes);
 }

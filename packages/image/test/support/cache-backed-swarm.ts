@@ -10,11 +10,11 @@ import type {
 } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 
-/** Another host, seen through its own cache and catalog instead of a network. */
+/** Another host, accessed directly through its cache and catalog instead of over the network. */
 export interface Peer {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
-  /** Every piece it sends has a flipped bit. */
+  /** If true, the peer flips a bit in every piece that it sends. */
   readonly isLiar?: boolean;
 }
 
@@ -23,8 +23,8 @@ export interface CacheBackedSwarm extends Swarm {
 }
 
 /**
- * A Swarm that reads the caches of other nodes. Verifies all data, and stops asking a peer that sent a bad chunk. No
- * seeder signs an image on request.
+ * Creates a Swarm that reads directly from other nodes' caches. It verifies all data and bans any peer that sends a
+ * corrupt chunk. It has no seeder, so signature requests always fail.
  */
 export function createCacheBackedSwarm(cache: PackCache, peers: readonly Peer[]): CacheBackedSwarm {
   const banned = new Set<Peer>();

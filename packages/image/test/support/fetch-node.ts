@@ -11,24 +11,26 @@ export interface FetchNode extends TestNode {
   readonly peers: readonly Peer[];
 }
 
-/** No limit on reads from the origin. */
+/** Allows unlimited reads from the origin. */
 export const reads: ImageReads = {
   openOriginRead: async () => ({ take: async () => {}, release() {} }),
 };
 
-/** A node that trusts what `publisher` signs, and fetches from these peers. */
+/** Creates a node that trusts `publisher` and fetches from the given peers. */
 export function createFetchNode(publisher: TestNode, peers: readonly Peer[]): FetchNode {
   return connect(createTestNode(), [publisher], peers);
 }
 
-/** The same host, among these publishers and peers. */
+/** Returns the same node, configured to trust the given publishers and fetch from the given peers. */
 export function connect(node: TestNode, publishers: readonly TestNode[], peers: readonly Peer[]): FetchNode {
   const trust = { keys: publishers.map(({ signer }) => signer.publicKey) };
   const swarm = createCacheBackedSwarm(node.cache, peers);
   return { ...node, peers, trust, swarm, reads };
 }
 
-/** A peer that knows all about an image of `seeder` and has none of its chunks. */
+/**
+ * Creates a peer that has the records, manifest and descriptors of one of `seeder`'s images, but none of its chunks.
+ */
 export async function createKnowingPeer(seeder: TestNode, manifest: Manifest): Promise<TestNode> {
   const peer = createTestNode();
   await peer.catalog.putManifest(manifest);

@@ -1,6 +1,6 @@
 /**
- * The same object with `onPoint` awaited before and after each asynchronous call: every moment at which a process can
- * be stopped or killed. Stages that a cache opens are wrapped too.
+ * Wraps an object so that `onPoint` is awaited before and after each asynchronous call, which covers every point at
+ * which a process could be stopped or killed. Stages opened by a wrapped cache are wrapped too.
  */
 export function interruptible<T extends object>(target: T, onPoint: () => Promise<void>): T {
   return new Proxy(target, {

@@ -3,7 +3,7 @@ import type { Signer } from '@quarry/content';
 
 const SPKI_PREFIX_BYTES = 12;
 
-/** A node identity with a key of its own. */
+/** Creates a node identity with a newly generated key. */
 export function createPublisher(): Signer {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   const spki = publicKey.export({ format: 'der', type: 'spki' });

@@ -1,7 +1,7 @@
 import { readSync } from 'node:fs';
 import type { FileRange } from '@quarry/runtime';
 
-/** The bytes of all ranges. Reads each batch before it requests the next one. */
+/** Returns the concatenated data of all ranges. Each batch is read before the next one is requested. */
 export async function readBatches(batches: AsyncIterable<readonly FileRange[]>): Promise<Buffer> {
   const parts: Buffer[] = [];
   for await (const ranges of batches) parts.push(readRanges(ranges));

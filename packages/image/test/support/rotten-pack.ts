@@ -7,8 +7,8 @@ export interface RottenChunk extends ChunkLocation {
 }
 
 /**
- * Gives `cache` all chunks of the image's first pack. One of them is damaged: in that pack, or with `asOther` in a pack
- * that holds them in reverse order.
+ * Copies the image's first pack to `cache`, with one chunk corrupted. With `asOther`, the chunks are stored in reverse
+ * order, which makes it a different pack.
  */
 export async function plantRotten(
   from: TestNode,

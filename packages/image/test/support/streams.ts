@@ -1,4 +1,4 @@
-/** The bytes in buffers of the given lengths, taken round and round; each buffer is the reader's own. */
+/** Yields the data in buffers of the given lengths, cycling through the list. The reader owns each buffer. */
 export async function* streamOf(
   bytes: Uint8Array,
   lengths: readonly number[] = [bytes.length],

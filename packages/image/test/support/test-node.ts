@@ -8,7 +8,7 @@ import type { IngestResult } from '../../src/index.ts';
 import { createPublisher } from './publisher.ts';
 import { streamOf } from './streams.ts';
 
-/** The parts of a node that this package uses, in memory. */
+/** In-memory versions of the node components that this package uses. */
 export interface TestNode {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;

@@ -1,4 +1,7 @@
-/** Explains the result of `verify-base-files.ts`. The command runs this, because the daemon may not read disks. */
+/**
+ * Turns the results of `verify-base-files.ts` into findings. Runs in the CLI process, because the daemon is not allowed
+ * to read instance disks.
+ */
 import { dirname } from 'node:path';
 import { counted, messageOf } from '@quarry/runtime';
 import { findInstancesOn } from '../writer/instance-files.ts';
@@ -6,10 +9,10 @@ import type { Finding } from './finding.ts';
 
 export interface BaseFileVerdict {
   readonly path: string;
-  /** Undefined if this host does not know which image the file stands for. */
+  /** The image that the file is named after, or undefined if this host does not know it. */
   readonly image: string | undefined;
   readonly result: 'right' | 'wrong' | 'unchecked';
-  /** Why the file is `unchecked`. */
+  /** Why the file could not be checked. Set only if `result` is `unchecked`. */
   readonly reason?: string;
 }
 
@@ -19,7 +22,10 @@ const WRONG_ADVICE =
 const UNCHECKED_ADVICE =
   'After a break-in, treat the file as wrong (docs/recovery.md). Do not delete a file that an instance uses unless Glance still has its image.';
 
-/** An error for each wrong file, a warning for each unchecked one, and the number of right ones. Never rejects. */
+/**
+ * Returns an error for each corrupt file, a warning for each unchecked file, and a count of the verified files. Never
+ * rejects.
+ */
 export async function baseFileFindings(verdicts: readonly BaseFileVerdict[]): Promise<Finding[]> {
   const findings: Finding[] = [];
   for (const { path, image, result, reason } of verdicts) {

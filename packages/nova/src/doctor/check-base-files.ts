@@ -10,12 +10,15 @@ import type { Finding } from './finding.ts';
 
 interface Host {
   readonly isLazy: boolean;
-  /** Whether unshelves get prepared disks. The base file of their snapshot is lazy if the host is fit for that. */
+  /**
+   * Whether unshelves use prepared disks. If so, the snapshot's base file is lazy whenever the host supports lazy
+   * files.
+   */
   readonly preparesDisks: boolean;
   readonly baseDirectory: string;
 }
 
-/** For `quarry doctor`: whether this host is fit for whole base files, and for lazy ones if they are on. */
+/** Checks for `quarry doctor` whether this host supports whole base files, and lazy base files if they are enabled. */
 export async function checkBaseFiles(
   writer: Pick<DiskWriter, 'status'>,
   { isLazy, preparesDisks, baseDirectory }: Host,
@@ -46,7 +49,8 @@ export async function checkBaseFiles(
   const lazyProblems = status?.lazyProblems ?? [];
   const wantsLazy = isLazy && !problems.some(({ isPermanent }) => isPermanent);
   const ofUnshelves = preparesDisks ? lazyProblems.filter(({ isOnlyForGuests }) => !isOnlyForGuests) : [];
-  // An unshelve can still have its link where guests cannot, so a repair helps there.
+  // An unshelve can use a lazy file even where guests cannot. Report the two groups separately, so that a permanent
+  // problem that affects only guests does not hide a fixable problem that affects unshelves.
   const groups = [ofUnshelves, lazyProblems.filter((problem) => !ofUnshelves.includes(problem))];
   const findings = [
     ...findingsOf('Nova downloads and converts each image', problems),
@@ -58,7 +62,7 @@ export async function checkBaseFiles(
   return findings.length > 0 ? findings : [{ check: 'base files', level: 'ok', message, advice: '' }];
 }
 
-/** Beside a permanent problem, a repair of the others cannot help. */
+/** If one of the problems is permanent, reports only that one, because fixing the others would not help. */
 function findingsOf(effect: string, problems: readonly HostProblem[]): readonly Finding[] {
   const permanent = problems.find(({ isPermanent }) => isPermanent);
   return (permanent ? [permanent] : problems).map(({ message, advice }) => ({
@@ -69,7 +73,10 @@ function findingsOf(effect: string, problems: readonly HostProblem[]): readonly 
   }));
 }
 
-/** The writer creates the files. The daemon must list them, and its unit must not make them read-only. */
+/**
+ * The disk writer creates the files in this directory. The daemon must be able to list them, and its systemd unit must
+ * not mount them read-only.
+ */
 async function checkUsable(directory: string): Promise<void> {
   await access(directory, constants.R_OK | constants.X_OK);
   const real = `${await realpath(directory)}/`;

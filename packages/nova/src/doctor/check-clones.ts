@@ -7,17 +7,20 @@ import type { Finding } from './finding.ts';
 
 interface Directories {
   readonly cacheDirectory: string;
-  /** `_base/quarry`. Only the writer creates names there. */
+  /** `_base/quarry`, in which only the disk writer can create files. */
   readonly novaDirectory: string;
 }
 
-/** For `quarry doctor`: tries a clone from the cache into Nova's directory. A host without clones is healthy, too. */
+/**
+ * Checks for `quarry doctor` whether data can be cloned (reflinked) from the cache into Nova's directory. A host that
+ * cannot clone is still reported as healthy.
+ */
 export async function checkClones(
   fileNames: Pick<FileNames, 'create' | 'remove'>,
   directories: Directories,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
-  // Other checks report a cache or a writer that does not work.
+  // Ignore errors, because other checks report a broken cache or disk writer.
   const isCloned = await unlessAborted(tryClone(fileNames, directories), options).catch(() => undefined);
   options.signal?.throwIfAborted();
   if (isCloned === undefined) return [];
@@ -34,7 +37,7 @@ async function tryClone(
   const path = join(novaDirectory, 'doctor.clone');
   await using source = await openNamelessFile(cacheDirectory);
   await source.writeFile(new Uint8Array(CLUSTER_BYTES).fill(1));
-  await fileNames.remove(path); // an earlier check may have broken off
+  await fileNames.remove(path); // an interrupted check may have left the file
   await fileNames.create(path);
   try {
     await using target = await open(path, 'r+');

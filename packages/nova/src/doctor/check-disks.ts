@@ -7,7 +7,7 @@ import type { DiskWriter } from '../writer/disk-writer.ts';
 import { slowByNovaError } from '../slow/causes.ts';
 import type { Finding } from './finding.ts';
 
-/** For `quarry doctor`: what the disks of unshelved instances need besides base files. */
+/** Checks for `quarry doctor` what prepared disks require in addition to base files. */
 export async function checkDisks(
   { writer, nova }: { readonly writer: Pick<DiskWriter, 'status' | 'checkApi'>; readonly nova: Pick<NovaApi, 'check'> },
   options: AbortOptions,
@@ -18,7 +18,7 @@ export async function checkDisks(
     const message = `unshelved instances need a full download: ${reason}`;
     findings.push({ check: 'unshelve', level: 'warning', message, advice });
   };
-  const status = await writer.status(options).catch(() => undefined); // the check of base files has the reason
+  const status = await writer.status(options).catch(() => undefined); // `checkBaseFiles` reports the error
   if (status?.problems.some(({ isPermanent }) => isPermanent)) return [];
   if (status?.problems.length !== 0)
     warn('the writer cannot write base files', 'This ends with the other warning about the writer or its files.');
@@ -53,15 +53,18 @@ function writerApiFinding(error: unknown): Finding {
   };
 }
 
-/** The directory or a file in it that this process may not read. Nova creates the directory with the first instance. */
+/**
+ * Describes the first path that this process cannot read: the directory itself or a file in it. A missing directory is
+ * not a problem, because Nova creates it for the first instance.
+ */
 async function findUnreadable(directory: string): Promise<string | undefined> {
   let path = directory;
   try {
-    // A link leads to a lazy file, which could wait for this daemon.
+    // Skip symlinks. They point to lazy files, and opening a lazy file could block on this daemon.
     for (const entry of await readdir(directory, { withFileTypes: true })) {
       if (!entry.isFile()) continue;
       path = join(directory, entry.name);
-      await using _file = await open(path); // access(2) does not ask Landlock
+      await using _file = await open(path); // access(2) ignores Landlock rules
     }
     return undefined;
   } catch (error) {

@@ -1,8 +1,8 @@
-/** A line of `quarry doctor`. */
+/** One line in the output of `quarry doctor`. */
 export interface Finding {
   readonly check: string;
   readonly level: 'ok' | 'warning' | 'error';
   readonly message: string;
-  /** Empty if there is nothing to do. */
+  /** Empty if no action is needed. */
   readonly advice: string;
 }

@@ -1,6 +1,7 @@
 /**
- * Some faults show only in an unshelve, because the daemon has no token of its own. The records of downloads are the
- * only state of these warnings, so they outlast a restart.
+ * Warns about persistent causes of slow unshelves. Some problems can be detected only during an unshelve, because the
+ * daemon has no Keystone token of its own. The warnings are derived entirely from the download records, so they survive
+ * a restart.
  */
 import { isSuccess } from '@quarry/content';
 import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
@@ -12,10 +13,16 @@ import type { Finding } from './finding.ts';
 
 type Ended = Pick<DownloadRecord, 'via' | 'result' | 'beganAtMs' | 'slowUnshelve'>;
 
-/** A host without further unshelves cannot see a repair elsewhere, so its warning ends after this time. */
+/**
+ * A warning expires after this time, because a host with no further unshelves cannot notice that the cause was fixed
+ * elsewhere.
+ */
 const WARNING_MS = 24 * 3_600_000;
 
-/** The latest unshelve of each cause that has lasted since the last prepared disk. `records`: oldest first. Pure. */
+/**
+ * Returns the latest slow unshelve for each cause that has persisted since the last prepared disk. `records` must be
+ * sorted oldest first.
+ */
 export function findLastingCauses(records: readonly Ended[], wallMs: number): SlowUnshelve[] {
   const recent = records.filter((record) => isSuccess(record) && wallMs - record.beganAtMs < WARNING_MS);
   const suspects = recent
@@ -27,14 +34,17 @@ export function findLastingCauses(records: readonly Ended[], wallMs: number): Sl
   });
 }
 
-/** For `quarry doctor` and `quarry status`. A cause no longer counts when the settings of this host have changed. */
+/**
+ * Turns persistent causes into warnings for `quarry doctor` and `quarry status`. A cause is dropped if this host's
+ * settings have changed since it was recorded.
+ */
 export async function checkLastingCauses(
   { writer, nova }: { readonly writer: Pick<DiskWriter, 'status'>; readonly nova: Pick<NovaApi, 'url'> },
   causes: readonly SlowUnshelve[],
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   if (causes.length === 0) return [];
-  const status = await writer.status(options).catch(() => undefined); // the check of base files has the reason
+  const status = await writer.status(options).catch(() => undefined); // `checkBaseFiles` reports the error
   return causes
     .filter(({ setup }) => setup === undefined || !status || setup === describeSetup(nova, status))
     .map(({ reason, fix }) => ({

@@ -1,4 +1,7 @@
-/** For `quarry doctor --verify`: compares each file in Nova's image cache with the image that its name stands for. */
+/**
+ * Implements `quarry doctor --verify`, which compares each file in Nova's image cache with the image that the file is
+ * named after.
+ */
 import { open, stat, type FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isGlanceId } from '@quarry/content';
@@ -20,23 +23,26 @@ import { compareDisks, digestsOfRawImage } from '../prepare/compare-disks.ts';
 import { digestFile } from '../prepare/digest-file.ts';
 import type { BaseFileVerdict } from './base-file-findings.ts';
 
-/** The forms of an image that a seeder of this cluster has signed. */
+/** The forms of an image that a seeder of this cluster has signed: Glance's file and the raw image. */
 export interface SignedForms {
   readonly key: ImageKey;
-  /** Undefined if the seeder has made no raw image. */
+  /** Undefined if the seeder has not created a raw image. */
   readonly rawImage: FoundManifest | undefined;
 }
 
 interface VerifyDeps extends Pick<ImageFileDeps, 'cache' | 'swarm' | 'clock' | 'random'> {
   readonly compute: Compute;
-  /** Rejects with the reason if this host gets no signed record of the image. */
+  /** Rejects with the reason if this host cannot obtain a signed image record. */
   readonly findSigned: (image: ImageRef, options: Abortable) => Promise<SignedForms>;
 }
 
 interface VerifyOptions extends Abortable {
-  /** The images that this host can name. The name of a base file is only a hash of the id. */
+  /**
+   * The images known to this host. A base file's name is only a hash of the image ID, so the ID cannot be derived from
+   * it.
+   */
   readonly images: readonly ImageRef[];
-  /** Reports the position in the file that is being read. */
+  /** Reports the read position in the current file. */
   readonly onProgress: (progress: { image: ImageRef; doneBytes: number; totalBytes: number }) => void;
 }
 
@@ -45,10 +51,13 @@ interface ReadOptions extends Abortable {
 }
 
 const READ_BYTES = 2 ** 20;
-/** Maximum time for which peers are asked for a descriptor. */
+/** How long to search peers for a pack descriptor. */
 const SEARCH_MS = 5000;
 
-/** Reads one file at a time, and changes none. Rejects with the signal's reason, or if it cannot list the directory. */
+/**
+ * Verifies the base files one at a time, without modifying them. Rejects with the signal's reason, or if the directory
+ * cannot be listed.
+ */
 export async function verifyBaseFiles(
   deps: VerifyDeps,
   baseDirectory: string,
@@ -72,14 +81,15 @@ export async function verifyBaseFiles(
   return verdicts;
 }
 
-/** Rejects with the reason if the file cannot be compared. */
+/** Resolves to whether the base file matches the signed image. Rejects with the reason if they cannot be compared. */
 async function isRight(deps: VerifyDeps, base: string, image: ImageRef, options: VerifyOptions): Promise<boolean> {
   const { signal, onProgress } = options;
   const { key, rawImage } = await deps.findSigned(image, { signal });
   const lazyName = await lazyNameAt(base);
   const path = lazyName === undefined ? base : lazyRawPath(ownDirectoryIn(dirname(base)), lazyName);
   if (lazyName !== undefined && !(await exists(path))) {
-    // Each read of an incomplete file is compared with the manifest that the file is named after.
+    // An incomplete lazy file verifies every read against the manifest that it is named after, so checking the name is
+    // enough.
     if (lazyName === rawImage?.manifest.id) return true;
     throw new Error('it is a lazy file that is not complete yet');
   }
@@ -88,7 +98,7 @@ async function isRight(deps: VerifyDeps, base: string, image: ImageRef, options:
   const { size } = await file.stat();
   const reading = { signal, onPosition: (doneBytes: number) => onProgress({ image, doneBytes, totalBytes: size }) };
   if (size === rawImage?.manifest.imageBytes && (await isRawImage(deps, file, rawImage, reading))) return true;
-  // Nova keeps Glance's file as it is for a kernel, and with `force_raw_images = false`.
+  // Nova stores Glance's file unconverted if the image is a kernel, or if `force_raw_images = false`.
   if (size === key.imageBytes) return await hasHash(file, key, reading);
   if (rawImage) return false;
   throw new Error('Nova has converted it, and no seeder has made a raw image to compare it with');

@@ -1,4 +1,7 @@
-/** Finds out from Nova's files whether it really asks the gateway, whatever its settings say. */
+/**
+ * Detects from Nova's files whether Nova actually downloads through the gateway, regardless of what its configuration
+ * says.
+ */
 import { lstat, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { counted, errorCode, setRecent, type Clock } from '@quarry/runtime';
@@ -8,14 +11,17 @@ import { findNetworkFileSystem } from '../writer/nova-config.ts';
 import type { Finding } from './finding.ts';
 
 export interface NovaUse {
-  /** A client has asked for the data of an image, or for one that Glance does not show. Or Quarry placed it. */
+  /**
+   * Records that a client requested an image's data, that it requested an image that Glance does not return, or that
+   * Quarry placed the image's base file.
+   */
   noteDownload(image: string): void;
-  /** A client with a request id, as Nova sends it, has asked for the record of an instance's snapshot. */
+  /** Records that a client requested the metadata of an instance snapshot and sent a request ID, as Nova does. */
   noteSnapshot(): void;
   check(): Promise<readonly Finding[]>;
 }
 
-/** Maximum number of downloads that are remembered. */
+/** Maximum number of downloads to remember. */
 const MAX_DOWNLOADS = 1024;
 
 export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string): NovaUse {
@@ -25,16 +31,19 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
   let lastDownloadAtMs = startedAtMs;
   let hasSeenNova = false;
 
-  /** Base files that Nova has written since the last download, for instances that are younger than this daemon. */
+  /**
+   * Counts the base files that Nova has written without the gateway. Only files created after the last download through
+   * the gateway, for instances created after this daemon started, are counted.
+   */
   const countBypassed = async (): Promise<number> => {
-    // Nova on another host has its own gateway.
+    // On shared storage the files may come from Nova on another host, which uses its own gateway.
     if ((await findNetworkFileSystem(instancesPath)) !== undefined) return 0;
     const directories = (await listInstances({ instancesPath })).map((instance) => join(instancesPath, instance));
     const births = await Promise.all(directories.map(async (path) => (await examine(path))?.birthtimeMs ?? 0));
     const sinceMs = Math.max(lastDownloadAtMs, Math.min(...births.filter((atMs) => atMs > startedAtMs)));
     const background = (await listBaseFiles(baseDirectory)).filter(({ base }) => !asked.has(base));
     const files = await Promise.all(background.map(({ base }) => examine(base)));
-    // A file of Quarry is a link, or has a second name.
+    // Exclude the files that Quarry placed, which are symlinks or have a second hard link.
     return files.filter((file) => file?.isFile() && file.nlink === 1 && file.birthtimeMs >= sinceMs).length;
   };
 
@@ -50,21 +59,21 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
       try {
         await readdir(instancesPath);
       } catch (error) {
-        // A gateway also serves hosts without Nova.
+        // A missing directory is normal until Nova has been seen, because the gateway also runs on hosts without Nova.
         return hasSeenNova || errorCode(error) !== 'ENOENT' ? [blindFinding(instancesPath, error)] : [];
       }
       try {
         const count = await countBypassed();
         return count === 0 ? [] : [bypassFinding(count)];
       } catch (error) {
-        // Nova creates `_base` with its first download.
+        // `_base` does not exist until Nova's first download.
         return errorCode(error) === 'ENOENT' ? [] : [blindFinding(baseDirectory, error)];
       }
     },
   };
 }
 
-/** Nova may delete a file at any time. */
+/** Resolves to undefined if the file is missing, because Nova can delete it at any time. */
 const examine = (path: string) => lstat(path).catch(ignoreMissing);
 
 function bypassFinding(count: number): Finding {

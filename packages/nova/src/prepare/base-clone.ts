@@ -1,6 +1,9 @@
 /**
- * Nova touches its base files every 40 minutes, and libvirt sets their owner. Both change the stamp, but not the blocks.
- * So on XFS, a clone that no other program can open shows whether a base file still has the bytes that were compared.
+ * A private reflink clone of a base file on XFS, which no other program can open.
+ *
+ * Nova touches its base files every 40 minutes, and libvirt sets their owner. Both change the file's ctime, and
+ * therefore its stamp, but not its blocks. As long as the base file shares all blocks with the clone, it still contains
+ * the data that was verified.
  */
 import { open, statfs, type FileHandle } from 'node:fs/promises';
 import type { Comparison, Comparisons } from '@quarry/runtime';
@@ -9,20 +12,26 @@ import { openClone, sharesAllBlocks } from '@quarry/runtime/linux';
 export interface BaseClone extends AsyncDisposable {
   readonly file: FileHandle;
   readonly comparison: Comparison;
-  /** Whether the base file still has the bytes of the clone. Do not believe a result that comes after the disposal. */
+  /**
+   * Whether the base file still contains the same data as the clone. A result that arrives after disposal must not be
+   * trusted.
+   */
   isEqual(): Promise<boolean>;
-  /** Whether the clone only keeps the blocks of a deleted file from becoming free. */
+  /** Whether the base file has been deleted, in which case the clone only prevents its blocks from being freed. */
   isOrphan(): Promise<boolean>;
 }
 
 const XFS_TYPE = 0x58465342;
 
-/** Whether the map of a file's blocks proves its content. That of btrfs does not: it has compressed extents. */
+/** On XFS, identical extent maps prove identical content. This is not true on btrfs, which has compressed extents. */
 export async function isOnXfs(path: string): Promise<boolean> {
   return (await statfs(path)).type === XFS_TYPE;
 }
 
-/** `directory` must be writable. Undefined if there can be no such clone. Never rejects. */
+/**
+ * Clones a base file into `directory`, which must be writable. Resolves to undefined if cloning is not possible. Never
+ * rejects.
+ */
 export async function cloneBase(
   comparisons: Comparisons,
   { fd }: FileHandle,
@@ -46,6 +55,6 @@ export async function cloneBase(
     };
   } catch (error) {
     comparisons.noteError(error);
-    return undefined; // the stamp of the base file still serves
+    return undefined; // fall back to the base file's own stamp
   }
 }

@@ -1,4 +1,7 @@
-/** The digests of base files, from their bytes. A file is read only if `known-bases.ts` has no proof that it is the same. */
+/**
+ * Computes the cluster digests of base files from their actual content. A file is scanned only if `known-bases.ts`
+ * cannot prove that it is unchanged since its last scan.
+ */
 import { constants } from 'node:fs';
 import { open, type FileHandle } from 'node:fs/promises';
 import { limits, type DigestRanges } from '@quarry/content';
@@ -12,24 +15,28 @@ import { digestFile, type Pace } from './digest-file.ts';
 import { createKnownBases, type FileDigests } from './known-bases.ts';
 
 export interface BaseDigests {
-  /** The digests of an earlier pass over this file. Undefined: it needs a new one. */
+  /** Returns the digests from an earlier scan of this file, or undefined if the file must be scanned again. */
   recall(file: FileHandle): Promise<FileDigests | undefined>;
   /**
-   * Recalls the digests, or makes a pass. Calls that overlap share it, unless the file has changed between them.
-   * @throws as `digestFile`
+   * Returns the remembered digests, or scans the file. Concurrent calls share one scan, unless the file changed between
+   * them.
+   * @throws the same errors as `digestFile`
    */
   read(path: string, options: Abortable): Promise<FileDigests>;
   /**
-   * Makes the pass that a later `read` would need, if a clone can keep its result. It ignores `pace` while a `read`
-   * waits for it. Renews a comparison in the second half of its time. @throws as `read`
+   * Performs in advance the scan that a later `read` would need, provided that a clone can keep the result valid. Also
+   * renews a result that is in the second half of its lifetime. `pace` is ignored while a `read` is waiting for the
+   * scan.
+   * @throws the same errors as `read`
    */
   readAhead(path: string, options: Abortable & { readonly pace: Pace }): Promise<void>;
   /**
-   * Spares the pass over a file that this process has written from verified chunks since `beganWallMs`, if a clone can
-   * keep them. An older file may have been damaged while it was unfinished.
+   * Records the digests of a file that this process has written from verified chunks since `beganWallMs`, so that it
+   * does not need a scan. Requires a clone to keep the digests valid. An older file is ignored, because it may have
+   * been corrupted while it was unfinished.
    */
   learn(path: string, beganWallMs: number, findDigests: () => Promise<FileDigests>): Promise<void>;
-  /** Like `Compute.digestRanges`, but it does not read the clusters of a file whose digests it can recall. */
+  /** Like `Compute.digestRanges`, but uses remembered digests instead of reading whole clusters of a known file. */
   readonly digestRanges: DigestRanges;
   close(): Promise<void>;
 }
@@ -41,21 +48,24 @@ interface BaseDigestsDeps {
 }
 
 const RENEWED_FROM_PART = 0.5;
-/** The times of files lag behind the clock by up to one tick of the kernel. */
+/** File timestamps lag behind the clock by up to one kernel tick. */
 const TICK_MS = 10;
 
-/** The clones lie in `directory`, without names. In Nova's directory, this process may create no files. */
+/**
+ * Clones are created as unnamed files in `directory`, because this process is not allowed to create files in Nova's
+ * directory.
+ */
 export function createBaseDigests({ clock, compute, comparisons }: BaseDigestsDeps, directory: string): BaseDigests {
   const known = createKnownBases(clock, comparisons);
   const flights = createSingleFlight<FileDigests>();
-  /** One entry for each `read` that waits. */
+  /** One entry for each `read` that is waiting for a scan. */
   const awaited = new Set<{ readonly stamp: string }>();
 
   const makePass = async (path: string, options: Abortable & { readonly pace?: Pace }): Promise<FileDigests> => {
     await using file = await openBase(path);
     const stats = await file.stat({ bigint: true });
     const clone = await cloneBase(comparisons, file, directory);
-    // The clone cannot change during the pass, and needs no age.
+    // A clone cannot change during the scan, so it does not need the minimum ctime age that the base file itself needs.
     const comparison = clone ? undefined : await comparisons.beforePass(file);
     const source = clone?.file ?? file;
     try {
@@ -92,7 +102,7 @@ export function createBaseDigests({ clock, compute, comparisons }: BaseDigestsDe
     async readAhead(path, options) {
       const { found, stamp } = await look(path);
       if (found && found.usedPart < RENEWED_FROM_PART) return;
-      if (!(await canClone(path))) return; // Nova's next touch would end the comparison
+      if (!(await canClone(path))) return; // Nova's next touch would invalidate the scan
       const pace: Pace = async (...step) => {
         if (!awaited.values().some((waiter) => waiter.stamp === stamp)) await options.pace(...step);
       };
@@ -121,7 +131,7 @@ export function createBaseDigests({ clock, compute, comparisons }: BaseDigestsDe
   };
 }
 
-/** Rejects for a link, which leads to a lazy file. */
+/** Opens a base file without following symlinks, so it rejects if the path is a link to a lazy file. */
 export function openBase(path: string): Promise<FileHandle> {
   return open(path, constants.O_NOFOLLOW);
 }

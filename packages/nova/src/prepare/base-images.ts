@@ -1,4 +1,4 @@
-/** The base images of unshelved instances, as the backing files of their disks. */
+/** Provides the base images that serve as backing files for the disks of unshelved instances. */
 import { join } from 'node:path';
 import type { ImageRef } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
@@ -13,34 +13,38 @@ import { awaitRawImage } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
 
-/** What QEMU reads from a base file. */
+/** Describes the content that QEMU reads from a base file. */
 export interface BackingFile {
   readonly rawBytes: number;
   /**
-   * The digests, or else the path of the file that needs a pass. Those of a complete file come from its bytes, so a
-   * damaged cluster never counts as that of a snapshot. An incomplete lazy file verifies each read.
+   * The cluster digests, or the path of the file if it must be scanned first. The digests of a complete file are
+   * computed from its actual content, so a corrupt cluster is never mistaken for a cluster of the snapshot. An
+   * incomplete lazy file verifies each read itself.
    */
   readonly content: { readonly digests: DiskDigests } | { readonly unread: string };
-  /** In `_base`. Undefined for a lazy file. */
+  /** The path in `_base`, or undefined for a lazy file. */
   readonly path: string | undefined;
 }
 
 export interface BaseImages {
   /**
-   * Adds the base file of an image if the host lacks it, and describes that file. Calls for one image that overlap
-   * share this work. Rejects with the reason why no disk can lie on the image.
+   * Adds the image's base file if it is missing on this host, and describes that file. Concurrent calls for the same
+   * image share the work. Rejects with the reason if the image cannot be a disk's backing file.
    */
   provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
 }
 
 interface FileOptions extends Abortable {
-  /** Size of the disk, which the flavor can hold. A user can name any image, so a larger one is not fetched or read. */
+  /**
+   * The size of the disk, already checked against the flavor. A user can list any image as the base image, so an image
+   * larger than this is neither fetched nor read.
+   */
   readonly maxBytes: number;
   readonly lazyObstacle: string | undefined;
 }
 
 interface ProvideOptions extends FileOptions {
-  /** The image whose disk will lie on the file. Nova holds its lock meanwhile. */
+  /** The snapshot whose disk will be backed by the file. Nova holds the snapshot's lock during this call. */
   readonly snapshot: ImageRef;
 }
 
@@ -57,7 +61,7 @@ function checkSize(rawBytes: number, { maxBytes }: FileOptions): void {
   if (rawBytes > maxBytes) throw new TooLargeError(rawBytes);
 }
 
-/** Pause between two looks while Nova has the lock of the image. */
+/** Polling interval while Nova holds the image's lock. */
 const LOCKED_PAUSE_MS = 200;
 
 export function createBaseImages(deps: PreparerDeps): BaseImages {
@@ -69,14 +73,15 @@ export function createBaseImages(deps: PreparerDeps): BaseImages {
       checkSize(file.rawBytes, options);
       return file;
     } catch (error) {
-      // The shared work may have had the limit of a smaller disk.
+      // The shared work may have failed on the size limit of another, smaller disk. Retry with this disk's limit.
       if (error instanceof TooLargeError && error.rawBytes <= options.maxBytes) return await share(image, options);
       throw error;
     }
   };
   return {
     async provide(image, { snapshot, ...options }) {
-      // A user can make snapshots name each other. Each would then wait for Nova's lock of the next.
+      // Prevents a deadlock: a user can create snapshots that list each other as their base image, and each unshelve
+      // would then wait for Nova's lock on the next snapshot.
       if (waiting.has(image.ref)) throw new Error('its base image is being unshelved itself');
       waiting.add(snapshot);
       return await share(image, options).finally(() => waiting.delete(snapshot));
@@ -118,7 +123,7 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
 }
 
 async function describeFile({ baseDigests }: PreparerDeps, path: string): Promise<BackingFile> {
-  // The file is opened, because an NFS client would otherwise answer from its cache.
+  // Open the file instead of calling stat on its path, because an NFS client would return cached attributes.
   await using file = await openBase(path);
   const known = await baseDigests.recall(file);
   return { path, rawBytes: known?.rawBytes ?? (await file.stat()).size, content: known ?? { unread: path } };
@@ -130,7 +135,7 @@ async function describeLazyFile(
   name: string,
   options: FileOptions,
 ): Promise<BackingFile> {
-  // The link leads to this file as soon as it exists.
+  // As soon as the complete file exists, reads through the symlink are served from it.
   const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
   if (await exists(complete)) return { ...(await describeFile(deps, complete)), path: undefined };
   const rawImage = await rawImageOf(deps, image, options);
@@ -147,7 +152,8 @@ async function describeRawImage(deps: PreparerDeps, rawImage: FoundManifest, { s
 }
 
 async function rawImageOf(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<FoundManifest> {
-  // A seeder would read the image from the store to make its raw image.
+  // Check the size first if it is already known, because a seeder would read the image from the Glance store to create
+  // its raw image.
   if (image.diskFormat === 'raw') checkSize(image.imageBytes, options);
   const rawImage = await awaitRawImage(deps, image, options);
   checkSize(rawImage.manifest.imageBytes, options);

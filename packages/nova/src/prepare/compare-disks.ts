@@ -1,32 +1,36 @@
-/** Compares two disks by the digests of their clusters. Cluster `i` begins at byte `i * 65536`; the last may be short. */
+/**
+ * Compares two disks by their cluster digests. Cluster `i` starts at byte `i * 65536`, and the last cluster may be
+ * shorter.
+ */
 import { limits } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
 
-/** Clusters that follow each other, with 32 bytes for each. */
+/** A run of consecutive clusters, with a 32-byte digest for each. */
 export interface DigestRun {
   readonly first: number;
   readonly digests: Uint8Array;
 }
 
-/** The clusters of a disk that have data, in ascending order. All others are zeros. */
+/** The clusters of a disk that contain data, in ascending order. All other clusters are zero. */
 export type DiskDigests = readonly DigestRun[];
 
-/** Numbers of clusters, in ascending order. */
+/** Lists of cluster numbers, each in ascending order. */
 export interface Differences {
-  /** The disk has other data than its backing file. */
+  /** Clusters in which the disk has data that differs from its backing file. */
   readonly data: Uint32Array<ArrayBuffer>;
-  /** The disk has zeros, and its backing file has data. */
+  /** Clusters that are zero in the disk but contain data in its backing file. */
   readonly zeroed: Uint32Array<ArrayBuffer>;
-  /** Both have the same data. */
+  /** Clusters that contain the same data in both. */
   readonly shared: Uint32Array<ArrayBuffer>;
 }
 
 const { digestBytes } = limits;
 
 /**
- * The digests of a raw image. They share the memory of its descriptors. @throws Error unless each chunk is a cluster
+ * Returns the cluster digests of a raw image, as views into its pack descriptors.
+ * @throws Error unless every chunk is exactly one cluster
  */
 export function digestsOfRawImage(
   { packs, extents }: Manifest,
@@ -54,7 +58,7 @@ function hasStep(offsets: ArrayLike<number>, bytes: number): boolean {
   return true;
 }
 
-/** The time is proportional to the data of both disks, whatever their size. */
+/** Runs in time proportional to the amount of data in both disks, regardless of their virtual size. */
 export function compareDisks(disk: DiskDigests, backing: DiskDigests): Differences {
   const data = new ClusterList(disk);
   const zeroed = new ClusterList(backing);
@@ -84,7 +88,7 @@ function hasSameDigest(digests: Uint8Array, others: Uint8Array, index: number): 
   return true;
 }
 
-/** The digest of one cluster. Undefined: it has only zeros. */
+/** Returns the digest of a cluster, or undefined if the cluster is all zeros. */
 export function digestAt(disk: DiskDigests, cluster: number): Uint8Array | undefined {
   let low = 0;
   let high = disk.length;
@@ -99,7 +103,7 @@ export function digestAt(disk: DiskDigests, cluster: number): Uint8Array | undef
   return at < run.digests.length ? run.digests.subarray(at, at + digestBytes) : undefined;
 }
 
-/** Joins clusters that follow each other. */
+/** Merges consecutive clusters into byte ranges. */
 export function rangesOf(clusters: Uint32Array, diskBytes: number): ImageRange[] {
   const ranges: ImageRange[] = [];
   for (let i = 0; i < clusters.length; ) {
@@ -111,7 +115,10 @@ export function rangesOf(clusters: Uint32Array, diskBytes: number): ImageRange[]
   return ranges;
 }
 
-/** Some clusters of a disk, with four bytes for each. The pages of the unused rest take no memory. */
+/**
+ * A list of cluster numbers at four bytes each, sized for all data clusters of a disk. Pages that are never written use
+ * no memory.
+ */
 class ClusterList {
   readonly #all: Uint32Array<ArrayBuffer>;
   #count = 0;
@@ -134,11 +141,11 @@ class ClusterList {
   }
 }
 
-/** Visits the clusters with data. After the last one, `cluster` is Infinity. */
+/** Iterates over the clusters that contain data. After the last one, `cluster` is Infinity. */
 class Cursor {
   readonly #runs: DiskDigests;
   #run = 0;
-  /** The place of the digest in its run. */
+  /** Byte offset of the current digest within its run. */
   #at = 0;
 
   constructor(runs: DiskDigests) {
@@ -149,13 +156,16 @@ class Cursor {
     return (this.#runs[this.#run]?.first ?? Infinity) + this.#at / digestBytes;
   }
 
-  /** The cluster after the current run. */
+  /** The first cluster after the current run. */
   get end(): number {
     const { first, digests } = this.#runs[this.#run] as DigestRun;
     return first + digests.length / digestBytes;
   }
 
-  /** Goes on to the cluster `end`, which is not after the current run. Returns the digests before it. */
+  /**
+   * Advances to cluster `end`, which must not be beyond the end of the current run. Returns the digests of the clusters
+   * that it skipped.
+   */
   take(end: number): Uint8Array {
     const { first, digests } = this.#runs[this.#run] as DigestRun;
     const taken = digests.subarray(this.#at, (end - first) * digestBytes);

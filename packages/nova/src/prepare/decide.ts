@@ -5,17 +5,23 @@ import { findUnshelveObstacle } from '../unshelve-obstacle.ts';
 
 const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
-/** Whether the text is a UUID in lower case, as Nova and Glance write their ids. */
+/** Whether the text is a lowercase UUID, the format of Nova and Glance IDs. */
 export function isInstanceId(text: string): boolean {
   return UUID.test(text);
 }
 
-/** Whether the image has the name that Nova gives the snapshot of a shelve. Users can choose any name. */
+/**
+ * Whether the image is named the way Nova names a shelve snapshot. This is only a hint, because users can choose any
+ * name.
+ */
 export function hasShelvedName({ name }: Pick<GlanceImage, 'name'>): boolean {
   return name.endsWith('-shelved');
 }
 
-/** The ids that an image names. Users can set these properties, so they only say where to look. */
+/**
+ * Extracts the instance and base image IDs from an image's properties. Users can set these properties, so the IDs only
+ * indicate where to look and prove nothing.
+ */
 export function downloadOf({
   ref,
   instance,
@@ -25,32 +31,44 @@ export function downloadOf({
   return { snapshot: ref, instance: asId(instance), baseImage: baseImage === ref ? undefined : asId(baseImage) };
 }
 
-/** Why this host can prepare no disk from this image for this instance, as a clause. Undefined: it can. */
+/**
+ * Returns a clause that explains why this host cannot prepare a disk from this image for this instance, or undefined if
+ * it can.
+ */
 export function findObstacle(image: GlanceImage, instance: NovaInstance | undefined, host: string): string | undefined {
   return findUnshelveObstacle(image.ref, instance, host) ?? findFormatObstacle(image);
 }
 
-/** Formats of disks. Nova has its own rules for kernels, ramdisks and CDs. It refuses a VHD. */
+/** The supported disk formats. Nova has its own rules for kernels, ramdisks and CD images, and it rejects VHD. */
 const DISK_FORMATS: readonly unknown[] = ['qcow2', 'raw', 'vmdk', 'vdi', 'vhdx'];
 
-/** Why Nova must read this image itself, as a clause. Undefined: its raw image can be its base file. */
+/**
+ * Returns a clause that explains why Nova must read this image itself, or undefined if the raw image can serve as its
+ * base file.
+ */
 export function findFormatObstacle({ diskFormat, isSigned }: GlanceImage): string | undefined {
   if (!DISK_FORMATS.includes(diskFormat)) return `its format is ${diskFormat ?? 'unknown'}`;
   return isSigned ? 'it has a signature, which Nova may verify' : undefined;
 }
 
-/** Why this image gets no base file without a disk, as a clause. Undefined: it can get one. */
+/**
+ * Returns a clause that explains why Quarry cannot provide a base file on its own (without a disk) for this image, or
+ * undefined if it can.
+ */
 export function findBaseObstacle(image: GlanceImage): string | undefined {
-  // An unshelve gets a prepared disk or the ordinary download. A false name only costs its owner the base file.
+  // An unshelve uses either a prepared disk or the ordinary download. Relying on the name is safe here, because a
+  // misleading name only costs the image's owner the base file.
   return hasShelvedName(image) ? 'it is the snapshot of a shelved instance' : findFormatObstacle(image);
 }
 
 /**
- * Whether a disk of this instance is left from an earlier unshelve, given that Nova has not downloaded the snapshot.
- * Undefined if Nova's answer does not show it: an instance that is only `shelved` still has its disk on some host.
+ * Whether an existing disk of this instance is left over from an earlier unshelve, given that Nova has not downloaded
+ * the snapshot yet. Returns undefined if Nova's response is inconclusive: an instance that is `shelved` but not
+ * offloaded still has its disk on some host.
  *
- * An offloaded instance has no disk until Nova has the snapshot from which it is unshelved. If it is not being
- * unshelved, it counts only if the snapshot names it: Nova keeps the snapshot in `_base` now, and will not ask again.
+ * An offloaded instance has no valid disk until Nova has downloaded the snapshot to unshelve it from. If the instance
+ * is not being unshelved, its disk counts as stale only if the snapshot refers to that instance, because Nova is about
+ * to store the snapshot in `_base` and will not request it again.
  */
 export function isStale(id: string, instance: NovaInstance | undefined, download: Download): boolean | undefined {
   if (!instance || instance.vmState === 'shelved') return undefined;

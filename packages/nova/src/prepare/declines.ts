@@ -5,20 +5,23 @@ import { createRecentFailures } from '../recent-failures.ts';
 import { ObstacleError, slowBecause } from '../slow/causes.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
-/** Logs and counts why Nova gets the ordinary download. */
+/**
+ * Logs and counts the cases in which Quarry declines to prepare a file, so that Nova falls back to the ordinary
+ * download.
+ */
 export interface Declines {
-  /** The download may not be one of Nova, so it is not counted. */
+  /** Logs the reason without counting it, because the client may not be Nova. */
   explain(image: GlanceImage, reason: unknown): undefined;
   base(image: GlanceImage, reason: unknown): undefined;
-  /** Has an effect once in an hour for each snapshot. */
+  /** Logs and counts a declined disk, at most once per hour for each snapshot. */
   disk(snapshot: GlanceImage, reason: unknown): undefined;
-  /** @throws ObstacleError if the disk of this snapshot was declined in the last hour */
+  /** @throws ObstacleError if a disk for this snapshot was declined within the last hour */
   refuseRepeat(snapshot: ImageRef): void;
 }
 
-/** Maximum number of log lines that are remembered. */
+/** Maximum number of log lines to remember. */
 const MAX_LINES = 1024;
-/** The same reason is logged for an image once in this time. */
+/** The same reason is logged for an image at most once in this interval. */
 const LOG_AGAIN_MS = 60_000;
 
 export function createDeclines({ clock, logger, observer }: PreparerDeps): Declines {

@@ -5,19 +5,19 @@ import { CLUSTER_BYTES } from '@quarry/qcow2';
 import { findHoles, type Abortable, type FileHole } from '@quarry/runtime';
 import type { DigestRun, DiskDigests } from './compare-disks.ts';
 
-/** Smaller holes are read. */
+/** Holes smaller than this are read instead of skipped. */
 const MIN_HOLE_BYTES = 2 ** 20;
-/** The threads divide a block among them. */
+/** Each block is divided among the worker threads. */
 const BLOCK_BYTES = 16 * 2 ** 20;
-/** With a second block, no thread waits for the slowest one. */
+/** With a second block in flight, the other threads do not sit idle while the slowest one finishes. */
 const BLOCKS_UNDER_WAY = 2;
 
-/** Called with the size of each block. The next one waits for the result. */
+/** Throttles a scan. Called with the size of each block, and the next block waits until the promise resolves. */
 export type Pace = (bytes: number, options: Abortable) => Promise<void>;
 
 /**
- * Returns the digests of the clusters of a raw disk. Other threads read and hash it.
- * @throws Error if the file becomes shorter; the system's errors; the signal's reason
+ * Returns the cluster digests of a raw disk file, which is read and hashed on worker threads.
+ * @throws Error if the file shrinks during the scan; system errors; the signal's reason
  */
 export async function digestFile(
   compute: Pick<Compute, 'digestRanges'>,
@@ -40,19 +40,19 @@ export async function digestFile(
       await pace?.(length, { signal });
     }
   };
-  // All reads end before the caller closes the file.
+  // Wait for all reads even if one fails, because the caller closes the file afterwards.
   for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_UNDER_WAY }, digestBlocks)))
     if (result.status === 'rejected') throw result.reason;
   if ((await file.stat()).size < size) throw new Error('its base image in _base has become shorter');
   return runs.sort((a, b) => a.first - b.first);
 }
 
-/** The holes that `digestFile` does not read. */
+/** Returns the holes that `digestFile` skips. */
 export function findLargeHoles(file: FileHandle, { signal }: Abortable): Promise<readonly FileHole[]> {
   return findHoles(file, { signal, minBytes: MIN_HOLE_BYTES });
 }
 
-/** The clusters that do not lie wholly in a hole, in blocks of at most `maxBytes`. */
+/** Yields the clusters that are not entirely inside a hole, in blocks of at most `maxBytes`. */
 function* blocksBetween(holes: readonly FileHole[], size: number, maxBytes: number): Generator<FileHole> {
   let at = 0;
   for (const hole of [...holes, { offset: size, length: 0 }]) {
@@ -62,7 +62,7 @@ function* blocksBetween(holes: readonly FileHole[], size: number, maxBytes: numb
   }
 }
 
-/** `DigestRanges` returns zeros for a cluster of zeros. */
+/** Splits a run at its all-zero clusters, for which `DigestRanges` returns an all-zero digest. */
 function* withoutZeros({ first, digests }: DigestRun): Generator<DigestRun> {
   const { digestBytes } = limits;
   let from = 0;

@@ -14,8 +14,9 @@ interface GuardSettings {
 }
 
 /**
- * Prepares nothing, and needs neither the node nor the writer. It refuses a snapshot if Nova would start a stale disk
- * instead, and it completes a download that an earlier process has replaced with a base file. `novaUrl` may be empty.
+ * Creates a `PreparedDisks` that prepares nothing and works without the node and the disk writer. It refuses a snapshot
+ * if Nova would boot a stale disk instead, and it lets Nova finish a download that an earlier process already replaced
+ * with a base file. `novaUrl` may be empty.
  */
 export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }: GuardSettings): PreparedDisks {
   const nova = novaUrl === '' ? undefined : createNovaApi({ url: novaUrl, caFile });
@@ -24,7 +25,7 @@ export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }
     async plan(image, { caller, signal }) {
       if (!isInstanceId(image.ref)) return undefined;
       const request = caller.headers['x-openstack-request-id'] ?? '';
-      // A daemon that may not read Nova's files has placed none.
+      // A daemon that is not allowed to read Nova's files cannot have placed one.
       if (await isPlacedFor(baseFilesOf({ baseDirectory }, image.ref), request).catch(() => false)) return 'placed';
       return await within(clock, NOVA_ANSWER_MS, signal, (options) =>
         refuseStaleDisk(image, instancesPath, nova && ((instance) => nova.show(instance, caller, options))),

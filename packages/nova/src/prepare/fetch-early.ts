@@ -1,4 +1,7 @@
-/** While the base file is read, the host fetches the chunks in which the snapshot is expected to differ from it. */
+/**
+ * Speculative prefetch. While the base file is being scanned, the host fetches the chunks in which the snapshot is
+ * expected to differ from it.
+ */
 import type { Swarm } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
@@ -15,19 +18,21 @@ import type { PreparerDeps } from './preparer-deps.ts';
 
 export interface EarlyFetch {
   readonly rawImage: FoundManifest;
-  /** The digests of `rawImage`. */
+  /** The cluster digests of `rawImage`. */
   readonly digests: DiskDigests;
   readonly baseImage: GlanceImage;
-  /** The base file of `baseImage`. */
+  /** The path of the base file of `baseImage`. */
   readonly path: string;
-  /** Whether the base file of the snapshot must be whole, whatever room the cache has. */
+  /** Whether the snapshot's base file must be whole, regardless of the free space in the cache. */
   readonly isWhole: boolean;
 }
 
 /**
- * Fetches from other hosts until the signal aborts. The result of the pass alone decides what the disk contains, so a
- * wrong guess costs only time. Never rejects, because the fetch after the pass meets the same errors.
- * Resolves to false if the cache has no room: the chunks then lie in the whole base file of the snapshot.
+ * Prefetches from other hosts until the signal aborts. Only the scan of the base file determines the disk's contents,
+ * so a wrong guess costs nothing but time. Never rejects, because the fetch after the scan runs into the same errors.
+ *
+ * Resolves to false if the cache is out of space, in which case the chunks are stored in a whole base file of the
+ * snapshot.
  */
 export async function fetchEarly(
   deps: PreparerDeps,
@@ -52,7 +57,10 @@ export async function fetchEarly(
   return hasSpace;
 }
 
-/** Expects the signed bytes of the base image in its file. Without those, only the holes of the file are known. */
+/**
+ * Guesses which uncached ranges have changed, assuming that the base file matches the signed base image. If no signed
+ * raw image is available, only the file's holes are known to differ.
+ */
 async function guessMissingChanges(deps: PreparerDeps, early: EarlyFetch, options: Abortable): Promise<ImageRange[]> {
   const { manifest } = early.rawImage;
   const absent = findAbsentRanges(deps.cache, manifest);

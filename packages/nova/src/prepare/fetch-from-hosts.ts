@@ -4,8 +4,10 @@ import { CodedError, createStallWatch, errorCode, formatDuration } from '@quarry
 import type { PreparerDeps } from './preparer-deps.ts';
 
 /**
- * `Swarm.fetch` while Nova waits. Resolves to undefined as soon as no host has one of the chunks.
- * @throws ImageError IMAGE_STALLED if no host of the cluster receives the image for `planMs`; as `Swarm.fetch`
+ * `Swarm.fetch` for use while Nova is waiting. Resolves to undefined as soon as one of the chunks is unavailable on
+ * every host.
+ * @throws ImageError IMAGE_STALLED if no host in the cluster receives data of the image for `planMs`; the same errors
+ *   as `Swarm.fetch`
  */
 export async function fetchFromHosts(
   { swarm, clock, planMs }: Pick<PreparerDeps, 'swarm' | 'clock' | 'planMs'>,

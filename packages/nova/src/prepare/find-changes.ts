@@ -1,4 +1,4 @@
-/** Divides the clusters of a snapshot by the place from which its disk and its base file get them. */
+/** Classifies the clusters of a snapshot by the source from which its disk and its base file obtain them. */
 import type { Manifest } from '@quarry/content';
 import { findRawImage, openImageFile } from '@quarry/download';
 import type { BaseImage } from '@quarry/files';
@@ -9,13 +9,13 @@ import { compareDisks, digestsOfRawImage, rangesOf, type Differences, type DiskD
 import type { PreparerDeps } from './preparer-deps.ts';
 
 export interface Changes extends Pick<Differences, 'data' | 'zeroed'> {
-  /** The ranges of `data`. */
+  /** The byte ranges of the clusters in `data`. */
   readonly changed: readonly ImageRange[];
-  /** The data that the disk takes from its backing file. The base file of the snapshot needs these ranges too. */
+  /** The ranges that the disk reads from its backing file. The snapshot's base file must contain them too. */
   readonly unchanged: readonly ImageRange[];
-  /** Undefined if the base image has no raw image, or if the cache has all unchanged ranges. */
+  /** Undefined if the base image has no raw image, or if all unchanged ranges are cached. */
   readonly base: BaseImage | undefined;
-  /** The unchanged ranges that neither the cache nor `base` has. */
+  /** The unchanged ranges that are available from neither the cache nor `base`. */
   readonly outsideBase: readonly ImageRange[];
 }
 
@@ -25,7 +25,10 @@ export interface Snapshot {
   readonly digests: DiskDigests;
 }
 
-/** `backing` has the digests of the base file of `baseImage`. Rejects only with the signal's reason. */
+/**
+ * Compares a snapshot with `backing`, the digests of the base file of `baseImage`. Rejects only with the signal's
+ * reason.
+ */
 export async function findChanges(
   deps: PreparerDeps,
   { manifest, digests }: Snapshot,
@@ -48,8 +51,9 @@ export async function findChanges(
 }
 
 /**
- * Compares the snapshot with the signed raw image, because Nova may have made the backing file, and it may be damaged.
- * Undefined if this host cannot get that raw image.
+ * Finds the ranges that the snapshot shares with the signed raw image of its base image. The backing file is no
+ * substitute for that raw image, because Nova may have created it and it may be corrupt. Returns undefined if this host
+ * cannot obtain the raw image.
  */
 export async function findBase(
   deps: PreparerDeps,

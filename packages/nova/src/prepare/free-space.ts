@@ -4,8 +4,8 @@ import { codesOf } from '@quarry/runtime';
 const NO_SPACE = new Set(['CACHE_DISK_FULL', 'IMAGE_NO_SPACE', 'WRITER_DISK_FULL']);
 
 /**
- * Runs `work`, which fetches chunks of the image, and closes its files before it ends. If it fails because the disk is
- * full, the packs that had no chunks before are evicted. Rejects with the error of `work`.
+ * Runs `work`, which fetches chunks of the image and must close its files before it settles. If it fails because the
+ * disk is full, evicts the packs that were empty beforehand. Rejects with the error from `work`.
  */
 export async function freeingSpace<T>(cache: PackCache, { packs }: Manifest, work: () => Promise<T>): Promise<T> {
   const newPacks = packs.filter((pack) => {
@@ -15,13 +15,14 @@ export async function freeingSpace<T>(cache: PackCache, { packs }: Manifest, wor
   try {
     return await work();
   } catch (error) {
-    // The writer has taken a whole base file before it writes the disk, so that file may still count as linked.
+    // Include linked packs. The disk writer takes over a whole base file before it writes the disk, so the cache may
+    // still consider that file linked.
     if (isNoSpace(error)) await cache.evict(0, { only: new Set(newPacks), includesLinked: true });
     throw error;
   }
 }
 
-/** Whether the cache or the writer has found the disk full. */
+/** Whether the error means that the cache or the disk writer ran out of disk space. */
 export function isNoSpace(error: unknown): boolean {
   return codesOf(error).some((code) => NO_SPACE.has(code));
 }

@@ -1,6 +1,7 @@
 /**
- * Glance as the last source of a raw image. The raw image of an uncompressed image has the chunks of Glance's file in
- * another order. So this host fills that file, and finds the chunks in its cache afterwards.
+ * Uses Glance as the source of last resort for a raw image. The raw image of an uncompressed image consists of the same
+ * chunks as Glance's file, in a different order. This host can therefore download Glance's file and then find the raw
+ * image's chunks in its cache.
  */
 import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
 import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
@@ -16,31 +17,36 @@ import { STEPS_PER_STALL } from './run-preparation.ts';
 
 export interface GlanceFile {
   readonly image: GlanceImage;
-  /** Reads the image with the caller's token. Undefined: the caller has requested another image. */
+  /** Reads the image with the caller's token. Undefined if the caller requested a different image. */
   readonly origin: GlanceOrigin | undefined;
-  /** Whether other hosts may want the image at the same time. A seeder then reads it once for all, if it has room. */
+  /**
+   * Whether other hosts may need the image at the same time. If so, a seeder reads it once for all of them, provided
+   * that it has the space.
+   */
   readonly isShared?: boolean;
-  /** Selects the chunks that are read only if a fetch wants them. */
+  /** Selects the chunks that are read from Glance only if a fetch explicitly requests them. */
   readonly isSpared?: ChunkTest | undefined;
 }
 
 /**
- * Laws:
- * - The first fetch that finds no source gets all missing chunks of the file, also its tables. So neither a later fetch
- *   nor the ordinary download after a failure needs the store again.
- * - That read outlasts its fetch, because a store without ranges cannot continue it later. The disposal waits for it.
- * - A fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads Glance, if the read could not help.
- * - A seeder is asked for the chunks only if the image is shared, or if Glance's file cannot help.
- * - A store that keeps failing ends the fetch.
- * - `progress` has only the bytes from Glance. The file of the raw image counts those from hosts.
+ * Contract:
+ * - The first fetch that finds no source reads all missing chunks of Glance's file, including its tables. Neither a
+ *   later fetch nor the ordinary download after a failure has to read from the Glance store again.
+ * - That read continues after its fetch has ended, because a store without range requests could not resume it later.
+ *   Disposal waits for the read.
+ * - If reading from Glance cannot help, a fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads
+ *   anything.
+ * - The chunks are requested from a seeder only if the image is shared, or if Glance's file cannot help.
+ * - The fetch fails if the store keeps failing.
+ * - `progress` counts only the bytes from Glance. The raw image's `ImageFile` counts the bytes from other hosts.
  */
 export interface GlanceFallback extends AsyncDisposable, ProgressSource {
   readonly swarm: PreparerDeps['swarm'];
-  /** Whether Glance has sent data. */
+  /** Whether any data has been received from Glance. */
   hasRead(): boolean;
 }
 
-/** Maximum number of requests that fail with no data between them. */
+/** Maximum number of consecutive failed requests with no data received in between. */
 const MAX_FAILURES = 6;
 const NO_PROGRESS: FetchProgress = {
   wantedBytes: 0,
@@ -50,7 +56,7 @@ const NO_PROGRESS: FetchProgress = {
   wireBytesBySource: NO_BYTES,
 };
 
-/** Only the signal ends a read of Glance early. */
+/** Once a read from Glance has started, only `signal` can cancel it. */
 export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signal }: Abortable): GlanceFallback {
   const { swarm, clock } = deps;
   let lastRead: Promise<unknown> = Promise.resolve();
@@ -76,7 +82,7 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
       onProgress({ ...before, bytesBySource, wireBytesBySource });
     };
     const reading = lastRead.then(() => fillWithoutHosts(deps, file, wants, { onCounts, signal }));
-    lastRead = reading.catch(() => {}); // the fetch gets the error, unless the preparation has failed already
+    lastRead = reading.catch(() => {}); // the fetch reports the error, unless the preparation already failed
     await unlessAborted(reading, options);
     return { ...progress, durationMs: clock.now() - beganMs };
   };
@@ -101,7 +107,10 @@ async function fillWithoutHosts(...args: Parameters<typeof fillFile>): Promise<v
   }
 }
 
-/** Has a seeder get the image again, and make its raw image. Resolves to false if none does. */
+/**
+ * Asks a seeder to read the image again and create its raw image, then fetches the chunks. Resolves to false if no
+ * seeder does so.
+ */
 async function fillFromSeeder(
   ...[deps, file, wants, { onCounts, signal }]: Parameters<typeof fillFile>
 ): Promise<boolean> {
@@ -117,7 +126,10 @@ async function fillFromSeeder(
   return (await fetchFromHosts(deps, wants, { onProgress, signal })) !== undefined;
 }
 
-/** A fetch repeats its requests for as long as their errors may pass. This origin ends that with one that cannot. */
+/**
+ * Wraps an origin so that it throws a non-retryable error after `MAX_FAILURES`. Otherwise a fetch would keep retrying
+ * for as long as the errors are retryable.
+ */
 function givingUp(origin: GlanceOrigin): GlanceOrigin {
   let failures = 0;
   return {
@@ -161,13 +173,14 @@ async function fillFile(
   const reader = limitedOrigin(givingUp(origin), deps.reads);
   const swarm = { ...deps.swarm, reportNoSource() {} };
   await using file = openImageFile({ ...deps, swarm }, found, { origin: { reader, image: originImageOf(image) } });
-  // A store without ranges also sends the bytes between the chunks. Only the progress of the file includes them.
+  // A store without range requests also sends the bytes between the chunks, and only the file's own progress counts
+  // those.
   const count = (counts: ChunkCounts): void =>
     onCounts?.({ ...counts, bytesBySource: { ...counts.bytesBySource, origin: file.progress().origin } });
   await file.fill(ranges, { onCounts: count, signal });
 }
 
-/** The wants with chunks that are no part of the file. */
+/** Returns the wants that include chunks that are not part of Glance's file. */
 function outsideOf(file: Manifest, wants: readonly PackWant[]): PackWant[] {
   const isInFile = chunksInImage(file);
   return wants.filter(({ pack, chunks }) => chunksOf(chunks).some((chunk) => !isInFile(pack, chunk)));

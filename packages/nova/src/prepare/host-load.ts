@@ -1,22 +1,25 @@
 /**
- * The downloads of a host share its processors and its writer, so each step takes longer in a mass unshelve. A fixed
- * timeout would then give all of them the ordinary download, which makes the host busier still.
+ * Scales step timeouts with the number of concurrent requests. Downloads on a host share its CPUs and its disk writer,
+ * so every step takes longer during a mass unshelve. With a fixed timeout they would all fall back to the ordinary
+ * download, which would load the host even more.
  */
 export interface HostLoad {
-  /** Counts a request until the result is disposed. */
+  /** Counts a request as running until the result is disposed. */
   enter(): CountedRequest;
 }
 
 interface CountedRequest extends Disposable {
-  /** The timeout for each step of this request. It grows with the largest number of requests that ran beside it. */
+  /**
+   * The timeout for each step of this request. It grows with the peak number of other requests that ran concurrently.
+   */
   readonly timeoutMs: () => number;
 }
 
 const MS_PER_OTHER_REQUEST = 1000;
-/** A step that takes this much longer has stalled, however busy the host is. */
+/** Cap on the added time. A step that exceeds it has stalled, no matter how busy the host is. */
 const MAX_ADDED_MS = 150_000;
 
-/** `aloneMs`: the timeout for a request that has the host to itself. */
+/** `baseTimeoutMs` is the timeout for a request that runs while the host has no others. */
 export function createHostLoad(aloneMs: number): HostLoad {
   const running = new Set<{ peakOthers: number }>();
   return {

@@ -1,4 +1,7 @@
-/** The digests of the base files whose comparison is still valid. See `Comparisons` and `BaseClone`. */
+/**
+ * Remembers the digests of base files for as long as the files are provably unchanged since they were scanned. See
+ * `Comparisons` and `BaseClone`.
+ */
 import { fstat, type BigIntStats } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
@@ -11,30 +14,30 @@ export interface FileDigests {
   readonly digests: DiskDigests;
 }
 
-/** At least one of both proofs is needed. */
+/** Requires at least one of `comparison` and `clone` as proof that the file is unchanged. */
 export interface KnownBase extends FileDigests {
-  /** Of the base file itself. */
+  /** The comparison of the base file itself, as opposed to that of its clone. */
   comparison: Comparison | undefined;
   readonly clone: BaseClone | undefined;
 }
 
 export interface KnownBases {
-  /** Undefined: the open file needs a pass. Reads no data. */
+  /** Returns undefined if the open file must be scanned. Does not read any of the file's data. */
   recall(fd: number): Promise<(FileDigests & { readonly usedPart: number }) | undefined>;
-  /** Takes over the clone. */
+  /** Takes ownership of the clone. */
   remember(stats: BigIntStats, base: KnownBase): Promise<void>;
   close(): Promise<void>;
 }
 
-/** Enough for base files with 128 GiB of data. */
+/** Enough for the digests of 128 GiB of base file data. */
 const MAX_MEMORY_BYTES = 64 * 2 ** 20;
-/** A clone takes two descriptors. */
+/** Each clone holds two file descriptors. */
 const MAX_FILES = 128;
-/** A clone keeps the room of a base file that Nova has deleted for at most this time. */
+/** After Nova deletes a base file, its clone holds on to the disk space for at most this long. */
 const SWEEP_MS = 10_000;
 
 export function createKnownBases(clock: Pick<Clock, 'after'>, comparisons: Comparisons): KnownBases {
-  /** By device and inode. The file that was used last comes last. */
+  /** Keyed by device and inode, with the most recently used file last. */
   const bases = new Map<string, KnownBase>();
   let cancelSweep: (() => void) | undefined;
   let isClosed = false;
@@ -43,16 +46,19 @@ export function createKnownBases(clock: Pick<Clock, 'after'>, comparisons: Compa
     comparison ? comparisons.usedPart(comparison) : Infinity;
   const drop = async (key: string, base: KnownBase | undefined): Promise<undefined> => {
     if (bases.get(key) !== base || !bases.delete(key)) return;
-    await Promise.allSettled([base?.clone?.[Symbol.asyncDispose]()]); // nothing of it is needed
+    await Promise.allSettled([base?.clone?.[Symbol.asyncDispose]()]); // errors no longer matter here
   };
   const sweep = async (): Promise<void> => {
     cancelSweep = bases.size > 0 ? clock.after(SWEEP_MS, () => void sweep()) : undefined;
     for (const [key, base] of bases) {
-      const isOrphan = await base.clone?.isOrphan().catch(() => true); // a file that cannot be examined is of no use
+      const isOrphan = await base.clone?.isOrphan().catch(() => true); // drop a file that cannot be checked
       if (isOrphan || usedPartOf(base) >= 1) await drop(key, base);
     }
   };
-  /** Gives the base file a new stamp if it has the bytes of its clone, so that the next calls need no maps. */
+  /**
+   * Checks whether the base file still matches its clone. If so, records the file's new stamp, so that later calls do
+   * not have to compare extent maps.
+   */
   const isEqual = async (base: KnownBase, clone: BaseClone, fd: number): Promise<boolean> => {
     await using file = await open(`/proc/self/fd/${fd}`);
     const stamp = (await comparisons.beforePass(file))?.stamp;

@@ -5,7 +5,7 @@ import type { LinkService } from '@quarry/files';
 import type { Logger } from '@quarry/runtime';
 import type { DiskWriter } from '../writer/disk-writer.ts';
 
-/** Looks after the links in `_base` to lazy files. The label of each owner is the id of its image. */
+/** Manages the symlinks from `_base` to lazy files. Each owner of a lazy file is labeled with its image ID. */
 export function createLinkService(writer: DiskWriter, logger: Logger): LinkService {
   return {
     async replaceLink({ label: image, name: lazyName, path, isAbandoned }, options) {
@@ -13,7 +13,8 @@ export function createLinkService(writer: DiskWriter, logger: Logger): LinkServi
       const isReplaced = await writer.replaceLink({ ...file, lazyName }, options);
       if (isReplaced) logger.info('replaced the link to a lazy file with the complete base file', { image });
       if (isReplaced || !isAbandoned) return isReplaced;
-      // Nova may have failed to fetch the image. This file is then the only copy.
+      // Nova may have failed to download the image again after the link was abandoned, in which case this file is the
+      // only copy.
       if (await writer.addBase({ ...file, isLazy: false }, options)) return true;
       if ((await writer.lookAtBaseImage({ image }, options)).kind === 'file') return true;
       throw new Error('Nova is still fetching the image itself');

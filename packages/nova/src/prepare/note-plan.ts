@@ -1,4 +1,4 @@
-/** Gathers the facts for `decideCause`. Nova waits meanwhile, so a question that has failed is not repeated. */
+/** Gathers the facts for `decideCause`. Nova is waiting in the meantime, so failed queries are not retried. */
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { SignatureReport, Swarm } from '@quarry/content';
@@ -21,20 +21,20 @@ type DiagnosisDeps = Pick<PreparerDeps, 'nova' | 'writer' | 'settings' | 'clock'
 interface EndedPlan extends Pick<Requester, 'caller'>, TimedSteps {
   readonly image: GlanceImage;
   readonly request: string;
-  /** A time of `Clock.now`. */
+  /** A timestamp from `Clock.now`. */
   readonly beganMs: number;
   readonly trace: PlanTrace;
 }
 
-/** Applies if a disk was planned, and the gateway has not run the preparation. */
+/** The cause to report if a disk was planned but the gateway never ran the preparation. */
 const NOT_RUN = slowBecause(
   'other',
   'the gateway could not replace the download: the snapshot is tiny or has no checksum, or another client read it too',
 );
-/** The clocks of this host and of Nova's controller may differ by this much. */
+/** Tolerated clock skew between this host and the Nova controller. */
 const CLOCK_SKEW_MS = 1000;
 
-/** The same services, which also write their answers about this snapshot into `trace`. */
+/** Wraps the Nova API and the disk writer so that their responses about this snapshot are also recorded in `trace`. */
 export function withTrace(deps: PreparerDeps, image: GlanceImage, trace: PlanTrace): PreparerDeps {
   const { nova, writer } = deps;
   const onWriterError = (error: unknown): never => {
@@ -59,7 +59,9 @@ export function withTrace(deps: PreparerDeps, image: GlanceImage, trace: PlanTra
   };
 }
 
-/** The same services, which also note each image that a seeder reads from the store for them. */
+/**
+ * Wraps the swarm so that `notes` records each image that a seeder reads from the Glance store on this host's behalf.
+ */
 export function withStoreReads(deps: PreparerDeps, notes: UnshelveNotes): PreparerDeps {
   const awaitSignature: Swarm['awaitSignature'] = (image, wait) => {
     const onSigned = (report: SignatureReport): void => {
@@ -71,7 +73,10 @@ export function withStoreReads(deps: PreparerDeps, notes: UnshelveNotes): Prepar
   return { ...deps, swarm: { ...deps.swarm, awaitSignature } };
 }
 
-/** Notes why an ordinary download after this plan would be a slow unshelve. Never rejects. */
+/**
+ * Records the cause to report if this plan is followed by an ordinary download, which would be a slow unshelve. Never
+ * rejects.
+ */
 export async function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: EndedPlan): Promise<void> {
   const { image, request, beganMs, trace } = plan;
   const { nova } = deps;
@@ -81,7 +86,7 @@ export async function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: 
   notes.set(image, { request, slow: await diagnosePlan({ ...deps, nova }, plan) });
 }
 
-/** Why a plan has ended without a disk. Undefined if the download is no unshelve. */
+/** Determines why a plan did not produce a disk. Returns undefined if the download is not part of an unshelve. */
 async function diagnosePlan(
   deps: DiagnosisDeps & { readonly nova: NovaApi },
   { image, trace, caller, step, novaStep }: EndedPlan,
@@ -94,7 +99,7 @@ async function diagnosePlan(
   const answer = await readAnswer(nova, trace.shown ?? novaStep((options) => nova.show(id, caller, options)), novaStep);
   const needsStatus = trace.writerError === undefined && (!answer.instance || isUnshelving(answer.instance));
   const asking = needsStatus ? step((options) => writer.status(options)) : undefined;
-  const status = await asking?.catch(() => undefined); // the error of the plan decides then
+  const status = await asking?.catch(() => undefined); // fall back to the plan's own error
   const baseDirectory = join(settings.instancesPath, '_base');
   const isDiskNew = await isBegunLately(deps, id, answer.instance);
   const slow = decideCause({ ...trace, ...answer, image, baseDirectory, status, isDiskNew });
@@ -109,7 +114,7 @@ async function readAnswer(
   try {
     const instance = await shown;
     if (instance?.vmState !== undefined) return { instance };
-    // Any web server answers that it has no such instance.
+    // Any web server would respond with 404 for the instance, so verify that this really is the Nova API.
     await step((options) => nova.check(options));
     return {};
   } catch (error) {
@@ -119,13 +124,16 @@ async function readAnswer(
   }
 }
 
-/** Nova saves the state `spawning`, and then writes `disk.info`. */
+/**
+ * Whether Nova started creating the disk during its current action. Nova saves the `spawning` state first and writes
+ * `disk.info` afterwards.
+ */
 async function isBegunLately(
   { settings, clock }: DiagnosisDeps,
   id: string,
   instance: NovaInstance | undefined,
 ): Promise<boolean> {
-  const info = await stat(instanceFilesOf(settings, id).info).catch(() => undefined); // the file proves nothing then
+  const info = await stat(instanceFilesOf(settings, id).info).catch(() => undefined); // no file, no evidence
   const sinceMs = instance?.updatedAtMs ?? clock.wallMs() - SPAWN_MS;
   return info !== undefined && info.mtimeMs + CLOCK_SKEW_MS >= sinceMs;
 }

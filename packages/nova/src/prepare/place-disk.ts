@@ -1,4 +1,7 @@
-/** An unshelve is the base file of the snapshot, and a disk with the clusters that differ from the base image. */
+/**
+ * Builds the two files of an unshelve: the snapshot's base file, and a disk that contains the clusters that differ from
+ * the base image.
+ */
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
@@ -20,10 +23,15 @@ import type { PreparerDeps } from './preparer-deps.ts';
 import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
 
 interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
-  /** See `BaseOutlook`. The guest opens the file of the base image, and not that of the snapshot. */
+  /**
+   * See `BaseInspection`. The guest opens the base image's file but not the snapshot's, so `guestObstacle` applies only
+   * to the former.
+   */
   readonly lazyObstacle: string | undefined;
   readonly guestObstacle?: string | undefined;
-  /** Called with the cause if the snapshot names a base image, and the disk must hold all data. */
+  /**
+   * Called with the cause if the disk has to be flat (contain all data) even though the snapshot lists a base image.
+   */
   readonly onFlat?: (cause: SlowUnshelve) => void;
 }
 
@@ -31,7 +39,10 @@ type DiskDeps = PreparerDeps & { readonly baseImages: BaseImages };
 type Running = Abortable & { readonly download: RunningDownload };
 type Place = (file: BaseFile, disk: NewDisk, onCloned?: () => void) => Promise<void>;
 
-/** The chunks of a whole base file lie in that file, so they need no room in the cache. */
+/**
+ * A reason to use a whole base file instead of a lazy one. A whole file stores its chunks itself, so they need no space
+ * in the cache.
+ */
 const NO_SPACE = 'the cache of this host has no room for its changes';
 const BASE_GONE = slowBecause(
   'base-image',
@@ -41,19 +52,20 @@ const NO_SEEDER = slowBecause(
   'seeder-down',
   'no seeder was connected, so the disk holds all data, and Nova had to download the base image',
 );
-/** The errors of an image that no connected host can send. */
+/** Error codes that mean that no connected host can send the image. */
 const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
- * Gets the base file and the disk of an unshelve, and gives both to `place`. Resolves to the number of bytes that it
- * has fetched for the snapshot. A base image that the host lacks is a download of its own. If the host's disk
- * becomes full, the new chunks are deleted: Nova needs the space for its own download.
- * @throws as `BaseImages.provide`, `provideBaseFile` and `GlanceFallback`
+ * Obtains the base file and the disk content for an unshelve, and passes both to `place`. Resolves to the number of
+ * bytes fetched for the snapshot. A missing base image is recorded as a separate download. If the host's disk fills up,
+ * the new chunks are deleted, because Nova needs the space for its own download.
+ * @throws the same errors as `BaseImages.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export function placeDisk(deps: DiskDeps, unshelve: Unshelve, place: Place, options: Abortable): Promise<number> {
   const { manifest } = unshelve.rawImage;
   return freeingSpace(deps.cache, manifest, async () => {
-    // Nova's own way needs more room than the changes and the disk together.
+    // On a file system shared with Nova, the cache is allowed to use its reserve, because stock Nova would need more
+    // space than the changed blocks and the disk combined.
     const reference = deps.cache.reference(manifest.packs, { mayUseReserve: await deps.space.isShared() });
     return await fetchAndPlace(deps, unshelve, place, options).finally(() => reference.release());
   });
@@ -65,7 +77,7 @@ async function fetchAndPlace(
   place: Place,
   { signal }: Abortable,
 ): Promise<number> {
-  // So a chunk that is copied from the base file is not hashed again.
+  // Use the remembered digests, so that chunks copied from the base file are not hashed again.
   const deps = { ...services, compute: { ...services.compute, digestRanges: services.baseDigests.digestRanges } };
   const { image, rawImage, origin } = unshelve;
   const beganMs = deps.clock.now();
@@ -89,9 +101,10 @@ async function fetchAndPlace(
       const found = { ...unshelve, baseImage, lazyObstacle, changes, copy };
       await placeChanges({ ...deps, swarm: fallback.swarm }, found, placeAndNote, { download, signal });
     } catch (error) {
-      // Without the spared chunks, the ordinary download would make a store without ranges send the file again.
+      // Cache the unchanged chunks that were not read from Glance. Otherwise the ordinary download would make a store
+      // without range requests send the entire file again.
       if (fallback.hasRead())
-        await takeFromCopy(deps, snapshot, { copy, ranges: unchanged }, { signal }).catch(() => {}); // `error` says more
+        await takeFromCopy(deps, snapshot, { copy, ranges: unchanged }, { signal }).catch(() => {}); // `error` wins
       throw error;
     }
     download.end({ result: 'ok', isCloned });
@@ -100,8 +113,9 @@ async function fetchAndPlace(
 }
 
 /**
- * Undefined if the disk must hold all data: the base image is gone, or this host cannot get it while no seeder runs. In
- * the second case Nova downloads the base image, and rebases the disk.
+ * Provides the disk's backing file. Returns undefined if the disk has to be flat, either because the base image is no
+ * longer available or because this host cannot obtain it while no seeder is running. In the second case, Nova downloads
+ * the base image and rebases the disk.
  */
 async function provideBacking(
   { baseImages, hasSeeder, logger }: DiskDeps,
@@ -125,7 +139,10 @@ async function provideBacking(
   }
 }
 
-/** Resolves to the digests of the backing file. If that needs a pass, the fetch begins meanwhile. */
+/**
+ * Resolves to the digests of the backing file. If the file must be scanned first, the changed blocks are prefetched
+ * during the scan.
+ */
 async function readBacking(
   deps: DiskDeps,
   unshelve: Unshelve & { readonly digests: DiskDigests; readonly backing: BackingFile | undefined },
@@ -165,7 +182,8 @@ async function placeChanges(
   await deps.space.evictFor(bytesInRanges(changed) + (reservation ? neededBytes : dataBytesOf(manifest)));
   if (reservation) {
     await takeFromCopy(deps, snapshot, { copy, ranges: outsideBase }, { signal });
-    // The lazy file reads its head at once, and cannot use Glance.
+    // Fetch the changed blocks in the first `HEAD_BYTES` now, because the lazy file reads that range immediately and
+    // cannot fall back to Glance.
     const inHead = changed.filter(({ from }) => from < HEAD_BYTES);
     await snapshot.fill(
       inHead.map(({ from, to }) => ({ from, to: Math.min(to, HEAD_BYTES) })),
@@ -184,7 +202,7 @@ async function placeChanges(
   await provideBaseFile(deps, wanted, placeBoth, { signal });
 }
 
-/** `copy` is the path of the backing file, if that is complete. */
+/** Fills `ranges` from the backing file at the path `copy`. Does nothing if there is no complete backing file. */
 async function takeFromCopy(
   deps: PreparerDeps,
   file: ImageFile,

@@ -14,21 +14,21 @@ const NO_RAW_IMAGE = 'no seeder has made its raw image';
 const NO_ACCESS =
   'a seeder has signed it, but has not let this host read it. The seeder must check the token of Nova with Glance first';
 
-/** The client of a download. */
+/** The client that requested a download. */
 export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
 
 export interface DiskPlan {
   readonly image: GlanceImage;
-  /** The raw image of the snapshot, as a seeder has signed it. */
+  /** The snapshot's raw image, signed by a seeder. */
   readonly rawImage: FoundManifest;
   readonly instance: string;
-  /** The image that the snapshot names as its base image. Undefined unless Glance lets the caller read it. */
+  /** The base image that the snapshot lists. Undefined unless Glance allows the caller to read it. */
   readonly baseImage: GlanceImage | undefined;
 }
 
 /**
- * Has the writer move away the disks that failed unshelves have left, and returns what Nova's files show afterwards.
- * Rejects if such a disk may still be in the way of this snapshot.
+ * Has the disk writer move aside any stale disks left by failed unshelves, and returns the state of Nova's files
+ * afterwards. Rejects if Nova might still boot such a disk instead of this snapshot.
  */
 export async function clearStaleDisks(
   { writer, nova, logger }: PreparerDeps,
@@ -41,7 +41,8 @@ export async function clearStaleDisks(
   const outlook = await look();
   const clearing = outlook.suspects.map(async (instance) => {
     const isNamed = instance === download.instance;
-    // Only the disk of the instance that the snapshot names is in the way without a proof.
+    // Without confirmation from Nova, only the disk of the instance that the snapshot refers to is treated as a risk.
+    // Failed queries about other instances are ignored.
     const details = await novaStep(async (options) => await nova?.show(instance, caller, options)).catch(
       (error: unknown) => {
         if (isNamed) throw error;
@@ -59,8 +60,9 @@ export async function clearStaleDisks(
 }
 
 /**
- * Finds out how to prepare the disk that Nova is about to create. Rejects with the reason why that is not possible.
- * Nova rebases a disk only in an unshelve, so a disk on the base image is harmful in any other action.
+ * Plans the disk that Nova is about to create, or rejects with the reason why it cannot be prepared. Nova must confirm
+ * that this is an unshelve: no other action rebases the disk, so a disk backed by the base image would be harmful
+ * there.
  */
 export async function planDisk(
   deps: PreparerDeps,
@@ -75,15 +77,17 @@ export async function planDisk(
   const rawImage = await awaitRawImage(deps, image, { client, signal });
   if (rawImage.manifest.imageBytes > maxDiskBytesOf(details))
     throw new ObstacleError(slowBecause('snapshot', 'its disk is larger than that of the flavor'));
-  // This comes after the wait, because the host keeps the caller's tokens for an image only for some minutes.
-  // Nova would also wait for Glance's answer about the base image, so the plan sets no timeout.
+  // Look up the base image only after waiting for the raw image, because the host keeps the caller's tokens for an
+  // image for only a few minutes. There is no timeout, because stock Nova would also wait for Glance's response about
+  // the base image.
   const baseImage = named === undefined ? undefined : await findAllowed(named as ImageRef, { signal });
   return { image, rawImage, instance, baseImage };
 }
 
 /**
- * Finds the raw image of an image. If there is none, it waits while a seeder works towards it.
- * @throws ObstacleError if the seeder has signed the image, and this host gets no raw image; as `Swarm.awaitSignature`
+ * Finds the raw image of an image. If there is none yet, waits for as long as a seeder is making progress on it.
+ * @throws ObstacleError if the seeder has signed the image but this host cannot obtain a raw image; the same errors as
+ *   `Swarm.awaitSignature`
  */
 export async function awaitRawImage(
   deps: PreparerDeps,

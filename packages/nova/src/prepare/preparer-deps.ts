@@ -1,4 +1,4 @@
-/** The services of the daemon that the preparation of base files and disks uses. */
+/** The daemon services needed to prepare base files and disks. */
 import type { ImageReads, ImageRef, Manifest, Swarm } from '@quarry/content';
 import type { ImageFileDeps, ManifestDeps } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
@@ -13,7 +13,7 @@ import type { BaseDigests } from './base-digests.ts';
 export type PreparerDeps = ImageFileDeps &
   ManifestDeps & {
     readonly swarm: Pick<Swarm, 'awaitSignature'>;
-    /** Whether this host can ask a seeder for the image now. */
+    /** Whether this host can currently request the image from a seeder. */
     readonly hasSeeder: (image: ImageRef) => boolean;
     readonly compute: Pick<Compute, 'blocks' | 'digests' | 'digestRanges'>;
     readonly baseDigests: BaseDigests;
@@ -22,52 +22,62 @@ export type PreparerDeps = ImageFileDeps &
     readonly space: PreparerSpace;
     readonly writer: DiskWriter;
     readonly fileNames: Pick<FileNames, 'remove'>;
-    /** Undefined: no disks are prepared. */
+    /** Undefined if prepared disks are disabled. */
     readonly nova: NovaApi | undefined;
     readonly lazyFiles: Pick<LazyFiles, 'open'>;
-    /** Whether an operator has brought the image to this host, but not this raw image of it. */
+    /** Whether an operator has prefetched or pinned the image on this host, but not this raw image of it. */
     readonly isBroughtWithoutRawImage: (image: ImageRef, rawImage: Manifest) => Promise<boolean>;
     readonly observer: PreparerObserver;
     readonly settings: PreparerSettings;
-    /** The limit on reads from Glance in bytes per second. Default: none. */
+    /** The rate limit for reads from Glance, in bytes per second. Unlimited by default. */
     readonly originLimit?: () => number;
-    /** See `planMsFor`. */
+    /** The timeout for each step of a plan. See `planMsFor`. */
     readonly planMs: number;
   };
 
 /**
- * The space of this host. Chunks that the cache can evict count as free. On the disk of the instances, so does the space
- * that the cache leaves to other programs, because Nova would need more of it without Quarry.
+ * Disk space on this host. Chunks that the cache can evict count as free. On the file system that holds the instances,
+ * the space that the cache leaves for other programs also counts as free, because Nova would need more of it without
+ * Quarry.
  */
 export interface PreparerSpace {
-  /** Whether the cache is on the file system of Nova's base files. */
+  /** Whether the cache is on the same file system as Nova's base files. */
   isShared(): Promise<boolean>;
-  /** Sets room aside for chunks that will be pinned, until the result is disposed. Undefined: they do not fit. */
+  /**
+   * Reserves cache space for chunks that will be pinned, until the result is disposed. Resolves to undefined if they do
+   * not fit.
+   */
   reserveInCache(bytes: number): Promise<Disposable | undefined>;
-  /** Whether Quarry may write this many more bytes to the file system of Nova's base files. */
+  /** Whether Quarry is allowed to write this many more bytes to the file system that holds Nova's base files. */
   fitsOnDisk(bytes: number): Promise<boolean>;
-  /** Evicts images until that file system has this many bytes free, as far as that is possible. Never rejects. */
+  /**
+   * Evicts images until the file system that holds Nova's base files has this many bytes free, or as close to that as
+   * possible. Never rejects.
+   */
   evictFor(bytes: number): Promise<void>;
 }
 
 interface PreparerSettings {
   /** Nova's `instances_path`, as an absolute path. */
   readonly instancesPath: string;
-  /** Whether guests start on lazy files. The file of a shelved snapshot has no guest, and is lazy if it can be. */
+  /**
+   * Whether guests boot from lazy files. No guest opens the base file of a shelve snapshot, so that file is lazy
+   * whenever possible, regardless of this setting.
+   */
   readonly isLazy: boolean;
   readonly readTimeoutMs: number;
 }
 
 export interface Placed {
   readonly durationMs: number;
-  /** Bytes that came from other hosts before Nova got the file. */
+  /** Bytes received from other hosts before the file was handed to Nova. */
   readonly fetchedBytes: number;
 }
 
-/** Must not throw. */
+/** Receives the outcome of each preparation. Its methods must not throw. */
 export interface PreparerObserver {
   placedBase(image: GlanceImage, placed: Placed & { readonly isLazy: boolean }): void;
   preparedDisk(snapshot: GlanceImage, placed: Placed): void;
-  /** Nova gets the ordinary download instead. */
+  /** Called when Nova falls back to the ordinary download. */
   declined(what: 'base' | 'disk'): void;
 }

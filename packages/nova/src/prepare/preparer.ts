@@ -28,25 +28,26 @@ interface Plan {
   readonly request: string;
   readonly rawImage: FoundManifest;
   readonly lazyObstacle: string | undefined;
-  /** Undefined: Nova gets only the base file. */
+  /** Undefined if only the base file is prepared. */
   readonly disk?: DiskPlan & Pick<BaseOutlook, 'guestObstacle'>;
 }
 
 interface Client {
   readonly request: string;
   readonly isRunning: boolean;
-  /** When a client that has not begun its download counts as gone. */
+  /** The time after which a client that has not started its download is considered gone. */
   readonly endMs: number;
 }
 
 type TimedOptions = Abortable & TimedSteps & { readonly timeoutMs: () => number; readonly trace: PlanTrace };
 
-/** Maximum number of images of which a client is remembered. */
+/** Maximum number of images for which a client is remembered. */
 const MAX_CLIENTS = 1024;
 
 /**
- * Writes a base file while Nova waits for the download of an image, and for an unshelve also the disk. If that is not
- * possible, Nova gets the image, and the log has the reason. `notes` gets the reason of an unshelve.
+ * Writes a base file, and for an unshelve also the disk, while Nova waits for an image download. If that is not
+ * possible, Nova downloads the image as usual and the reason is logged. For an unshelve, the reason is also recorded in
+ * `notes`.
  */
 export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): PreparedDisks {
   const deps = withStoreReads(services, notes);
@@ -80,9 +81,15 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): Pr
 function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, notes: UnshelveNotes) {
   const { writer, observer, clock } = deps;
   const baseImages = createBaseImages(deps);
-  /** Images that get the ordinary download, so that an action that has failed can be repeated. */
+  /**
+   * Images that use the ordinary download for now, so that the user can retry an action that a failed preparation
+   * broke.
+   */
   const failures = createRecentFailures(clock);
-  /** Nova asks as soon as it has the lock. So the first client counts as Nova, until it is done or stays away. */
+  /**
+   * Nova sends its request as soon as it holds the lock, so the first client for an image is assumed to be Nova until
+   * it finishes or fails to start its download.
+   */
   const clients = new Map<ImageRef, Client>();
 
   async function run(plan: Plan, options: RunOptions): Promise<boolean> {
@@ -145,7 +152,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
       trace.error = 'Nova fetches it with another request';
       return declines.explain(image, trace.error);
     }
-    // Nova also reads the record of a snapshot that it uploads.
+    // Not worth logging, because Nova also reads the metadata of a snapshot that it is uploading.
     if (outlook.stage === 'unlocked' && instance !== undefined && !disks?.isSpawning) return undefined;
     if (outlook.stage === 'unlocked') throw new Error(outlook.obstacle ?? 'Nova does not fetch it for an instance');
     if (outlook.isDownloading) throw new Error(outlook.obstacle);
@@ -173,7 +180,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
       trace.error ??= error;
       declines.disk(image, error);
     }
-    // The image may still get a base file without a disk.
+    // Even without a disk, Quarry may still be able to provide the base file.
     try {
       if (obstacle) throw obstacle;
       return asPreparation(await step((options) => planBase({ ...deps, planMs }, image, outlook, options)));
@@ -186,7 +193,10 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
   return plan;
 }
 
-/** Undefined if no disk can be prepared. Rejects if Nova would start an old disk instead of this image. */
+/**
+ * Checks for stale disks, and rejects if Nova would boot one instead of this image. Returns undefined if no disk can be
+ * prepared.
+ */
 async function lookAtDisks(
   deps: PreparerDeps & { readonly declines: Declines },
   image: GlanceImage,
@@ -207,7 +217,7 @@ async function lookAtDisks(
   }
 }
 
-/** Finds out how to write a base file without a disk. Rejects with the reason why that is not possible. */
+/** Plans a base file without a disk, or rejects with the reason why that is not possible. */
 async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOutlook, options: Abortable) {
   const obstacle = outlook.mayBeKernel ? 'Nova may use it as a kernel or a ramdisk' : findBaseObstacle(image);
   if (obstacle !== undefined) throw new Error(obstacle);
@@ -215,7 +225,7 @@ async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOut
   if (!rawImage) throw new Error('no seeder has made its raw image');
   if (await deps.isBroughtWithoutRawImage(image.ref, rawImage.manifest))
     throw new Error('the image is prefetched or pinned here, and its raw image is not');
-  // If this is an unshelve, Nova's rebase reads the whole file at once.
+  // Do not use a lazy file: if this is an unshelve, Nova's rebase immediately reads the entire file.
   if (outlook.isInstanceHere) return { rawImage, lazyObstacle: 'it is the snapshot of an instance on this host' };
   return { rawImage, lazyObstacle: outlook.guestObstacle ?? outlook.lazyObstacle };
 }

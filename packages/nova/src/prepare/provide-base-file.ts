@@ -13,21 +13,24 @@ import type { PreparerDeps } from './preparer-deps.ts';
 import { downloadBaseFile, type WholeFileOptions } from './whole-base-file.ts';
 
 /**
- * nova-compute inspects the first 256 KiB of a base file in its only thread, so that read must never wait. The kernel
- * reads up to 256 KiB ahead.
+ * How much of a lazy file to fetch before Nova sees it. nova-compute inspects the first 256 KiB of a base file on its
+ * only thread, so that read must never block, and the kernel reads ahead by up to another 256 KiB.
  */
 export const HEAD_BYTES: number = 512 * 1024;
 
 export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
   readonly image: GlanceImage;
-  /** See `GlanceFile.origin`. Not for a part of a `download`, whose caller chooses the sources. */
+  /** See `GlanceFile.origin`. Not used together with `download`, because the caller then chooses the sources. */
   readonly origin?: GlanceOrigin | undefined;
   readonly rawImage: FoundManifest;
-  /** Why the file cannot be lazy. */
+  /** Why the file cannot be lazy, or undefined if it can. */
   readonly lazyObstacle: string | undefined;
   /** Set if no guest is expected to read the file. */
   readonly idle?: IdleOptions;
-  /** The download of which a whole file is a part. Default: it gets a record of its own, as a lazy file does. */
+  /**
+   * The download that a whole file is counted under. By default the file has its own download record, as a lazy file
+   * does.
+   */
   readonly download?: RunningDownload;
 }
 
@@ -37,9 +40,9 @@ export interface ProvidedFile {
 }
 
 /**
- * Makes the base file of an image: a lazy one if that is wanted and possible, else a whole one. `place` gives it to the
- * writer. A lazy file ends by itself if no link to it appears.
- * @throws as `downloadBaseFile` and `place`
+ * Creates the base file of an image and calls `place` to hand it to the disk writer. The file is lazy if that is
+ * requested and possible, and whole otherwise. A lazy file is closed automatically if no symlink to it appears.
+ * @throws the same errors as `downloadBaseFile` and `place`
  */
 export async function provideBaseFile(
   deps: PreparerDeps,
@@ -61,8 +64,9 @@ export async function provideBaseFile(
   if (wanted.download) return await provideWhole(wanted.download);
   const start = { image: image.ref, via: 'base', totalBytes: dataBytesOf(rawImage.manifest), signal } as const;
   return await deps.downloads.run(start, async (download) => {
-    // Many hosts want a public image at once. They wait for a seeder, so that the store sends it only once.
-    // The base image of an unshelve has no origin. It does not wait for a seeder that is away.
+    // Many hosts may need a public image at the same time, so they wait for a seeder and the Glance store sends the
+    // image only once. The exception is the base image of an unshelve, which has no `origin` and does not wait for a
+    // seeder that is offline.
     if (image.dedupScope === publicScope && (origin || deps.hasSeeder(image.ref))) return await provideWhole(download);
     await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });
     download.follow(fallback);
@@ -81,12 +85,12 @@ async function placeWholeFile(
   try {
     await place(basename(path));
   } catch (error) {
-    await deps.fileNames.remove(path).catch(() => {}); // the cache removes a name that no caller has taken
+    await deps.fileNames.remove(path).catch(() => {}); // the cache removes unclaimed files
     throw error;
   }
 }
 
-/** Resolves to false, and logs why, if the file must be whole. */
+/** Tries to place a lazy file. Logs the reason and resolves to false if the file has to be whole instead. */
 async function placeLazyFile(
   { lazyFiles, logger, settings }: PreparerDeps,
   { image: { ref: image }, rawImage, lazyObstacle, idle }: WantedFile,

@@ -8,11 +8,11 @@ import { baseFilesOf, exists, findSuspects, instanceFilesOf } from '../writer/in
 import type { InstanceFiles } from '../writer/instance-files.ts';
 
 /**
- * Stops an unshelve that would start the disk of an earlier, failed one, after which Nova would delete the newer
- * snapshot. This is for hosts on which no writer can move that disk.
+ * Stops an unshelve that would boot the stale disk of an earlier, failed unshelve. Nova would then delete the newer
+ * snapshot, and its data would be lost. This is the fallback for hosts where no disk writer can move the disk aside.
  *
- * `findInstance` shows an instance. If that decides nothing, the image's name and properties are the only hints. A user
- * who forges them only stops her own download.
+ * `findInstance` queries the Nova API. If its result is inconclusive, the image's name and properties are the only
+ * hints. A user who forges them only blocks their own download.
  * @throws NovaError NOVA_STALE_DISK
  */
 export async function refuseStaleDisk(
@@ -29,7 +29,7 @@ export async function refuseStaleDisk(
       const files = instanceFilesOf({ instancesPath }, instance);
       const verdict = await findInstance?.(instance).then(
         (details) => isStale(instance, details, { snapshot, instance: named }),
-        () => undefined, // without an answer of Nova, the name of the image decides
+        () => undefined, // fall back to the image name
       );
       if (verdict ?? (isShelved && instance === named && (await isLeftBefore(files, image)))) return files.directory;
     }
@@ -45,7 +45,7 @@ export async function refuseStaleDisk(
 }
 
 /**
- * Whether the disk was never started, and is older than the image. A newer disk belongs to a running unshelve whose
+ * Whether the disk was never booted and is older than the image. A newer disk belongs to an unshelve in progress, whose
  * base image is an earlier snapshot of the same instance.
  */
 async function isLeftBefore({ disk, consoleLog }: InstanceFiles, { createdAtMs }: GlanceImage): Promise<boolean> {

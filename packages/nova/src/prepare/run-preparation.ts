@@ -5,17 +5,17 @@ import type { PreparerDeps } from './preparer-deps.ts';
 
 export type RunOptions = Parameters<Preparation['run']>[0];
 
-/** Runs a question within its timeout. The size of the image must not matter for it. */
+/** Runs a query with a timeout. Use it only for work whose duration does not depend on the image size. */
 export type TimedStep = <T>(work: (options: Abortable) => Promise<T>) => Promise<T>;
 
 export interface TimedSteps {
-  /** For the writer and the cluster. */
+  /** For calls to the disk writer and to the cluster. */
   readonly step: TimedStep;
   /** For work that waits for the Nova API. */
   readonly novaStep: TimedStep;
 }
 
-/** `timeoutMs` is the timeout of `step`, which may grow. */
+/** `timeoutMs` returns the current timeout for `step`, which may grow while the step runs. */
 export function createTimedSteps(clock: Clock, timeoutMs: () => number, { signal }: Abortable): TimedSteps {
   return {
     step: (work) => within(clock, timeoutMs, signal, work),
@@ -25,23 +25,23 @@ export function createTimedSteps(clock: Clock, timeoutMs: () => number, { signal
 
 /** Minimum timeout for a `TimedStep`. */
 const MIN_STEP_MS = 10_000;
-/** The gateway's stall time is this many timeouts of a step. */
+/** The gateway's stall timeout, as a multiple of the step timeout. */
 export const STEPS_PER_STALL = 3;
-/** A search in the cluster that takes this long has run into one of its timeouts. */
+/** A cluster search that takes this long is assumed to have hit one of its internal timeouts. */
 const LATE_SEARCH_MS = 5000;
 
 type RunDeps = Pick<PreparerDeps, 'clock' | 'cacheLoss' | 'planMs'>;
 
 interface Work {
-  /** Has the writer replace Nova's download. Nova opens its file after `onBuilt`. */
+  /** Has the disk writer replace Nova's download. Nova opens its download file after `onBuilt` is called. */
   place(options: Abortable & { readonly onBuilt: () => void }): Promise<void>;
-  /** `cannotFallBack`: the ordinary download cannot follow, so Nova's action fails. */
+  /** `cannotFallBack` is true if it is too late for the ordinary download, so that Nova's action fails. */
   onFailed(error: unknown, cannotFallBack: boolean): void;
 }
 
 /**
- * Does the work, and keeps the laws of `Preparation.run`. The work may take any time: fetches and calls to the writer end
- * their own stalls, and this function ends those of the cache.
+ * Runs `work` according to the contract of `Preparation.run`. There is no overall timeout: fetches and calls to the
+ * disk writer detect their own stalls, and this function aborts the work if the cache stays unavailable.
  */
 export async function runPreparation(deps: RunDeps, { beginAnswer, signal }: RunOptions, work: Work): Promise<boolean> {
   const stalled = new AbortController();
@@ -65,7 +65,7 @@ export async function runPreparation(deps: RunDeps, { beginAnswer, signal }: Run
   }
 }
 
-/** Calls `onStall` if the cache cannot be used for the stall time. Returns the function that stops the watch. */
+/** Calls `onStall` if the cache stays unavailable for the stall timeout. Returns a function that stops watching. */
 function watchCache({ clock, cacheLoss, planMs }: RunDeps, onStall: (reason: unknown) => void): () => void {
   let lostChecks = 0;
   const check = (): void => {
@@ -78,12 +78,18 @@ function watchCache({ clock, cacheLoss, planMs }: RunDeps, onStall: (reason: unk
   return () => cancel();
 }
 
-/** The timeout for each step of a plan. An operator who allows downloads more time also allows it to their plans. */
+/**
+ * Returns the timeout for each step of a plan. It scales with `stallMs`, so an operator who gives downloads more time
+ * also gives their plans more time.
+ */
 export function planMsFor({ stallMs }: { readonly stallMs: number }): number {
   return Math.max(MIN_STEP_MS, stallMs / STEPS_PER_STALL);
 }
 
-/** Repeats a search that has timed out while the plan has time: on a busy host, the answer may only be late. */
+/**
+ * Retries a search that timed out, for as long as the plan has time left, because on a busy host the response may just
+ * be slow.
+ */
 export async function searchInTime<T>(
   { clock, planMs = MIN_STEP_MS }: { readonly clock: Clock; readonly planMs?: number },
   search: () => Promise<T | undefined>,

@@ -5,16 +5,16 @@ import { freeingSpace, isNoSpace } from './free-space.ts';
 
 export interface WholeFileOptions extends AbortOptions {
   readonly directory: string;
-  /** Gets the file before anything is fetched. */
+  /** Called with the file before anything is fetched. */
   readonly follow?: ((file: ImageFile) => void) | undefined;
-  /** Caches the chunks that the caller can get without the network. */
+  /** Caches the chunks that the caller can obtain locally. */
   readonly prefill?: ((file: ImageFile) => Promise<void>) | undefined;
 }
 
 /**
- * Downloads a raw image into a file in `directory`. Resolves as `ImageFile.link`. If the disk becomes full, the new
- * chunks are deleted: Nova needs the space for its own download.
- * @throws as `ImageFile.link`
+ * Downloads a raw image into a file in `directory`, and resolves to the result of `ImageFile.link`. If the disk fills
+ * up, the new chunks are deleted, because Nova needs the space for its own download.
+ * @throws the same errors as `ImageFile.link`
  */
 export async function downloadBaseFile(
   deps: ImageFileDeps,

@@ -1,4 +1,7 @@
-/** The causes of slow unshelves. Their names are the labels of a metric, and docs/troubleshooting.md lists them. */
+/**
+ * The causes of slow unshelves, each with its fix. The keys are used as metric labels and are listed in
+ * docs/troubleshooting.md.
+ */
 import type { SlowUnshelve } from '@quarry/download/records';
 import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
@@ -46,12 +49,14 @@ export function slowBecause(cause: SlowCause, reason: string, warns?: SlowUnshel
   return { cause, reason, fix: FIXES[cause], warns };
 }
 
-/** The settings of this host that an operator changes to repair an unshelve. */
+/**
+ * Summarizes the settings that an operator would change to fix a slow unshelve, so that such a change can be detected.
+ */
 export function describeSetup({ url }: Pick<NovaApi, 'url'>, { host, baseDirectory }: WriterStatus): string {
   return [url, host, baseDirectory].join(' ');
 }
 
-/** No disk can be prepared, and the code that throws this error knows the cause. */
+/** Thrown when a disk cannot be prepared and the cause is already known. */
 export class ObstacleError extends Error {
   readonly slow: SlowUnshelve;
 
@@ -63,7 +68,10 @@ export class ObstacleError extends Error {
 
 type Kind = readonly [cause: SlowCause, warns?: SlowUnshelve['warns']];
 
-/** The first match decides. The doctor finds a stopped writer or a broken network itself, and also their repair. */
+/**
+ * Maps error codes to causes, and the first match wins. A stopped disk writer or a broken network raises no warning
+ * here, because `quarry doctor` detects both the problem and its resolution directly.
+ */
 const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
   [/^WRITER_SETTING_REFUSED$/, ['nova-settings']],
   [/^WRITER_UNREACHABLE$/, ['writer']],
@@ -74,7 +82,7 @@ const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
   [/^(IMAGE_STALLED|SWARM_PARTITIONED|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
 ];
 
-/** By `SeederObstacle`. */
+/** Maps each `SeederObstacle` to a cause. */
 const BY_SEEDER: ReadonlyMap<unknown, Kind> = new Map<unknown, Kind>([
   ['silent', ['seeder-down']],
   ['busy', ['seeder-busy']],
@@ -82,18 +90,19 @@ const BY_SEEDER: ReadonlyMap<unknown, Kind> = new Map<unknown, Kind>([
   ['forbidden', ['seeder-account', 'if-repeated']],
   ['origin', ['seeder-settings']],
   ['no-raw-images', ['seeder-settings', 'at-once']],
-  // Only a download that succeeds can warn. Glance has the snapshot then, so the seeder has asked another Glance.
+  // Only a successful download raises a warning. Glance evidently has the snapshot in that case, so the seeder must be
+  // querying a different Glance.
   ['unknown-image', ['seeder-settings', 'at-once']],
   ['image', ['snapshot']],
 ]);
 
-/** `obstacle` comes from a seeder, which may have another version. */
+/** `obstacle` may be an unknown value, because it comes from a seeder that may run a different version. */
 export function slowBySeeder(obstacle: unknown, reason: string): SlowUnshelve {
   const [cause, warns] = BY_SEEDER.get(obstacle) ?? ['seeder-refused', 'if-repeated'];
   return slowBecause(cause, reason, warns);
 }
 
-/** The cause behind an error of a plan or a preparation. */
+/** Classifies an error from a plan or a preparation. */
 export function slowByError(error: unknown): SlowUnshelve {
   if (error instanceof ObstacleError) return error.slow;
   if (isCodedError(error) && error.code === 'SWARM_NOT_SIGNED')
@@ -104,7 +113,10 @@ export function slowByError(error: unknown): SlowUnshelve {
   return slowBecause(cause, reason, warns);
 }
 
-/** Users choose the base image of a snapshot, and can delete it at any time. So its errors never warn. */
+/**
+ * Attributes an error to the base image. Users choose a snapshot's base image and can delete it at any time, so errors
+ * specific to that image never raise a warning.
+ */
 export function asErrorOfBaseImage(error: unknown): unknown {
   const slow = slowByError(error);
   const reason = `its base image cannot be used: ${slow.reason}`;
@@ -115,19 +127,22 @@ export function asErrorOfBaseImage(error: unknown): unknown {
 const UNAUTHORIZED = 401;
 const FORBIDDEN = 403;
 
-/** The cause of a disk that Nova makes itself. The daemon has asked the same API with the same user's token before. */
+/**
+ * Classifies an unshelve in which the disk writer could not query the Nova API, so that Nova created the disk itself.
+ * The daemon had already queried the same API with the same user's token.
+ */
 export function slowByUnconfirmed({ kind, reason }: Unconfirmed): SlowUnshelve {
   const cause = ({ token: 'nova-token', busy: 'nova-busy', other: 'writer' } as const)[kind];
   return slowBecause(cause, `the writer could not ask the Nova API, so Nova had to make the disk itself: ${reason}`);
 }
 
-/** The cause behind an error of `NovaApi`. */
+/** Classifies an error from `NovaApi`. */
 export function slowByNovaError(error: unknown): SlowUnshelve {
   const reason = messageOf(error);
   const status = isCodedError(error) ? error.details.status : undefined;
   if (isNovaBusy(error)) return slowBecause('nova-busy', reason, 'if-repeated');
   if (status === FORBIDDEN) return slowBecause('nova-access', `${reason}: its policy forbids that`, 'at-once');
-  // A user can revoke or restrict her own token.
+  // Do not warn immediately, because users can revoke or restrict their own tokens.
   if (status === UNAUTHORIZED) return slowBecause('nova-access', `${reason}: it rejects the token`, 'if-repeated');
   if (status !== undefined) return slowBecause('nova-url', reason, 'if-repeated');
   if (isCertificateError(error))

@@ -1,6 +1,7 @@
 /**
- * A plan ends at its first obstacle, which is often only an effect: with a wrong directory, Nova seems to create no
- * disk. So this decision examines the host and the Nova API first, and the error of the plan last. Pure.
+ * Determines the root cause of a slow unshelve from the facts that were gathered, without any I/O. A plan stops at the
+ * first problem, which is often only a symptom: with the wrong instances directory, for example, Nova appears not to be
+ * creating a disk. The host and the Nova API are therefore checked first, and the plan's own error last.
  */
 import { resolve } from 'node:path';
 import type { SlowUnshelve } from '@quarry/download/records';
@@ -11,16 +12,16 @@ import type { BaseOutlook, DiskOutlook, WriterStatus } from '../writer/disk-writ
 import { isElsewhere, isUnshelving } from '../unshelve-obstacle.ts';
 import { slowBecause, slowByError, slowByNovaError } from './causes.ts';
 
-/** The facts that a plan has gathered. */
+/** The facts gathered during a plan. */
 export interface PlanTrace {
   disks?: DiskOutlook | undefined;
   outlook?: BaseOutlook;
-  /** Nova's answer about the instance that the snapshot names. */
+  /** Nova's response about the instance that the snapshot refers to. */
   shown?: Promise<NovaInstance | undefined>;
   writerError?: unknown;
-  /** The first reason for which the disk was declined. */
+  /** The first reason why the disk was declined. */
   error?: unknown;
-  /** Whether an earlier request for the image counts as that of Nova. */
+  /** Whether an earlier request for the same image is assumed to be Nova's. */
   isSecondClient?: boolean;
   /** Whether the plan includes a disk. */
   hasDisk?: boolean;
@@ -28,24 +29,27 @@ export interface PlanTrace {
 
 export interface CauseFacts extends Readonly<Omit<PlanTrace, 'shown'>> {
   readonly image: Pick<GlanceImage, 'ref'>;
-  /** `_base` by the settings of the daemon. */
+  /** The path of `_base` according to the daemon's settings. */
   readonly baseDirectory: string;
-  /** Undefined if Nova does not show the instance. */
+  /** Undefined if the Nova API did not return the instance. */
   readonly instance?: NovaInstance | undefined;
   readonly novaError?: unknown;
   readonly status?: WriterStatus | undefined;
-  /** Whether Nova has begun the disk on this host in its current action. Failed actions leave the same files. */
+  /**
+   * Whether Nova started creating the disk on this host during its current action, as opposed to an earlier failed
+   * action, which leaves the same files.
+   */
   readonly isDiskNew: boolean;
 }
 
-/** Undefined if the download is not that of an unshelve on this host. */
+/** Returns undefined if the download is not part of an unshelve on this host. */
 export function decideCause(facts: CauseFacts): SlowUnshelve | undefined {
   const { image, instance } = facts;
   if (instance && !(isUnshelving(instance) && instance.image === image.ref)) return undefined;
   return findHostCause(facts) ?? (instance ? findInstanceCause(facts, instance) : findApiCause(facts));
 }
 
-/** The doctor finds these causes without an unshelve, so they need no warning of their own. */
+/** These causes raise no warning of their own, because `quarry doctor` detects them without an unshelve. */
 function findHostCause({ writerError, status, baseDirectory }: CauseFacts): SlowUnshelve | undefined {
   if (writerError !== undefined) return slowBecause('writer', `the writer has failed: ${messageOf(writerError)}`);
   if (!status) return undefined;
@@ -61,7 +65,8 @@ function findHostCause({ writerError, status, baseDirectory }: CauseFacts): Slow
 function findApiCause({ novaError, disks }: CauseFacts): SlowUnshelve {
   const reason = 'Nova does not show the instance that the snapshot names';
   const slow = novaError === undefined ? undefined : slowByNovaError(novaError);
-  // A user can name any instance, also one that she may not see.
+  // Do not warn, because a user can make a snapshot refer to any instance, including one that they are not allowed to
+  // see.
   if (!disks?.isSpawning) return slow ? { ...slow, warns: undefined } : slowBecause('snapshot', reason);
   return slow ?? slowBecause('nova-access', `${reason}, although it has a directory on this host`, 'if-repeated');
 }

@@ -1,6 +1,6 @@
 /**
- * Carries the cause of a slow unshelve from its plan to the record of its download. Nova reads the metadata of a
- * snapshot for many purposes, so a note counts only if a download follows it.
+ * Carries the cause of a slow unshelve from the plan to the download record. Nova reads a snapshot's metadata for many
+ * reasons, so a note takes effect only if a download follows.
  */
 import { isSuccess, publicScope } from '@quarry/content';
 import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
@@ -11,28 +11,33 @@ import { slowBecause } from './causes.ts';
 type Snapshot = Pick<GlanceImage, 'ref' | 'dedupScope' | 'baseImage'>;
 
 interface Outcome {
-  /** Nova's request id. */
+  /** Nova's request ID. */
   readonly request: string | undefined;
-  /** Explains the ordinary download, if one follows. Undefined: that would be no unshelve. */
+  /**
+   * The cause to report if an ordinary download follows. Undefined if that download would not be part of an unshelve.
+   */
   readonly slow: SlowUnshelve | undefined;
-  /** When Nova began to wait, as a time of `Clock.now`. Default: now. */
+  /** When Nova started waiting, as a timestamp from `Clock.now`. Defaults to now. */
   readonly beganMs?: number;
 }
 
 export interface UnshelveNotes {
-  /** Replaces the note about this snapshot. */
+  /** Replaces the note for this snapshot. */
   set(snapshot: Snapshot, outcome: Outcome): void;
-  /** Replaces only the cause, after a preparation has failed. */
+  /** Replaces only the cause. Called after a preparation has failed. */
   setCause(snapshot: string, slow: SlowUnshelve): void;
-  /** A client has requested the data of this image. */
+  /** Records that a client requested this image's data. */
   noteDownload(image: string): void;
-  /** A seeder has read this image from the store while this host waited. */
+  /** Records that a seeder read this image from the Glance store while this host was waiting. */
   noteStoreRead(image: string): void;
-  /** The preparation of this snapshot goes on, but its disk is flat, or Nova must make it. */
+  /**
+   * Records that the preparation of this snapshot continues in a degraded form: the disk is flat, or Nova has to create
+   * it.
+   */
   noteDrawback(snapshot: string, slow: SlowUnshelve): void;
-  /** Whether this request has begun its download. Nova reads the metadata again afterwards. */
+  /** Whether this request has already started its download. Nova reads the metadata again after the download. */
   hasBegun(image: string, request: string | undefined): boolean;
-  /** Whether a cause for this image waits for the end of a download. */
+  /** Whether a cause is recorded for this image and its download has not finished yet. */
   isOpen(image: string): boolean;
   /** See `DownloadTable.explainUnshelves`. */
   explain(record: DownloadRecord): SlowUnshelve | undefined;
@@ -46,7 +51,7 @@ interface Note extends Required<Outcome> {
 }
 
 const MAX_IMAGES = 1024;
-/** A reason can contain the text of another host. */
+/** Reasons are truncated, because they can contain text from another host. */
 const MAX_REASON_LENGTH = 1000;
 
 export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
@@ -91,14 +96,14 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
     },
     explain(record) {
       const note = notes.get(record.image);
-      // A failed download has its own error, and the client may repeat it.
+      // A failed download reports its own error. The note stays open, because the client may retry.
       if (!note || note.stage === 'ended' || !isSuccess(record)) return undefined;
       if (!['unshelve', 'gateway', 'base'].includes(record.via)) return undefined;
       note.stage = 'ended';
       if (record.via === 'unshelve') {
         const reason = explainPrepared(note, record);
         const notReady = reason === undefined ? undefined : slowBecause('not-ready', reason);
-        // A base image that is gone needs no repair, so it must not hide a read from the store.
+        // A deleted base image needs no action, so that cause must not hide a read from the Glance store.
         return note.drawback?.cause === 'base-image' ? (notReady ?? note.drawback) : (note.drawback ?? notReady);
       }
       const { slow, snapshot } = note;

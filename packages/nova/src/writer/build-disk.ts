@@ -1,9 +1,10 @@
 /**
- * A disk must not keep a backing file that the daemon has chosen. After a live migration, Nova would fill that base
- * file on the other host with the image of the instance, and other projects would boot from it.
+ * A disk must never keep a backing file that the daemon chose. After a live migration, Nova would fill that base file
+ * on the destination host with the instance's own image, and other projects would then boot from it.
  *
- * Nova's API does not show the base image of an instance during its unshelve. But in an unshelve, Nova rebases the disk
- * onto the base image from its own database before the guest starts. So the writer asks whether this is one.
+ * The Nova API does not report an instance's base image during an unshelve, so the disk writer cannot verify the
+ * daemon's choice. However, in an unshelve Nova rebases the disk onto the base image from its own database before the
+ * guest starts. The disk writer therefore confirms with Nova that the current action is an unshelve.
  */
 import { join, relative } from 'node:path';
 import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
@@ -25,14 +26,15 @@ export interface DiskDeps {
 
 interface DiskPlacement extends Placement {
   readonly disk: NewDisk;
-  /** The name of this host in Nova's own settings. */
+  /** This host's name in Nova's own configuration. */
   readonly host: string;
 }
 
 /**
- * Writes and marks the disk with its unfinished name. Its backing file can only be a raw file in `_base`, under Nova's
- * path. If it rejects, or resolves to a reason, the caller must delete the file.
- * @throws as `writeDisk`
+ * Writes the disk under its temporary (`unfinished`) name and creates its marker file. The backing file can only be a
+ * raw file in `_base`, and is recorded under the path that Nova uses. If this rejects or resolves to a reason, the
+ * caller must delete the file.
+ * @throws the same errors as `writeDisk`
  */
 export async function buildDisk(
   deps: DiskDeps,
@@ -48,7 +50,8 @@ export async function buildDisk(
   const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
   if (await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options))
     options.onCloned?.();
-  // The question comes after the last byte. The daemon could delay that byte until Nova does something else.
+  // Query Nova only after the last byte is written. Otherwise a compromised daemon could pass the check and then
+  // withhold the last byte until Nova has moved on to an action that does not rebase the disk.
   const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);
   if (unconfirmed) return unconfirmed;
   if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted its base image');
@@ -56,7 +59,10 @@ export async function buildDisk(
   return undefined;
 }
 
-/** Resolves to the reason if the writer cannot ask Nova. Refuses if Nova's answer does not fit the disk. */
+/**
+ * Confirms with the Nova API that this disk is for an unshelve on this host and fits the flavor, and throws
+ * WRITER_REFUSED if not. Resolves to the reason if the API cannot be queried.
+ */
 async function confirmUnshelve(
   { api, clock, logger }: DiskDeps,
   { image, rawBytes, host, tokens = {}, disk: { instance } }: DiskPlacement,

@@ -1,4 +1,4 @@
-/** The calls of the writer that change `_base` while Nova does not wait for a download. */
+/** The disk writer's operations that modify `_base` while Nova is not waiting for a download. */
 import { lstat, rename, rm } from 'node:fs/promises';
 import type { LinkState } from '@quarry/files';
 import { syncDirectory } from '@quarry/runtime';
@@ -10,7 +10,7 @@ import { withNovaLock } from './nova-locks.ts';
 import { refused, type BaseFile, type LazyLink, type LinkReplacement } from './disk-writer.ts';
 import { takeFile } from './take-file.ts';
 
-/** See `DiskWriter.addBase`. The caller runs one call of this file for an image at a time. */
+/** See `DiskWriter.addBase`. The caller must serialize all operations in this module per image. */
 export async function addBase(nova: NovaPaths, clock: Clock, file: BaseFile, options: AbortOptions): Promise<boolean> {
   const { base, unfinished } = baseFilesOf(nova, file.image);
   const renameIfMissing = async (): Promise<boolean> => {
@@ -35,7 +35,8 @@ export async function replaceLink(nova: NovaPaths, clock: Clock, replacement: Li
   if (stage === 'missing') return false;
   try {
     await takeFile(nova, clock, { ...replacement, isLazy: false }, {});
-    // If Nova deletes the link after this test, it gets the same base file back and deletes that later.
+    // This race is harmless: if Nova deletes the link after the check, the rename restores the same base file, and Nova
+    // deletes it again later.
     if ((await lazyNameAt(files.base)) === replacement.lazyName) await rename(files.unfinished, files.base);
   } finally {
     await rm(files.unfinished, { force: true });
@@ -56,7 +57,8 @@ export async function checkLink(
   const isUsed = async (): Promise<boolean> =>
     (await findInstancesOn(nova, files.base, { countsUnreadable: true })).length > 0;
   if (await isUsed()) return 'used';
-  // Nova reads a base file without its lock before it creates a disk on it.
+  // Keep the link while any instance is spawning, because Nova reads a base file without holding its lock before it
+  // creates a disk on it.
   if (!link.mayRemove || (await isAnySpawning(nova, clock))) return 'unused';
   const removeUnlessUsed = async (): Promise<LinkState> => {
     if (await isUsed()) return 'used';
@@ -68,13 +70,16 @@ export async function checkLink(
   return (await withNovaLock(nova, files.base, removeUnlessUsed)) ?? 'unused';
 }
 
-/** Follows a link in the order in which it is renamed. */
+/**
+ * Locates the link by checking its two names in the order in which Nova renames it, so that a concurrent rename cannot
+ * hide it.
+ */
 async function stageOf(files: BaseFiles, { lazyName }: LazyLink): Promise<'downloading' | 'accepted' | 'missing'> {
   if ((await lazyNameAt(files.part)) === lazyName) return 'downloading';
   return (await lazyNameAt(files.base)) === lazyName ? 'accepted' : 'missing';
 }
 
-/** Whether Nova is making the disks of any instance. */
+/** Whether Nova is currently creating the disks of any instance. */
 async function isAnySpawning(nova: NovaPaths, clock: Clock): Promise<boolean> {
   for (const instance of await listInstances(nova)) {
     const { directory, consoleLog } = instanceFilesOf(nova, instance);

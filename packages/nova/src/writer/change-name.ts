@@ -3,14 +3,14 @@ import { createFileNames } from '@quarry/runtime';
 import { ownDirectoryIn, type NovaPaths } from './instance-files.ts';
 import { badRequest, type NameChange } from './disk-writer.ts';
 
-/** The bits of the group limit what the access control list of the directory gives to the daemon. */
+/** The group bits of this mode cap the access that the directory's ACL grants to the daemon. */
 const fileNames = createFileNames(0o660);
-/** Each name has a suffix, so it is never that of the mount point. */
+/** Requires a file extension, so that a name can never refer to the FUSE mount point. */
 const FILE_NAME = /^\w[\w-]*(?:[.]\w+)+$/;
-/** The largest content is the state of a lazy file, which has a manifest. */
+/** The largest legitimate content is a lazy file's state, which includes a manifest. */
 const MAX_CONTENT_BYTES = 128 * 2 ** 20;
 
-/** See `DiskWriter.changeName`. No sequence of calls makes anything but regular files in `_base/quarry`. */
+/** See `DiskWriter.changeName`. No sequence of calls can create anything other than regular files in `_base/quarry`. */
 export async function changeName({ baseDirectory }: NovaPaths, change: NameChange): Promise<void> {
   const { action, name, newName = '', content = [] } = change;
   const pathOf = (file: string): string => {

@@ -6,23 +6,23 @@ import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { refused } from './disk-writer.ts';
 
 const PROBE_MS = 30_000;
-/** Nova's inspection reads this far, in its only thread: the region table of VHDX ends here. */
+/** Nova's format inspection reads this many bytes, up to the end of the VHDX region table, on its only thread. */
 const INSPECTED_BYTES = 256 * 1024;
-/** Limits the memory: each probe is a process. */
+/** Limits memory use, because each probe runs a process. */
 const probes = createSemaphore(4);
 
 /**
- * Accepts a guest's disk only if qemu-img takes it for raw. A guest can write the header of another format to its first
- * sectors, and Nova would then read the file in that format. Known signatures are refused first, so that qemu-img never
- * opens a file that names other files (CVE-2022-47951, CVE-2024-32498).
- * @throws WriterError WRITER_REFUSED; the error of qemu-img
+ * Accepts a guest's disk only if qemu-img detects it as raw. A guest can write another format's header to its first
+ * sectors, and Nova would then interpret the file in that format. Known format signatures are rejected before qemu-img
+ * runs, so that it never opens a file that refers to other files (CVE-2022-47951, CVE-2024-32498).
+ * @throws WriterError WRITER_REFUSED; the error from qemu-img
  */
 export async function checkRaw(path: string, { signal }: AbortOptions): Promise<void> {
   const format = (await findSignature(path)) ?? (await probes.run(() => probe(path, { signal }), { signal }));
   if (format !== 'raw') throw refused(`its disk looks like an image of the format ${format}`);
 }
 
-/** Reads the beginning of a file in a process of its own, which can be killed if the file system hangs. */
+/** Reads the start of a file in a child process, which can be killed if the file system hangs. */
 export async function checkReadable(path: string, { signal }: AbortOptions): Promise<void> {
   await promisify(execFile)('head', ['-c', `${INSPECTED_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
 }

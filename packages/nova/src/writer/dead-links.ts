@@ -1,4 +1,7 @@
-/** Nova never fetches an image again while its name exists in `_base`. So a link that leads nowhere must go. */
+/**
+ * Removes symlinks to lazy files that can no longer be read. Nova never downloads an image again while its name exists
+ * in `_base`, so a dead link would keep the image unusable.
+ */
 import { rm } from 'node:fs/promises';
 import type { AbandonedLink } from '@quarry/files';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath, lazyStatePath } from '@quarry/files/protocol';
@@ -24,14 +27,18 @@ export async function abandonLink(
   return abandoned;
 }
 
-/** See `DiskWriter.removeDeadLinks`. The daemon saves a state before the link is made, and removes it after the link. */
+/**
+ * See `DiskWriter.removeDeadLinks`. A link without a state file or a complete file is dead, because the daemon saves
+ * the state before the link is created and removes it only after the link is gone.
+ */
 export async function removeDeadLinks(nova: NovaPaths, logger: Logger): Promise<void> {
   const directory = ownDirectoryIn(nova.baseDirectory);
   for (const link of await listLazyLinks(nova.baseDirectory)) {
     const { name } = link;
     if ((await exists(lazyStatePath(directory, name))) || (await exists(lazyRawPath(directory, name)))) continue;
     await removeLink(nova, logger, link);
-    // Without these files, running guests get an error instead of waiting in vain.
+    // Remove these files too, so that running guests receive an error instead of waiting for data that will never
+    // arrive.
     for (const pathOf of [lazyInfoPath, lazyHeadPath, lazyPacksPath])
       await rm(pathOf(directory, name), { force: true });
   }

@@ -1,13 +1,15 @@
 /**
- * A disk on its way to the writer. Node's sockets cannot carry descriptors, so a second connection does: the channel.
+ * The protocol for sending a disk to the disk writer. Node.js sockets cannot carry file descriptors, so they travel
+ * over a second connection, called the channel.
  *
- * 1. The daemon opens the channel with an HTTP upgrade, and names it in its request.
- * 2. The body of that request begins with both lists of clusters, as 32-bit numbers.
- * 3. The writer answers with the line `NEXT`. The daemon sends the descriptors of one batch into the channel, and then
- *    a table into the body. So the writer never has to wait for the channel.
+ * 1. The daemon opens the channel with an HTTP upgrade, and refers to it by name in its request.
+ * 2. The request body starts with the two cluster lists (data and zeroed), as 32-bit numbers.
+ * 3. The disk writer responds with the line `NEXT`. The daemon sends the descriptors of one batch over the channel
+ *    first, and then a table in the body, so the disk writer never has to wait on the channel.
  * 4. Step 3 repeats until the daemon ends the body.
  *
- * A table has 64-bit floats: the numbers of files and of ranges, then file, position and length of each range.
+ * A table consists of 64-bit floats: the number of files and the number of ranges, followed by the file index, position
+ * and length of each range.
  */
 import { close } from 'node:fs';
 import { promisify } from 'node:util';
@@ -15,14 +17,16 @@ import type { FileRange } from '@quarry/runtime';
 import { receiveDescriptor } from '@quarry/runtime/linux';
 import { badRequest, type NewDisk } from './disk-writer.ts';
 
-/** The value of the header `Upgrade` for a channel. The path of that request is a slash and the name of the channel. */
+/**
+ * The value of the `Upgrade` header that opens a channel. The request path is a slash followed by the channel's name.
+ */
 export const CHANNEL_PROTOCOL = 'descriptors';
 
 const MAX_FILES = 64;
 const MAX_RANGES = 4096;
 const FIELDS_PER_RANGE = 3;
 
-/** The descriptors of a batch in the order in which they are sent, and its table. */
+/** Returns a batch's file descriptors, in the order in which to send them, and its table. */
 export function encodeBatch(ranges: readonly FileRange[]): { readonly fds: number[]; readonly table: Uint8Array } {
   const fds = [...new Set(ranges.map(({ fd }) => fd))];
   const fields = ranges.flatMap(({ fd, position, length }) => [fds.indexOf(fd), position, length]);
@@ -34,12 +38,15 @@ export interface DiskRequest {
   readonly clusterCount: number;
   readonly dataCount: number;
   readonly zeroedCount: number;
-  /** Returns the descriptor of the channel, which the caller then closes. */
+  /** Returns the channel's file descriptor, which the caller must close. */
   readonly takeChannel: () => number;
   readonly requestBatch: () => void;
 }
 
-/** Reads the lists of clusters. The batches are read on demand. @throws WriterError WRITER_BAD_REQUEST */
+/**
+ * Reads the cluster lists. The batches are read on demand.
+ * @throws WriterError WRITER_BAD_REQUEST
+ */
 export async function decodeDisk(request: DiskRequest): Promise<Pick<NewDisk, 'data' | 'zeroed' | 'batches'>> {
   const body = createReader(request.body);
   const readList = async (count: number): Promise<Uint32Array> => {
@@ -72,14 +79,17 @@ function receiveFile(channelFd: number): number {
   return fd;
 }
 
-/** The table has places in `fds`. A number of a descriptor could name one of the writer's own files. */
+/**
+ * The table contains indexes into `fds`. Raw descriptor numbers would let the daemon refer to one of the disk writer's
+ * own open files.
+ */
 function rangeOf([file = -1, position = -1, length = -1]: Float64Array, fds: readonly number[]): FileRange {
   const fd = fds[file];
   if (fd === undefined) throw badRequest('a range names no file of its batch');
   return { fd, position, length };
 }
 
-/** Runs on Node's pool, because the file system of a foreign file can hang. */
+/** Closes on the thread pool, because a descriptor from the daemon may belong to a file system that hangs. */
 const closeFile: (fd: number) => Promise<void> = promisify(close);
 
 function isCount(count: number, max: number): boolean {

@@ -4,59 +4,67 @@ import type { AbortOptions, FileRange } from '@quarry/runtime';
 import type { Tokens } from '../nova-api.ts';
 
 /**
- * Writes into Nova's `instances_path` for the daemon, which has another user. `open-disk-writer.ts` does the work in a small
- * process of Nova's user. `writer-client.ts` has the same methods, and calls that process. Names of files are those in
- * `_base/quarry`. Rejects with WriterError.
+ * Writes to Nova's `instances_path` on behalf of the daemon, which runs as a different user. `open-disk-writer.ts`
+ * implements this interface in a small process that runs as Nova's user, and `writer-client.ts` implements it by
+ * calling that process. File names are relative to `_base/quarry`. All methods reject with WriterError.
  *
- * Law: the writer does not trust its caller, which can choose only the content of base files and new disks.
+ * Invariant: the disk writer does not trust its caller. The caller can choose only the content of base files and new
+ * disks.
  */
 export interface DiskWriter {
-  /** Reports what Nova's files show about instances before a download. */
+  /** Reports the state of the instance directories before a download. */
   lookAtDisks(download: Download, abortOptions?: AbortOptions): Promise<DiskOutlook>;
   /**
-   * Renames a disk that an earlier unshelve has left, so that Nova creates a new one. The writer asks the Nova API with
-   * these tokens, and refuses unless the instance is offloaded and Nova has not begun to make its disk.
+   * Renames a stale disk left by an earlier unshelve, so that Nova creates a new one. The disk writer queries the Nova
+   * API with these tokens, and refuses unless the instance is offloaded and Nova has not started creating its disk.
    */
   setAside(instance: string, tokens: Tokens, abortOptions?: AbortOptions): Promise<void>;
-  /** Reports what Nova's files show about the base file of an image. */
+  /** Reports the state of an image's base file. */
   lookAtBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseOutlook>;
   /**
-   * Puts a base file in place of Nova's download. For an unshelve it also puts the disk into the instance's directory.
-   * Both are synced when this resolves. A disk with a backing file is refused unless the Nova API shows that unshelve.
-   * If the writer cannot ask, it places only the base file, and resolves to the reason. Nova then makes its usual disk.
+   * Replaces Nova's download with a base file. For an unshelve, also places the disk in the instance's directory. Both
+   * are synced by the time this resolves.
+   *
+   * A disk with a backing file is refused unless the Nova API confirms the unshelve. If the API cannot be queried, the
+   * disk writer places only the base file and resolves to the reason, and Nova creates the disk as usual.
    */
   place(placement: Placement, options?: PlaceOptions): Promise<Unconfirmed | undefined>;
-  /** Reports whether a disk can have the base file of an image as its backing file. Refuses if it never can. */
+  /** Reports whether an image's base file can serve as a disk's backing file. Refuses if it never can. */
   lookAtBaseImage(
     baseImage: Pick<BaseDownload, 'image' | 'diskFormat'>,
     options?: AbortOptions,
   ): Promise<BaseImageState>;
-  /** Adds a base file that Nova has not asked for. False if Nova has the file, or is fetching it. */
+  /**
+   * Adds a base file that Nova has not requested. Resolves to false if Nova already has the file or is downloading it.
+   */
   addBase(file: BaseFile, abortOptions?: AbortOptions): Promise<boolean>;
   /**
-   * Renames a complete file over the link to its lazy file. False if the image has no such link. Refuses while the link
-   * is Nova's download, which Nova is about to rename.
+   * Replaces the symlink to a lazy file with the complete file, by renaming over it. Resolves to false if the image has
+   * no such link. Refuses while the link still has the name of Nova's download, because Nova is about to rename it.
    */
   replaceLink(replacement: LinkReplacement, abortOptions?: AbortOptions): Promise<boolean>;
-  /** Reports whether a disk names the link to a lazy file. With `mayRemove`, removes a link that Nova cannot need. */
+  /**
+   * Reports whether any disk is backed by the symlink to a lazy file. With `mayRemove`, also removes the link if Nova
+   * cannot need it.
+   */
   checkLink(link: LazyLink & { readonly mayRemove: boolean }, abortOptions?: AbortOptions): Promise<LinkState>;
-  /** See `LinkService.abandonLink`. Refuses while Nova has the lock of the file. */
+  /** See `LinkService.abandonLink`. Refuses while Nova holds the base file's lock. */
   abandonLink(link: LazyLink & { readonly isReplaceable: boolean }, options?: AbortOptions): Promise<AbandonedLink>;
-  /** Removes the links to lazy files that have lost their state, so that Nova fetches these images again. */
+  /** Removes the symlinks to lazy files whose state was lost, so that Nova downloads these images again. */
   removeDeadLinks(abortOptions?: AbortOptions): Promise<void>;
-  /** Lets the user `uid` write the bytes of unfinished files in `_base/quarry` again. A `chmod` takes that right. */
+  /** Restores the permission of user `uid` to write to unfinished files in `_base/quarry`, which a `chmod` revokes. */
   shareDirectory(uid: number, abortOptions?: AbortOptions): Promise<void>;
-  /** Makes a call of `FileNames` in `_base/quarry`, where the daemon can only write the bytes of files. */
+  /** Performs a `FileNames` operation in `_base/quarry`, where the daemon itself can only write to existing files. */
   changeName(change: NameChange, abortOptions?: AbortOptions): Promise<void>;
-  /** The instances whose disks are on the base file of an image. */
+  /** Returns the instances whose disks are backed by an image's base file. */
   findInstances(image: string, abortOptions?: AbortOptions): Promise<readonly string[]>;
-  /** Rejects with the reason unless the writer reaches the Nova API with its own settings. */
+  /** Rejects with the reason unless the disk writer can reach the Nova API using its own settings. */
   checkApi(abortOptions?: AbortOptions): Promise<void>;
   status(abortOptions?: AbortOptions): Promise<WriterStatus>;
 }
 
 export interface NameChange {
-  /** A method of `FileNames`. */
+  /** The name of a `FileNames` method. */
   readonly action: string;
   readonly name: string;
   readonly newName?: string | undefined;
@@ -65,42 +73,47 @@ export interface NameChange {
 
 export interface BaseDownload {
   readonly image: string;
-  /** The request id of the client, which Nova sends with all requests of a download. */
+  /** The client's request ID. Nova sends the same ID with every request of a download. */
   readonly request: string;
-  /** The instance that the image names. */
+  /** The instance that the image's properties refer to. */
   readonly instance?: string | undefined;
   readonly diskFormat?: string | undefined;
 }
 
 export interface BaseOutlook {
   /**
-   * `cached`: Nova has the file. `placed`: this request's download was replaced, and Nova has not accepted it yet.
-   * `unlocked`: Nova does not hold the lock of the file. `locked`: Nova fetches it now.
+   * - `cached`: Nova already has the file.
+   * - `placed`: this request's download was replaced, and Nova has not accepted the replacement yet.
+   * - `unlocked`: Nova does not hold the file's lock.
+   * - `locked`: Nova is downloading the file now.
    */
   readonly stage: 'cached' | 'placed' | 'unlocked' | 'locked';
-  /** Nova's `_base`. */
+  /** The path of Nova's `_base` directory. */
   readonly baseDirectory: string;
-  /** The name by which Nova knows this host. */
+  /** This host's name in Nova. */
   readonly host: string;
-  /** Why Nova needs the ordinary download, as a clause without a full stop. */
+  /** Why Nova must use the ordinary download, as a clause without a final period. */
   readonly obstacle?: string | undefined;
-  /** Whether `obstacle` is a setting of Nova that rules out only some images. */
+  /** Whether `obstacle` is a Nova setting that rules out only some images. */
   readonly isSettingObstacle?: boolean;
-  /** Whether the file of a download exists. That is an obstacle. */
+  /** Whether a download file for this image already exists, which also sets `obstacle`. */
   readonly isDownloading?: boolean;
-  /** Whether Nova may want the image as a kernel or a ramdisk, which it keeps as they are. */
+  /** Whether Nova may be fetching the image as a kernel or a ramdisk, which it stores unconverted. */
   readonly mayBeKernel?: boolean;
-  /** Whether the instance that the image names has a directory on this host. */
+  /** Whether the instance that the image refers to has a directory on this host. */
   readonly isInstanceHere?: boolean;
-  /** Why no base file can be lazy on this host. */
+  /** Why this host cannot use lazy base files at all. */
   readonly lazyObstacle?: string | undefined;
-  /** Why no guest may start on a lazy file on this host. The file of a snapshot has no guest. */
+  /**
+   * Why guests must not boot from a lazy file on this host. This does not apply to a snapshot's base file, which no
+   * guest opens.
+   */
   readonly guestObstacle?: string | undefined;
 }
 
 export interface BaseFile {
   readonly image: string;
-  /** The name of a complete file, which the writer takes away, or of a lazy file. */
+  /** The name of a lazy file, or of a complete file that the disk writer moves out of `_base/quarry`. */
   readonly name: string;
   readonly isLazy: boolean;
   readonly rawBytes: number;
@@ -108,29 +121,35 @@ export interface BaseFile {
 
 export interface Placement extends BaseFile, Pick<BaseDownload, 'request'> {
   readonly disk?: NewDisk | undefined;
-  /** The tokens of Nova's download, with which the writer asks the Nova API about the instance of the disk. */
+  /**
+   * The tokens from Nova's download request, which the disk writer uses to query the Nova API about the disk's
+   * instance.
+   */
   readonly tokens?: Tokens | undefined;
 }
 
-/** Why the writer could not ask the Nova API. */
+/** Why the disk writer could not query the Nova API. */
 export interface Unconfirmed {
-  /** `token`: the API no longer accepts the tokens. `busy`: it is slow or overloaded. */
+  /** `token` if the API no longer accepts the tokens, and `busy` if it is slow or overloaded. */
   readonly kind: 'token' | 'busy' | 'other';
   readonly reason: string;
 }
 
-/** A qcow2 disk with the size and the content of the base file. */
+/** A qcow2 disk with the same virtual size and content as the base file that is placed with it. */
 export interface NewDisk {
   readonly instance: string;
-  /** The image whose base file is the backing file. Undefined: the disk has none. */
+  /** The image whose base file is the backing file, or undefined for a disk without a backing file. */
   readonly baseImage: string | undefined;
-  /** The clusters with data, and those that hide data of the backing file. Both in ascending order. */
+  /**
+   * `data` lists the clusters that contain data, and `zeroed` the zero clusters that mask data in the backing file.
+   * Both are in ascending order.
+   */
   readonly data: Uint32Array;
   readonly zeroed: Uint32Array;
   /**
-   * The bytes of `data` in their order, as ranges of regular files. Each range has whole clusters, except at the end of
-   * the disk. The writer gets descriptors and never paths, so it reads only what its caller can read. It has copied a
-   * batch when it requests the next one.
+   * The content of the `data` clusters in order, as ranges of regular files. Each range consists of whole clusters,
+   * except at the end of the disk. The disk writer receives file descriptors and never paths, so it reads only what its
+   * caller can read. It finishes copying each batch before it requests the next.
    */
   readonly batches: AsyncIterable<readonly FileRange[]>;
 }
@@ -139,7 +158,7 @@ export type BaseImageState =
   | { readonly kind: 'file'; readonly path: string }
   | { readonly kind: 'lazy'; readonly name: string }
   | { readonly kind: 'missing' }
-  /** Nova has its lock, so it may be writing the file. */
+  /** Nova holds the lock, so it may be writing the file. */
   | { readonly kind: 'locked' };
 
 export interface LazyLink {
@@ -149,78 +168,88 @@ export interface LazyLink {
 
 export interface LinkReplacement extends LazyLink, Pick<BaseFile, 'name' | 'rawBytes'> {}
 
-/** Ids in Glance and Nova. Users can write any instance and base image into a snapshot. */
+/** The Glance and Nova IDs of a download. Users can list any instance and any base image in a snapshot's properties. */
 export interface Download {
   readonly snapshot: string;
   readonly instance?: string | undefined;
 }
 
 export interface DiskOutlook {
-  /** Whether the instance has `disk.info` and no `disk`. A failed download also leaves that. */
+  /** Whether the instance has a `disk.info` but no `disk`. A failed download leaves the same state. */
   readonly isSpawning: boolean;
-  /** Why no disk can be prepared, as a clause without a full stop. Undefined: it can. */
+  /** Why a disk cannot be prepared, as a clause without a final period. Undefined if it can. */
   readonly obstacle?: string | undefined;
-  /** Instances whose disks a failed unshelve may have left: the named one, and those that Nova has never started. */
+  /**
+   * Instances that may have a stale disk from a failed unshelve: the one that the snapshot refers to, and any that Nova
+   * has never booted.
+   */
   readonly suspects: readonly string[];
 }
 
 export interface PlaceOptions extends AbortOptions {
-  /** Called when the files are complete. Before that, Nova can still get the ordinary download. */
+  /** Called when the files are complete. Until then, Nova can still fall back to the ordinary download. */
   readonly onBuilt?: (() => void) | undefined;
-  /** Called if the disk shares all its data with the files that had it, so that nothing was copied. */
+  /** Called if all of the disk's data was cloned from the source files, so that nothing had to be copied. */
   readonly onCloned?: (() => void) | undefined;
 }
 
-/** A writer that sends nothing for this time has stalled. One that works on a request sends heartbeats. */
+/**
+ * A disk writer that sends nothing for this long has stalled, because it sends heartbeats while it works on a request.
+ */
 export const SILENCE_MS = 60_000;
 
 export const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
 
-/** The line that stands for `onCloned` in an answer. */
+/** The response line that triggers `onCloned`. */
 export const CLONED = 'cloned';
-/** The line that stands for `onBuilt` in an answer. */
+/** The response line that triggers `onBuilt`. */
 export const BUILT = 'built';
-/** The line with which an answer requests the next batch of a disk. */
+/** The response line that requests the next batch of a disk. */
 export const NEXT = 'next';
 
 export interface WriterStatus {
   readonly instancesPath: string;
   readonly baseDirectory: string;
-  /** The name by which Nova knows this host. An earlier version does not report it. */
+  /** This host's name in Nova. Older versions of the disk writer do not report it. */
   readonly host?: string;
-  /** Reasons why the writer can write neither base files nor disks on this host. */
+  /** Problems that prevent the disk writer from writing any base files or disks on this host. */
   readonly problems: readonly HostProblem[];
-  /** Further reasons why base files cannot be lazy. */
+  /** Additional problems that prevent only lazy base files. */
   readonly lazyProblems: readonly LazyProblem[];
 }
 
 export interface HostProblem {
-  /** A clause without a full stop. */
+  /** A clause without a final period. */
   readonly message: string;
   readonly advice: string;
-  /** Whether the host is built this way. No repair ends the problem, so it is no warning. */
+  /**
+   * Whether the problem is inherent in how the host is set up. There is nothing to fix, so it is not reported as a
+   * warning.
+   */
   readonly isPermanent?: boolean;
 }
 
 export interface LazyProblem extends HostProblem {
-  /** Whether a file that no guest opens can still be lazy. */
+  /** Whether the problem affects only guests, so that a file that no guest opens can still be lazy. */
   readonly isOnlyForGuests?: boolean;
 }
 
 export type WriterErrorCode =
-  /** `quarry writer` does not run, or ended during a request. */
+  /** `quarry writer` is not running, or it exited during a request. */
   | 'WRITER_UNREACHABLE'
   /** This base file or disk cannot be prepared now. Nova downloads the image as usual. */
   | 'WRITER_REFUSED'
-  /** A setting of Nova rules out this base file or disk, but not all. Nova downloads the image as usual. */
+  /** A Nova setting rules out this particular base file or disk, but not others. Nova downloads the image as usual. */
   | 'WRITER_SETTING_REFUSED'
-  /** The file system of Nova's `instances_path` is full. */
+  /** The file system that holds Nova's `instances_path` is full. */
   | 'WRITER_DISK_FULL'
-  /** The writer cannot read a lazy file, so the base file is whole. Check that `quarry-fuse.service` runs. */
+  /**
+   * The disk writer cannot read a lazy file, so a whole base file is used. Check that `quarry-fuse.service` is running.
+   */
   | 'WRITER_NO_LAZY_FILE'
-  /** Nova did not begin the download for which a file was prepared. */
+  /** Nova did not start the download for which a file was prepared. */
   | 'WRITER_NO_DOWNLOAD'
-  /** A request has a wrong value. */
+  /** A request contains an invalid value. */
   | 'WRITER_BAD_REQUEST'
   /** A file in Nova's `instances_path` cannot be written, or `qemu-img` failed. */
   | 'WRITER_FAILED';

@@ -1,9 +1,10 @@
 /**
- * The file of Nova's download (`HASH.part`) while the writer builds its replacement.
+ * Guards Nova's download file (`HASH.part`) while the disk writer builds its replacement.
  *
- * Nova opens this file when it gets the headers, which empties it. Later Nova reads it again by name. So the writer may
- * replace the file only after Nova has opened it. If that fails, a proxy may still report a complete, empty body. The
- * file is write-only by then, so Nova fails and does not take an empty file for the image.
+ * Nova opens and truncates this file when it receives the response headers, and later reopens it by name. The disk
+ * writer must therefore replace the file only after Nova has opened it. If the replacement fails, a proxy may still
+ * deliver a complete but empty response. The file is write-only by then, so Nova fails to read it instead of accepting
+ * an empty file as the image.
  */
 import { lstat, open, readFile, rm } from 'node:fs/promises';
 import { errorCode } from '@quarry/runtime';
@@ -15,22 +16,28 @@ import { waitWhile } from './wait-while.ts';
 const TEXT = 'Quarry prepares this image.\n';
 const WRITE_ONLY = 0o200;
 /**
- * Maximum time that Nova may take to open the file after the headers are sent. Its download fails after that, so this
- * is twice the time after which Nova counts a silent compute service as down (`service_down_time`).
+ * How long to wait for Nova to open the file after the headers were sent. Nova's download fails if this expires, so the
+ * value is generous: twice the time after which Nova considers a silent compute service down (`service_down_time`).
  */
 const OPEN_MS = 120_000;
 const POLL_MS = 5;
 
 export interface DownloadLock extends AsyncDisposable {
-  /** Makes the file useless for an ordinary download. @throws WriterError WRITER_REFUSED if one has begun */
+  /**
+   * Removes read permission, so that Nova cannot use the file for an ordinary download.
+   * @throws WriterError WRITER_REFUSED if an ordinary download has already started
+   */
   makeWriteOnly(): Promise<void>;
-  /** Resolves when Nova has opened the file. `check` may end the wait. @throws WriterError WRITER_NO_DOWNLOAD */
+  /**
+   * Resolves once Nova has opened the file. `check` runs on each poll and can abort the wait by throwing.
+   * @throws WriterError WRITER_NO_DOWNLOAD
+   */
   opened(options: AbortOptions, check?: () => Promise<void>): Promise<void>;
 }
 
 /**
- * Creates the file. It is not deleted after a failure, because Nova may be about to use it.
- * @throws WriterError WRITER_REFUSED if it exists
+ * Creates the download file. It is not deleted after a failure, because Nova may be about to use it.
+ * @throws WriterError WRITER_REFUSED if the file already exists
  */
 export async function lockDownload(part: string, clock: Clock): Promise<DownloadLock> {
   const file = await open(part, 'wx', FILE_MODE).catch((error: unknown) => {
@@ -62,7 +69,7 @@ export async function lockDownload(part: string, clock: Clock): Promise<Download
 
 export const OTHER_DOWNLOAD = 'the file of another download of it exists';
 
-/** Deletes the file if a failed preparation has left it. Never deletes a download of Nova. */
+/** Deletes the download file if it was left by a failed preparation. Never deletes a real download by Nova. */
 export async function removeDownloadLock(part: string): Promise<void> {
   const found = await lstat(part).catch(ignoreMissing);
   if (!found) return;

@@ -1,4 +1,4 @@
-/** The process `quarry writer`. It loads nothing that only the daemon needs. */
+/** Entry point for the `quarry writer` process. It avoids loading the modules that only the daemon needs. */
 export { createNovaApi } from '../nova-api.ts';
 export { refused } from './disk-writer.ts';
 export { readNovaConfig } from './nova-config.ts';

@@ -9,30 +9,30 @@ import { badRequest } from './disk-writer.ts';
 
 export interface NovaPaths {
   readonly instancesPath: string;
-  /** The image cache: `_base` in `instancesPath`. */
+  /** Nova's image cache: `_base` in `instancesPath`. */
   readonly baseDirectory: string;
 }
 
 const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
-/** During a resize, the directory of an instance has a suffix such as `_resize`. */
+/** During a resize, an instance's directory has a suffix such as `_resize`. */
 const INSTANCE_DIRECTORY = /^([0-9a-f-]{36})(?:_\w+)?$/;
-/** Files that the writer has not finished. Nova ignores them. */
+/** Matches the disk writer's temporary files, which Nova ignores. */
 const UNFINISHED = /^[0-9a-f]{40}[.]quarry$/;
 
-/** Paths in `_base` of one image. */
+/** The paths in `_base` that belong to one image. */
 export interface BaseFiles {
-  /** What instances use. */
+  /** The base file that instances use. */
   readonly base: string;
-  /** Nova's download. */
+  /** The file that Nova downloads into. */
   readonly part: string;
-  /** Nova's download while qemu-img converts it to raw. */
+  /** The file that qemu-img writes while it converts Nova's download to raw. */
   readonly converted: string;
   readonly unfinished: string;
-  /** Exists while a base file of Quarry is in place of Nova's download. */
+  /** A marker file that exists while Quarry's base file has the name of Nova's download. */
   readonly mark: string;
 }
 
-/** Nova names the files of an image after the SHA-1 of its id. */
+/** Nova names an image's files after the SHA-1 of the image ID. */
 export function baseFilesOf({ baseDirectory }: Pick<NovaPaths, 'baseDirectory'>, image: string): BaseFiles {
   return baseFilesAt(join(baseDirectory, createHash('sha1').update(checkId(image)).digest('hex')));
 }
@@ -47,13 +47,13 @@ function baseFilesAt(base: string): BaseFiles {
   };
 }
 
-/** The only directory of Nova with files that the daemon may write. */
+/** The only directory in Nova's tree whose files the daemon is allowed to write. */
 export const ownDirectoryIn = (baseDirectory: string): string => join(baseDirectory, 'quarry');
 
-/** The target of a link in `_base` to a lazy file. It is relative, so that it also works in a container. */
+/** The target of a symlink from `_base` to a lazy file. It is relative, so that it also resolves inside a container. */
 export const lazyTargetOf = (name: string): string => join(lazyMountPath(ownDirectoryIn('.')), name);
 
-/** The name of the lazy file to which a path is a link. Undefined for all other paths. */
+/** Returns the name of the lazy file that `path` links to, or undefined if `path` is not such a symlink. */
 export async function lazyNameAt(path: string): Promise<string | undefined> {
   if ((await lstat(path).catch(ignoreMissing))?.isSymbolicLink() !== true) return undefined;
   const target = (await readlink(path).catch(ignoreMissing)) ?? '';
@@ -61,13 +61,13 @@ export async function lazyNameAt(path: string): Promise<string | undefined> {
   return isLazyName(name) && target === lazyTargetOf(name) ? name : undefined;
 }
 
-/** The files of each image of which `_base` has any. */
+/** Returns the paths for every image that has at least one file in `_base`. */
 export async function listBaseFiles(baseDirectory: string): Promise<readonly BaseFiles[]> {
   const names = (await readdir(baseDirectory)).flatMap((name) => /^[0-9a-f]{40}(?=[.]|$)/.exec(name) ?? []);
   return [...new Set(names)].map((name) => baseFilesAt(join(baseDirectory, name)));
 }
 
-/** The base files that are links, each with the name of its lazy file. */
+/** Returns the base files that are symlinks, each with the name of its lazy file. */
 export async function listLazyLinks(baseDirectory: string): Promise<{ path: string; name: string }[]> {
   const links = [];
   for (const { base: path } of (await listBaseFiles(baseDirectory).catch(ignoreMissing)) ?? []) {
@@ -79,13 +79,16 @@ export async function listLazyLinks(baseDirectory: string): Promise<{ path: stri
 
 export interface InstanceFiles {
   readonly directory: string;
-  /** Nova writes the format of the disk to this file before it downloads the image. */
+  /** Nova writes the disk's format to this file before it downloads the image. */
   readonly info: string;
-  /** Nova creates this file when all disks are ready. */
+  /** Nova creates this file once all disks are ready. */
   readonly consoleLog: string;
   readonly disk: string;
   readonly unfinished: string;
-  /** Exist beside a prepared disk until Nova has accepted its snapshot, and then until Nova has rebased it. */
+  /**
+   * Marker files for a prepared disk. `unusedMark` exists until Nova has accepted the snapshot, and `placedMark` from
+   * then until Nova has rebased the disk.
+   */
   readonly unusedMark: string;
   readonly placedMark: string;
 }
@@ -104,7 +107,7 @@ export function instanceFilesOf({ instancesPath }: Pick<NovaPaths, 'instancesPat
   };
 }
 
-/** Ids become parts of paths. */
+/** Prevents path traversal, because IDs become path components. */
 function checkId(id: string): string {
   if (UUID.test(id)) return id;
   throw badRequest(`${JSON.stringify(id)} is not a UUID in lower case`);
@@ -112,11 +115,14 @@ function checkId(id: string): string {
 
 export interface DiskInfo {
   readonly format: string;
-  /** `instances_path` as Nova and QEMU know it. In a container, that is not the path of the writer. */
+  /** `instances_path` as Nova and QEMU see it. If they run in a container, this differs from the disk writer's path. */
   readonly instancesPath: string;
 }
 
-/** What Nova wrote to `disk.info` about the root disk. Undefined if there is nothing yet, or more than one path. */
+/**
+ * Reads the root disk's entry in Nova's `disk.info`. Returns undefined if there is no entry yet, or more than one path
+ * for the disk.
+ */
 export async function readDiskInfo({ info, directory }: InstanceFiles): Promise<DiskInfo | undefined> {
   const text = await readFile(info, 'utf8').catch(ignoreMissing);
   const formats = fromJson(v.record(v.string(), v.string()), info)(text?.trim() || '{}');
@@ -130,20 +136,22 @@ export async function exists(path: string): Promise<boolean> {
   return (await lstat(path).catch(ignoreMissing)) !== undefined;
 }
 
-/** Changes whenever the file is written or replaced. Undefined if there is no file. */
+/**
+ * Returns a fingerprint that changes whenever the file is written or replaced, or undefined if the file does not exist.
+ */
 export async function stateOf(path: string): Promise<string | undefined> {
   const found = await lstat(path, { bigint: true }).catch(ignoreMissing);
   return found && fileState(found);
 }
 
-/** The ids of the instances that have a directory on this host. */
+/** Returns the IDs of the instances that have a directory on this host. */
 export async function listInstances({ instancesPath }: Pick<NovaPaths, 'instancesPath'>): Promise<readonly string[]> {
   return ((await readdir(instancesPath).catch(ignoreMissing)) ?? []).filter((name) => UUID.test(name));
 }
 
 /**
- * The instances of which a disk names this base file in its first cluster, where qcow2 has the backing file. With
- * `countsUnreadable`, also those with a disk that cannot be read.
+ * Returns the instances that have a disk whose first cluster mentions this base file, which is where qcow2 stores the
+ * backing file name. With `countsUnreadable`, instances with an unreadable disk are included too.
  */
 export async function findInstancesOn(
   { instancesPath }: Pick<NovaPaths, 'instancesPath'>,
@@ -168,10 +176,12 @@ export async function findInstancesOn(
   return [...found];
 }
 
-/** Maximum number of disks that are reported. Each costs a request to the Nova API. */
+/** Maximum number of possibly stale disks to report, because each one costs a request to the Nova API. */
 const MAX_FOUND_DISKS = 16;
 
-/** Instances whose disks a failed unshelve may have left: `named`, and those that Nova has never started. */
+/**
+ * Returns the instances that may have a stale disk from a failed unshelve: `named`, and any that Nova has never booted.
+ */
 export async function findSuspects(
   nova: Pick<NovaPaths, 'instancesPath'>,
   named: string | undefined,
@@ -185,7 +195,7 @@ export async function findSuspects(
   return found.slice(0, MAX_FOUND_DISKS);
 }
 
-/** Deletes the files that a killed writer has left. */
+/** Deletes the temporary files left by a disk writer that was killed. */
 export async function removeUnfinished(nova: NovaPaths): Promise<void> {
   const names = (await readdir(nova.baseDirectory).catch(ignoreMissing)) ?? [];
   const paths = [
@@ -201,5 +211,8 @@ export function ignoreMissing(error: unknown): undefined {
 
 /** The mode with which qemu-img and Nova create their files. */
 export const FILE_MODE = 0o644;
-/** The directory of an instance that has not started, and has not changed for this time, is left from a failure. */
+/**
+ * If an instance has not booted and its directory has not changed for this long, the directory is assumed to be left
+ * over from a failure.
+ */
 export const SPAWN_MS: number = 10 * 60_000;

@@ -1,4 +1,4 @@
-/** Nova keeps kernels and ramdisks in `_base` too, and does not convert them. */
+/** Detects downloads of kernels and ramdisks, which Nova also stores in `_base` but does not convert. */
 import { lstat, readdir, rm } from 'node:fs/promises';
 import { basename } from 'node:path';
 import type { Clock } from '@quarry/runtime';
@@ -6,12 +6,13 @@ import { ignoreMissing, instanceFilesOf, listInstances, readDiskInfo, SPAWN_MS }
 import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { WriterError } from './disk-writer.ts';
 
-/** An instance without a kernel has its first file this long after its directory. */
+/** For an instance without a kernel, the first file appears within this time after its directory is created. */
 const FIRST_FILE_MS = 250;
 
 /**
- * Nova holds the same lock for a kernel or a ramdisk, which it keeps as they are. It fetches them first, so the
- * directory of that instance has no other file yet, and `disk.info` does not name a root disk.
+ * Whether Nova may be downloading a kernel or a ramdisk, for which it takes the same kind of lock as for a disk image.
+ * Nova fetches these first, so the instance's directory has no other files yet and `disk.info` does not list a root
+ * disk.
  */
 export async function mayFetchKernel(nova: NovaPaths, clock: Clock): Promise<boolean> {
   if (!(await hasEmptyInstance(nova, clock))) return false;
@@ -26,13 +27,14 @@ async function hasEmptyInstance(nova: NovaPaths, clock: Clock): Promise<boolean>
     const isFresh = (await lstat(files.directory)).mtimeMs > clock.wallMs() - SPAWN_MS;
     return isFresh && (await readDiskInfo(files)) === undefined;
   });
-  // Nova may delete an instance meanwhile.
+  // Ignore errors, because Nova may delete an instance during the check.
   return (await Promise.all(looking.map((found) => found.catch(() => false)))).includes(true);
 }
 
 /**
- * Nova writes the kernel of a rescue image straight to its name in `_base`. Without that file Nova fails, also if a
- * proxy turns the broken download into an empty one.
+ * Aborts the preparation if Nova turns out to be downloading the kernel of a rescue image, which it writes directly to
+ * its final name in `_base`. The empty file is deleted, so that Nova fails even if a proxy turns the aborted download
+ * into an empty response.
  */
 export async function refuseKernel({ base }: BaseFiles): Promise<void> {
   if ((await lstat(base).catch(ignoreMissing))?.size !== 0) return;

@@ -1,4 +1,4 @@
-/** Nova and QEMU must find the mount of `quarry fuse`, also in their containers. */
+/** Checks that the `quarry fuse` mount is visible to Nova and QEMU, even if they run in containers. */
 import { realpath } from 'node:fs/promises';
 import { join } from 'node:path';
 import { lazyMountPath } from '@quarry/files/protocol';
@@ -9,7 +9,10 @@ import type { RunningNova } from './running-nova.ts';
 
 const PROPAGATE = 'Mount the directory of instances into its container with the propagation "rslave" or "rshared".';
 
-/** The mount of `quarry fuse` in this process. A look at the directory could wait for ever. */
+/**
+ * Finds the `quarry fuse` mount in this process's mount table. Accessing the mount point itself could block
+ * indefinitely.
+ */
 export async function findLazyMount(baseDirectory: string, root = '/'): Promise<Mount | undefined> {
   const own = ownDirectoryIn(baseDirectory);
   const wanted = lazyMountPath(await realpath(own).catch(() => own)); // the directory may not exist yet
@@ -17,10 +20,14 @@ export async function findLazyMount(baseDirectory: string, root = '/'): Promise<
   return mounts.findLast(({ path, type }) => path === wanted && type.startsWith('fuse'));
 }
 
-/** Why Nova or QEMU could not follow a link into this mount, now or after the next boot of the host. */
+/**
+ * Returns the reasons why Nova or QEMU could not follow a symlink into this mount, either now or after the host
+ * reboots.
+ */
 export async function findReaderProblems(running: RunningNova, mount: Mount): Promise<readonly HostProblem[]> {
   const { process } = running.config();
-  // The writer asks again with the process that waits for a download.
+  // Nothing to check yet. The disk writer repeats this check with the nova-compute process that is waiting for a
+  // download.
   if (!process) return [];
   if (!(await isReached(process.directory, mount)))
     return [{ message: `the mount ${mount.path} does not reach nova-compute`, advice: PROPAGATE }];
@@ -33,7 +40,10 @@ export async function findReaderProblems(running: RunningNova, mount: Mount): Pr
   return [{ message: `the mount ${mount.path} does not reach libvirt`, advice: PROPAGATE }];
 }
 
-/** A container that has started after the mount may have a private copy of it. It can lack that after a reboot. */
+/**
+ * Whether the process shares this mount or receives it through propagation. A container that started after the mount
+ * may have only a private copy, which does not count because it can be missing after a reboot.
+ */
 async function isReached(directory: string, mount: Mount): Promise<boolean> {
   const end = `/${lazyMountPath(ownDirectoryIn('.'))}`;
   return (await readMounts(directory)).some(

@@ -1,4 +1,7 @@
-/** Decides whether a base file can be a link to a lazy file on this host. Both the writer and the doctor use the result. */
+/**
+ * Determines whether base files on this host can be symlinks to lazy files. Both the disk writer and `quarry doctor`
+ * use the result.
+ */
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fromJson } from '@quarry/runtime/schema';
@@ -13,7 +16,7 @@ const DAY_SECONDS = 24 * 3600;
 const OTHERS_ENTER = 0o001;
 const ONLY_WHOLE = 'Guests start on whole base files here. Nothing needs a repair.';
 
-/** `root` has `/proc` and `/sys`. Never rejects because a file is missing. */
+/** `root` is the directory that contains `/proc` and `/sys`. A missing file never causes a rejection. */
 export async function findLazyProblems(running: RunningNova, root = '/'): Promise<readonly LazyProblem[]> {
   const nova = running.config();
   const confinement = await findConfinement(running, root);
@@ -31,10 +34,10 @@ async function findSettingProblems({ usesRsync, instancesPath }: NovaConfig): Pr
       message: 'Nova copies base files with rsync, which skips links',
       advice: 'Set remote_filesystem_transport=ssh in [libvirt].',
     });
-  // Each nova-compute that uses the directory writes its name and the time in seconds to this file.
+  // Every nova-compute that uses the directory records its host name and a timestamp in seconds in this file.
   const times = await readFile(join(instancesPath, 'compute_nodes'), 'utf8')
     .then((text) => Object.values(fromJson(v.record(v.string(), v.number()))(text)))
-    .catch(() => []); // Nova has not written the list yet, or is writing it
+    .catch(() => []); // Nova has not written the file yet, or is writing it now
   if (times.filter((time) => time > Math.max(...times) - DAY_SECONDS).length > 1)
     problems.push({ message: `other hosts use ${instancesPath}`, advice: ONLY_WHOLE, isPermanent: true });
   return problems;
@@ -56,9 +59,13 @@ async function findMountProblems(running: RunningNova, root: string): Promise<re
 }
 
 /**
- * AppArmor: libvirt resolves the link when it writes the profile of a guest, and QEMU opens the file later. If the
- * complete file replaces the link in between, the guest does not start. No lock of Nova or libvirt covers that time.
- * SELinux: it may keep `/dev/fuse` from systemd, so a restart of `quarry fuse` would end the reads of guests.
+ * Detects security modules that make lazy files unsafe for guests.
+ *
+ * - AppArmor: libvirt resolves the symlink when it writes the guest's profile, and QEMU opens the file later. If the
+ *   complete file replaces the link in between, the guest fails to start. Neither Nova nor libvirt holds a lock during
+ *   that window.
+ * - SELinux: the policy may prevent systemd from holding `/dev/fuse` open, so restarting `quarry fuse` would break the
+ *   guests' reads.
  */
 async function findConfinement(running: RunningNova, root: string): Promise<string | undefined> {
   // These files exist only on some hosts.
@@ -67,7 +74,8 @@ async function findConfinement(running: RunningNova, root: string): Promise<stri
   const label = libvirt ? await read(join(libvirt, 'attr/current')) : '';
   if (label.includes('(enforce)')) return 'AppArmor confines guests, and could deny them a file that becomes complete';
   const mode = await read(join(root, 'sys/fs/selinux/enforce'));
-  // A container may hide the mode. The label of libvirt then shows that the host has SELinux.
+  // A container may hide the SELinux mode. In that case, libvirt's security label still shows that the host uses
+  // SELinux.
   const isEnforcing = mode === '' ? /^\w+_u:/.test(label) : mode.startsWith('1');
   return isEnforcing ? 'SELinux is enforcing, and could end the reads of guests in an upgrade' : undefined;
 }

@@ -11,39 +11,39 @@ import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
 import type { HostProblem } from './disk-writer.ts';
 
-/** The settings of nova-compute that decide whether Quarry can write its files. */
+/** The nova-compute settings that determine whether Quarry can write Nova's files. */
 export interface NovaConfig extends NovaPaths {
-  /** The name by which Nova knows this host. */
+  /** This host's name in Nova. */
   readonly host: string;
   /** `qcow2`, `raw`, `flat`, `rbd`, `lvm` or `ploop`. */
   readonly imagesType: string;
   readonly forceRawImages: boolean;
   readonly verifiesSignatures: boolean;
-  /** Whether Nova locks files in `locks` while it fetches a base file. */
+  /** Whether Nova holds a file lock in `locks` while it downloads a base file. */
   readonly locksFiles: boolean;
-  /** Whether Nova copies base files from other hosts with rsync, which skips links. */
+  /** Whether Nova copies base files from other hosts with rsync, which skips symlinks. */
   readonly usesRsync: boolean;
-  /** Whether the operator has changed which VMDK files Nova accepts. */
+  /** Whether the operator has changed which VMDK types Nova accepts. */
   readonly limitsVmdk: boolean;
-  /** Whether Nova's downloads wait for each other, with the locks of their files held. */
+  /** Whether Nova limits concurrent downloads, so that they wait for each other while holding their base file locks. */
   readonly limitsDownloads: boolean;
   /** Disk space that Nova does not offer to instances. */
   readonly reservedDiskMib: number;
-  /** Why files could not be read. The settings in them are unknown. */
+  /** The configuration files that could not be read, each with the reason. Any settings in them are unknown. */
   readonly unreadable: readonly string[];
-  /** Whether any file was read. Otherwise the settings are only defaults and overrides. */
+  /** Whether any configuration file was read. If not, the settings consist only of defaults and overrides. */
   readonly hasFiles?: boolean;
-  /** Texts of settings that win over Nova's files. */
+  /** INI fragments that take precedence over Nova's configuration files. */
   readonly overrides?: readonly string[];
-  /** The nova-compute that has these settings. */
+  /** The nova-compute process that these settings were read from. */
   readonly process?: NovaProcess;
-  /** The `_base` of `process`, if it is not `baseDirectory`. */
+  /** The `_base` directory of `process`, if it differs from `baseDirectory`. */
   readonly otherDirectory?: string | undefined;
 }
 
 /**
- * Reads the configuration of this host's nova-compute, or only `files`. `overrides` are lines such as
- * `libvirt.images_type=qcow2`; settings without a section belong to `[DEFAULT]`.
+ * Reads the configuration of this host's nova-compute, or only `files` if given. `overrides` are lines such as
+ * `libvirt.images_type=qcow2`, and a setting without a section belongs to `[DEFAULT]`.
  */
 export async function readNovaConfig({
   files,
@@ -68,7 +68,7 @@ function asSection(line: string): string {
   return `[${section}]\n${setting ?? ''}`;
 }
 
-/** The defaults are those of Nova. */
+/** Unset options have the same defaults as in Nova. */
 export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unreadable'> {
   const settings = parseNovaSettings(texts);
   const textOf = (key: string, otherwise: string): string =>
@@ -95,7 +95,7 @@ export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unr
   };
 }
 
-/** File systems that other hosts may write to: statfs(2), `f_type`. */
+/** File systems that other hosts may also write to, keyed by `f_type` from statfs(2). */
 const NETWORK_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
   [0x6969, 'NFS'],
   [0xff534d42, 'CIFS'],
@@ -116,12 +116,13 @@ function permanent(message: string): HostProblem {
   return { message, advice, isPermanent: true };
 }
 
-/** Why no base file and no disk can be written on a host with these settings of Nova. */
+/** Returns the reasons why these Nova settings prevent Quarry from writing any base files or disks. */
 export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   const { imagesType, forceRawImages, verifiesSignatures, locksFiles, unreadable } = nova;
   const problems: HostProblem[] = [];
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
-  // File modes stop Nova from taking an empty download, and from writing into a file of Quarry's cache.
+  // Quarry relies on file modes to stop Nova from accepting an empty download and from overwriting a file that belongs
+  // to Quarry's cache.
   if (nova.process?.ignoresModes)
     problems.push(permanent('nova-compute runs as root or with CAP_DAC_OVERRIDE, so it ignores file modes'));
   if (unreadable.length > 0)
@@ -145,29 +146,35 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   return problems;
 }
 
-/** Also examines the directories of Nova. */
+/** Like `findConfigProblems`, but also checks for FIPS mode and inspects Nova's directories. */
 export async function findProblems(nova: NovaConfig): Promise<readonly HostProblem[]> {
   return [...findConfigProblems(nova), ...(await findHashProblems()), ...(await findDirectoryProblems(nova))];
 }
 
-/** Nova gets no SHA-512 for a prepared download. If the preparation fails, it needs MD5 to check the image. */
+/**
+ * The metadata for a prepared download omits the SHA-512 hash, so if the preparation fails, Nova needs MD5 to verify
+ * the image.
+ */
 export async function findHashProblems(root = '/'): Promise<readonly HostProblem[]> {
-  // Only kernels that have this mode have the file.
+  // The file exists only on kernels that support FIPS mode.
   const fips = await readFile(join(root, 'proc/sys/crypto/fips_enabled'), 'utf8').catch(() => '');
   if (!fips.startsWith('1')) return [];
   return [permanent('this host is in FIPS mode, so Nova has no MD5')];
 }
 
-/** The name of the file system of this path, if other hosts may write to it. */
+/** Returns the name of the path's file system if other hosts may also write to it, and undefined otherwise. */
 export async function findNetworkFileSystem(path: string): Promise<string | undefined> {
   return NETWORK_FILE_SYSTEMS.get((await statfs(path)).type);
 }
 
-/** Why the file system of the instances can hold no files of Quarry, as a clause. Rejects with the system's errors. */
+/**
+ * Returns a clause that explains why the instances' file system cannot hold Quarry's files, or undefined if it can.
+ * Rejects with file system errors.
+ */
 export async function findUnfitFileSystem({ instancesPath, baseDirectory }: NovaPaths): Promise<string | undefined> {
   const network = await findNetworkFileSystem(instancesPath);
   if (network !== undefined) return `${instancesPath} is on ${network}`;
-  // A daemon with Nova's user has got its directory without an access control list.
+  // A daemon that runs as Nova's user needs no ACL, so a directory that is already set up is sufficient.
   if (supportsAcls(instancesPath) || (await isProvided(ownDirectoryIn(baseDirectory)))) return undefined;
   return `the file system of ${instancesPath} has no POSIX ACLs`;
 }
@@ -200,7 +207,7 @@ async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfi
   }
 }
 
-/** Whether a path is missing, or below `directory` after all links are followed. */
+/** Whether `path` is inside `directory` after resolving all symlinks. A missing path counts as inside. */
 export async function isInside(path: string, directory: string): Promise<boolean> {
   const target = await realpath(path).catch(ignoreMissing);
   return target === undefined || target.startsWith((await realpath(directory)) + sep);

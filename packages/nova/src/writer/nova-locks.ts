@@ -5,17 +5,24 @@ import { FILE_MODE, ignoreMissing, type NovaPaths } from './instance-files.ts';
 
 type Host = Pick<NovaPaths, 'instancesPath'>;
 
-/** A line of proc_locks(5) for a write lock that is held: process, major and minor device number, inode. */
+/**
+ * Matches a held write lock in proc_locks(5), and captures the PID, the major and minor device numbers, and the inode.
+ */
 const WRITE_LOCK = /^\d+: \w+ +\w+ +WRITE +(-?\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) /gm;
-/** The kernel returns its list page by page. If a lock ends between two pages, the reader misses another lock. */
+/**
+ * The kernel returns `/proc/locks` one page at a time. If a lock is released between two pages, the reader misses an
+ * unrelated lock, so the list is read up to this many times.
+ */
 const MAX_READS = 8;
-/** The list shows no process for the writer's own locks. */
+/**
+ * The PID that `/proc/locks` shows for the disk writer's own locks, which belong to a descriptor instead of a process.
+ */
 const NO_PROCESS = '-1';
 
 /**
- * The other process that holds Nova's lock of a base file. Nova holds it while it fetches that file. Taking
- * the lock for a test would delay Nova, so this reads the kernel's list. That list has the processes of containers
- * only if the writer runs outside of them, or in the same one.
+ * Returns the PID of the other process that holds Nova's lock on a base file, which Nova does while it downloads that
+ * file. This reads `/proc/locks`, because probing the lock by acquiring it would delay Nova. Processes in containers
+ * are listed only if the disk writer runs outside of containers or in the same one.
  */
 export async function findLockHolder(nova: Host, base: string): Promise<string | undefined> {
   const file = await stat(lockPathOf(nova, base), { bigint: true }).catch(ignoreMissing);
@@ -28,14 +35,15 @@ export async function findLockHolder(nova: Host, base: string): Promise<string |
 }
 
 /**
- * Runs `work` with Nova's lock of a base file. Resolves to undefined at once if Nova has the lock. The caller runs only
- * one call for a file at a time.
+ * Runs `work` while holding Nova's lock on a base file. Resolves to undefined immediately if Nova holds the lock. The
+ * caller must serialize calls for the same file.
  */
 export async function withNovaLock<T>(nova: Host, base: string, work: () => Promise<T>): Promise<T | undefined> {
   const path = lockPathOf(nova, base);
   await mkdir(dirname(path), { recursive: true });
   await using file = await open(path, 'a', FILE_MODE);
-  // The daemon could end a lock of the process, by sending a descriptor of this file that the writer then closes.
+  // Tie the lock to the descriptor. The daemon could release a process-wide lock by sending another descriptor for this
+  // file, which the disk writer would then close.
   return tryLock(file.fd, 'descriptor') ? await work() : undefined;
 }
 
@@ -48,7 +56,8 @@ function holderIn(locks: string, file: { readonly dev: bigint; readonly ino: big
     const high = BigInt(`0x${major}`);
     const low = BigInt(`0x${minor}`);
     const device = ((low & ~0xffn) << 12n) | (high << 8n) | (low & 0xffn);
-    // On btrfs and overlayfs, `stat` reports another device than this list, with the major number 0.
+    // On btrfs and overlayfs, `stat` reports a virtual device (major number 0) that differs from the one in
+    // `/proc/locks`.
     const isVirtual = (file.dev & 0xfff00n) === 0n;
     if (inode === `${file.ino}` && (isVirtual || device === file.dev)) return holder;
   }

@@ -27,28 +27,43 @@ import { createUnusedDisks } from './unused-disks.ts';
 export interface WriterDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Nova's API. Its address and its certificate authorities must not come from the daemon. */
+  /**
+   * The Nova API client. Its URL and CA certificates must not come from the daemon, which could otherwise forge Nova's
+   * responses.
+   */
   readonly api: Pick<NovaApi, 'show' | 'check'>;
 }
 
 export interface WriterProcess extends DiskWriter {
-  /** Deletes what a killed writer has left, and watches its unused files again. Call it first. */
+  /**
+   * Deletes the files left by a disk writer that was killed, and resumes watching the files that Nova has not taken
+   * over yet. Call this before any other method.
+   */
   recover(): Promise<void>;
   close(): Promise<void>;
 }
 
-/** The writer for the paths in `nova`. The other settings apply until it has found the process of nova-compute. */
+/**
+ * Opens the disk writer for the paths in `nova`. The other settings in `nova` apply only until the nova-compute process
+ * has been found.
+ */
 export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): WriterProcess {
   const { clock, logger } = base;
   const running = followNova(nova);
   const placed = createPlacedBases(nova, base);
   const unused = createUnusedDisks(nova, base);
   const deps = { nova, running, api, clock, logger, placed, unused };
-  /** Calls for one image share its unfinished name, and those for one instance the new name of its disk. */
+  /**
+   * Serializes calls per image, because they share a temporary file name, and per instance, because they compete for
+   * the new name of a stale disk.
+   */
   const lock = createKeyedSemaphore(1);
-  /** A file gets the mode of a base file with its second name. `shareDirectory` must not come between the two. */
+  /**
+   * A `link` first gives the file the mode of a base file and then its second name. `shareDirectory` also changes
+   * modes, so it must not run between those two steps.
+   */
   const changingModes = createSemaphore(1);
-  /** Ids of the images and instances for which a download is being replaced. */
+  /** The IDs of the images and instances whose download is currently being replaced. */
   const busy = new Set<string>();
 
   return {
@@ -106,7 +121,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
 }
 
 async function lookAtDisks({ nova, unused }: PlaceDeps, { snapshot, instance }: Download): Promise<DiskOutlook> {
-  // Nova does not download an image that it has.
+  // Nova does not download an image that is already in `_base`.
   if (await exists(baseFilesOf(nova, snapshot).base)) return { isSpawning: false, suspects: [] };
   const suspects: string[] = [];
   for (const suspect of await findSuspects(nova, instance))
@@ -157,7 +172,8 @@ async function lookAtBaseImage(
   const name = await lazyNameAt(files.base);
   if (name !== undefined) return { kind: 'lazy', name };
   const found = await lstat(files.base).catch(ignoreMissing);
-  // Nova copies a base file from another host directly to its final name.
+  // Check the lock even if the file exists. When Nova copies a base file from another host, it writes directly to the
+  // final name, so the file may be incomplete.
   if ((await findLockHolder(nova, files.base)) !== undefined) {
     if (!found && nova.limitsDownloads)
       throw refusedBySetting(
@@ -167,7 +183,8 @@ async function lookAtBaseImage(
   }
   if (found) {
     if (!found.isFile()) throw refused('its base image in _base is no regular file');
-    // Nova's rebase would change the format in the header of the disk, and with it the content.
+    // If the base file were not raw, Nova's rebase would change the backing format in the disk's header, and with it
+    // the data that the guest reads.
     await checkRaw(files.base, options);
     return { kind: 'file', path: files.base };
   }

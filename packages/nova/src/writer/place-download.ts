@@ -17,7 +17,7 @@ export interface PlaceDeps extends DiskDeps {
   readonly placed: PlacedBases;
 }
 
-/** See `DiskWriter.place`. The caller runs one call for an image or an instance at a time. */
+/** See `DiskWriter.place`. The caller must serialize calls per image and per instance. */
 export async function placeDownload(
   deps: PlaceDeps,
   placement: Placement,
@@ -42,9 +42,10 @@ export async function placeDownload(
     await partLock.makeWriteOnly();
     onBuilt?.();
     await partLock.opened({ signal }, () => refuseKernel(files));
-    // The base file comes first: without the disk, Nova creates one with the same content itself.
+    // Place the base file before the disk. If the disk never follows, Nova creates one with the same content from the
+    // base file.
     await placed.mark(files, { request, holder }, () => rename(files.unfinished, files.part));
-    // Unlike `rename`, `link` never replaces a disk.
+    // Unlike `rename`, `link` fails instead of overwriting an existing disk.
     if (ofInstance && !unconfirmed) await link(ofInstance.unfinished, ofInstance.disk);
   } finally {
     await rm(files.unfinished, { force: true });
@@ -57,7 +58,7 @@ export async function placeDownload(
   return unconfirmed;
 }
 
-/** Why no base file may be added for this image, as a clause. Undefined: it may. */
+/** Returns a clause that explains why a base file must not be added for this image, or undefined if it can be added. */
 export async function findAdditionObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
   const { running, placed } = deps;
   const [problem] = await findProblems(running.config());
@@ -65,13 +66,13 @@ export async function findAdditionObstacle(deps: PlaceDeps, files: BaseFiles): P
   return placed.wasRejected(files) ? 'Nova has not used the base file of an earlier attempt' : undefined;
 }
 
-/** Why Nova's download cannot be replaced, as a clause. Undefined: it can. */
+/** Returns a clause that explains why Nova's download cannot be replaced, or undefined if it can. */
 export async function findDownloadObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
   for (const path of [files.part, files.converted, files.base]) if (await exists(path)) return OTHER_DOWNLOAD;
   return await findAdditionObstacle(deps, files);
 }
 
-/** Why this instance cannot get a disk, as a clause. Undefined: it can. */
+/** Returns a clause that explains why a disk cannot be prepared for this instance, or undefined if it can. */
 export async function findDiskObstacle(nova: NovaPaths, instance: string): Promise<string | undefined> {
   const files = instanceFilesOf(nova, instance);
   const format = (await readDiskInfo(files))?.format;

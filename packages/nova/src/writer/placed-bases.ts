@@ -1,10 +1,12 @@
 /**
- * Base files that are in place of Nova's download (`HASH.part`), until Nova renames or deletes them. If Nova is killed
- * before that, the file must go: the next download would open it for writing, and it is the file of Quarry's cache.
+ * Tracks the base files that have replaced Nova's download (`HASH.part`) until Nova renames or deletes them. If Nova is
+ * killed before that, the file must be deleted. It is also a file of Quarry's cache, and Nova's next download would
+ * open it for writing.
  *
- * The writer may be away then, so the file is also read-only until Nova has renamed it.
+ * The disk writer may not be running at that point, so the file is also kept read-only until Nova has renamed it.
  *
- * A mark beside the file survives the writer. It names the process that held Nova's lock, and the request of Nova.
+ * A marker file next to it survives a restart of the disk writer. It records the process that held Nova's lock and
+ * Nova's request ID.
  */
 import { chmod, lstat, readFile, rm, writeFile } from 'node:fs/promises';
 import process from 'node:process';
@@ -17,20 +19,29 @@ import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { findLockHolder } from './nova-locks.ts';
 import { waitWhile } from './wait-while.ts';
 
-/** `inode`: of the file or link. A power cut may leave an empty mark. */
+/**
+ * `inode` identifies the placed file or symlink. All fields are optional, because a power failure can leave an empty
+ * marker.
+ */
 const markSchema = v.partial(v.object({ request: v.string(), holder: v.string(), inode: v.string() }));
 
 const CHECK_MS = 50;
 const READ_ONLY = 0o444;
 
 export interface PlacedBases {
-  /** Returns the request that Nova is still working on. If there is none, deletes what is left of it. */
+  /**
+   * Returns the ID of the request that Nova is still processing. If there is none, cleans up whatever the last request
+   * left behind.
+   */
   settle(files: BaseFiles): Promise<string | undefined>;
-  /** Marks the file that has the unfinished name, and calls `put`, which renames it. */
+  /**
+   * Writes the marker for the file under its temporary (`unfinished`) name, makes that file read-only, and calls `put`
+   * to rename it.
+   */
   mark(files: BaseFiles, mark: { request: string; holder: string }, put: () => Promise<void>): Promise<void>;
-  /** Deletes the mark when Nova has accepted the file, and also the file if Nova has ended before. */
+  /** Deletes the marker once Nova has accepted the file. If Nova exits before that, deletes the file as well. */
   watch(files: BaseFiles): void;
-  /** Whether Nova has recently not used this base file. It may have refused it, and would do so again. */
+  /** Whether Nova recently left this base file unused. Nova may have rejected it, and would then reject it again. */
   wasRejected(files: BaseFiles): boolean;
   close(): Promise<void>;
 }
@@ -42,7 +53,7 @@ export function createPlacedBases(
   const closing = new AbortController();
   const watching = new Set<Promise<void>>();
   const rejected = createRecentFailures(clock);
-  /** Marks are written, read and deleted one at a time. */
+  /** Serializes all reads, writes and deletions of marker files. */
   let last: Promise<unknown> = Promise.resolve();
   const lock = <T>(work: () => Promise<T>): Promise<T> => (last = last.then(work, work)) as Promise<T>;
 
@@ -93,13 +104,13 @@ export function createPlacedBases(
   };
 }
 
-/** Whether a base file is in place of the download of this request. Needs no writer, and changes nothing. */
+/** Whether a base file has replaced the download of this request. Read-only, and works without the disk writer. */
 export async function isPlacedFor(files: BaseFiles, request: string): Promise<boolean> {
   const mark = tryJson(markSchema, (await readFile(files.mark, 'utf8').catch(ignoreMissing)) ?? '');
   return mark?.request === request && mark.inode !== undefined && mark.inode === (await inodeOf(files.part));
 }
 
-/** Leaves a lazy file and the file of another user as they are: Nova cannot write to those. */
+/** Skips lazy files and files owned by another user, because Nova cannot write to those anyway. */
 async function setMode(path: string, mode: number): Promise<void> {
   const found = await lstat(path).catch(ignoreMissing);
   if (found?.isFile() && found.uid === process.geteuid?.()) await chmod(path, mode).catch(ignoreMissing);

@@ -1,4 +1,7 @@
-/** The settings of nova-compute come from its process: in a container, the files of the host are not Nova's. */
+/**
+ * Reads the settings of nova-compute through its running process, because a containerized Nova does not use the host's
+ * configuration files.
+ */
 import { stat } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { describeNovaProcess, findLibvirt, findNovaProcesses, type NovaProcess } from '../nova-process.ts';
@@ -6,25 +9,28 @@ import { readFilesOfProcess } from '../nova-settings.ts';
 import type { NovaPaths } from './instance-files.ts';
 import { parseNovaConfig, type NovaConfig } from './nova-config.ts';
 
-/** All results have the paths that the writer had at its start. Only their other settings change. */
+/** Every result keeps the paths that the disk writer started with. Only the other settings change. */
 export interface RunningNova {
-  /** The result of the last call below. At first, the settings of the writer's start. */
+  /** The result of the latest `learnFrom` or `search`. Initially, the settings that the disk writer started with. */
   config(): NovaConfig;
-  /** The settings of the process that holds one of Nova's locks. */
+  /** Reads the settings of the process that holds one of Nova's locks. */
   learnFrom(pid: string): Promise<NovaConfig>;
-  /** The settings of the nova-compute that runs now. */
+  /** Finds the running nova-compute and reads its settings. */
   search(): Promise<NovaConfig>;
-  /** The directory of libvirt in `/proc`. */
+  /** Returns libvirt's directory in `/proc`. */
   findLibvirt(): Promise<string | undefined>;
 }
 
-/** `configured` applies while no nova-compute is known, or its files cannot be read. `root` has `/proc`. */
+/**
+ * `configured` applies while no nova-compute process is known or its files cannot be read. `root` is the directory that
+ * contains `/proc`.
+ */
 export function followNova(configured: NovaConfig, root = '/'): RunningNova {
   let current = configured;
   let libvirt: string | undefined;
   const configOf = async (process: NovaProcess | undefined): Promise<NovaConfig> => {
     if (!process) return configured;
-    // Nova reads its files only at its start.
+    // Nova reads its configuration only at startup, so the result stays valid for the lifetime of the process.
     const known = current.process;
     const isKnown = known?.directory === process.directory && known.startTicks === process.startTicks;
     if (isKnown && current.unreadable.length === 0) return current;
@@ -40,7 +46,7 @@ export function followNova(configured: NovaConfig, root = '/'): RunningNova {
     async search() {
       const processes = await findNovaProcessesOf(configured, root);
       const found = await Promise.all(processes.map(configOf));
-      // The nova-compute of Ironic may run on the same host.
+      // Prefer the process that uses this instances directory, because Ironic's nova-compute may run on the same host.
       current = found.find(({ otherDirectory }) => otherDirectory === undefined) ?? found[0] ?? configured;
       return current;
     },
@@ -51,7 +57,7 @@ export function followNova(configured: NovaConfig, root = '/'): RunningNova {
   };
 }
 
-/** The processes of nova-compute that can own this directory of instances. */
+/** Returns the nova-compute processes that run as root or as the owner of the instances directory. */
 async function findNovaProcessesOf({ instancesPath }: NovaPaths, root: string): Promise<readonly NovaProcess[]> {
   const owner = await stat(instancesPath).catch(() => undefined); // `findProblems` reports a missing directory
   return await findNovaProcesses(root, owner?.uid ?? 0);
@@ -70,9 +76,9 @@ async function readConfigOf(process: NovaProcess, configured: NovaConfig): Promi
   return { ...settings, instancesPath, baseDirectory, overrides, unreadable, process, otherDirectory };
 }
 
-/** Whether `path` is the directory that the process knows as `novaPath`. */
+/** Whether `path` is the same directory that the process sees as `novaPath`. */
 export async function isDirectoryOfNova(path: string, { directory }: NovaProcess, novaPath: string): Promise<boolean> {
-  // A directory that cannot be examined is not the same.
+  // A directory that cannot be inspected is treated as different.
   const examine = (each: string) => stat(each, { bigint: true }).catch(() => undefined);
   const [own, ofNova] = await Promise.all([examine(path), examine(join(directory, 'root', novaPath))]);
   return own !== undefined && own.dev === ofNova?.dev && own.ino === ofNova.ino;

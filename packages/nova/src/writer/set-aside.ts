@@ -1,4 +1,7 @@
-/** The only call that changes a disk which the writer has not written. So the writer asks Nova itself. */
+/**
+ * Moves a stale disk aside. This is the only operation that touches a disk that the disk writer did not create, so the
+ * disk writer queries Nova itself instead of trusting the daemon.
+ */
 import { lstat, rename } from 'node:fs/promises';
 import { syncDirectory, type AbortOptions } from '@quarry/runtime';
 import type { NovaApi, NovaInstance, Tokens } from '../nova-api.ts';
@@ -6,7 +9,7 @@ import { baseFilesOf, exists, instanceFilesOf, stateOf, type NovaPaths } from '.
 import { findLockHolder, lockPathOf } from './nova-locks.ts';
 import { refused } from './disk-writer.ts';
 
-/** See `DiskWriter.setAside`. The caller runs one call for an instance at a time. */
+/** See `DiskWriter.setAside`. The caller must serialize calls per instance. */
 export async function setAside(
   { nova, api }: { readonly nova: NovaPaths; readonly api: Pick<NovaApi, 'show'> },
   { instance, tokens }: { readonly instance: string; readonly tokens: Tokens },
@@ -23,13 +26,18 @@ export async function setAside(
   await syncDirectory(directory);
 }
 
-/** An offloaded instance has no disk until Nova has the snapshot from which it is unshelved. */
+/**
+ * An offloaded instance has no valid disk until Nova has downloaded the snapshot to unshelve it from, so any disk that
+ * exists before then is stale.
+ */
 async function isStale(nova: NovaPaths, disk: string, details: NovaInstance | undefined): Promise<boolean> {
   if (details?.vmState !== 'shelved_offloaded') return false;
   if (details.taskState !== 'spawning') return true;
   const { base } = baseFilesOf(nova, details.image ?? '');
   if ((await findLockHolder(nova, base)) === undefined) return false;
-  // The daemon can have a link removed, so that Nova fetches the snapshot again. The lock file stays meanwhile.
+  // A download in progress is not proof enough: the daemon can have the snapshot's symlink removed, so that Nova
+  // downloads it again after creating a valid disk. The lock file survives from the first download, so only a disk that
+  // is no newer than the lock file is stale.
   const [ofDisk, ofLock] = await Promise.all([lstat(disk), lstat(lockPathOf(nova, base))]);
   return ofDisk.birthtimeMs <= ofLock.birthtimeMs && !(await exists(base));
 }

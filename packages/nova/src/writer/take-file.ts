@@ -12,13 +12,17 @@ import { waitWhile } from './wait-while.ts';
 
 /** Timeout for the first read of a lazy file. */
 const FIRST_READ_MS = 20_000;
-/** The daemon closes a complete file when its last read of the unfinished one has ended. A storm delays that. */
+/**
+ * How long to wait for the daemon to close a complete file. It does so once its last read of the unfinished file has
+ * ended, which an unshelve storm can delay.
+ */
 const CLOSING = { minPauseMs: 5, timeoutMs: 120_000 };
 
 /**
- * Gives a file of the daemon, or a link to its lazy file, the unfinished name in `_base`, and checks that Nova takes it
- * for raw. The caller renames or deletes that name, also after an error.
- * @throws WriterError; the system's errors
+ * Moves a complete file from the daemon, or creates a symlink to a lazy file, under the temporary (`unfinished`) name
+ * in `_base`, and checks that Nova will detect it as raw. The caller must rename or delete that path, even after an
+ * error.
+ * @throws WriterError; system errors
  */
 export async function takeFile(nova: NovaPaths, clock: Clock, file: BaseFile, { signal }: AbortOptions): Promise<void> {
   const files = baseFilesOf(nova, file.image);
@@ -29,7 +33,10 @@ export async function takeFile(nova: NovaPaths, clock: Clock, file: BaseFile, { 
 
 type NamedFile = Pick<BaseFile, 'name' | 'rawBytes'>;
 
-/** Moves a complete file to the unfinished name. It is examined there, where the daemon cannot exchange it. */
+/**
+ * Moves a complete file to the temporary name and only then checks it, so that the daemon cannot swap the file after
+ * the checks.
+ */
 async function takeCompleteFile(
   { baseDirectory }: NovaPaths,
   clock: Clock,
@@ -38,31 +45,36 @@ async function takeCompleteFile(
 ): Promise<void> {
   const { unfinished } = baseFilesOf({ baseDirectory }, file.image);
   if (!/^[.]?\w[\w.-]*$/.test(file.name)) throw badName(file.name);
-  // A directory cannot replace a file. So the writer never has to delete a tree in which the daemon can plant links.
+  // Create the target first, because `rename` cannot replace a file with a directory. The disk writer therefore never
+  // has to delete a directory tree in which the daemon could plant symlinks.
   await writeFile(unfinished, '', { flag: 'wx' });
   await rename(join(ownDirectoryIn(baseDirectory), file.name), unfinished);
   await checkFile(unfinished, file);
   await using opened = await open(unfinished, 'r');
   if ((await opened.stat()).uid !== process.geteuid?.()) throw refused(`${file.name} belongs to another user`);
   await checkMode(opened, file);
-  // With a descriptor, the daemon could later write a header that makes QEMU open another file.
+  // With a writable descriptor, the daemon could later write an image header that makes QEMU open another file.
   if (!(await waitWhile(clock, async () => isOpenForWriting(opened.fd), { ...CLOSING, signal })))
     throw refused(`${file.name} is still open for writing`);
-  // The last writer may have changed the file.
+  // Check again, because whoever had the file open for writing may have changed it before closing it.
   await checkMode(opened, file);
   await checkFile(unfinished, file);
   const now = new Date(clock.wallMs());
-  // Quarry's cache may have had the file for days, and Nova deletes unused base files by their age.
+  // Reset the timestamps, because the file may have been in Quarry's cache for days and Nova deletes unused base files
+  // by age.
   await opened.utimes(now, now);
   await opened.sync();
 }
 
-/** Nova opens its download for writing. Other users than the owner must fail at that. For the owner, see `mark`. */
+/**
+ * Requires that only the owner can write to the file, because Nova opens its download for writing and would truncate
+ * it. `PlacedBases.mark` removes the owner's write permission.
+ */
 async function checkMode(opened: FileHandle, { name }: NamedFile): Promise<void> {
   if ((((await opened.stat()).mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${name} has the wrong mode`);
 }
 
-/** Creates a link with the unfinished name, if the lazy file can be read. */
+/** Creates a symlink under the temporary name, after checking that the lazy file is readable. */
 async function linkLazyFile(
   { baseDirectory }: NovaPaths,
   file: NamedFile,

@@ -1,12 +1,14 @@
 /**
- * Watches a disk that the writer has written until Nova has taken it over. Marks beside the disk survive the writer.
+ * Watches each prepared disk until Nova has taken it over. Marker files next to the disk survive a restart of the disk
+ * writer.
  *
- * 1. If Nova's download of the snapshot fails, the disk must go: Nova would keep it for a later action, when it is out
- *    of date. Only a disk that is exactly as the writer wrote it is deleted.
- * 2. Once the snapshot has its name in `_base`, the disk is never deleted. Nova would replace a missing disk with an
- *    empty one on the base image.
- * 3. The user chooses the base image that a snapshot names, and only Nova's rebase corrects that choice. A migration
- *    would fill that base file with another image. So a disk that Nova does not rebase loses its backing file.
+ * 1. If Nova's download of the snapshot fails, the disk must be deleted. Otherwise Nova would reuse it in a later
+ *    action, when it is stale. A disk is deleted only if it is unchanged since the disk writer wrote it.
+ * 2. Once the snapshot has its final name in `_base`, the disk is never deleted, because Nova would replace a missing
+ *    disk with an empty overlay on the base image.
+ * 3. The user controls which base image a snapshot lists, and only Nova's rebase corrects that choice. A migration
+ *    would fill that base file with a different image. A disk that Nova does not rebase is therefore flattened, which
+ *    removes its backing file.
  */
 import { createHash } from 'node:crypto';
 import { open, readFile, rename, rm, writeFile } from 'node:fs/promises';
@@ -20,9 +22,12 @@ import { flatten } from './write-disk.ts';
 
 const markSchema = v.object({
   snapshot: v.string(),
-  /** The state of the disk, which a new name does not change. */
+  /** The disk's `stateOf` fingerprint, which stays the same when the disk receives its final name. */
   state: v.string(),
-  /** The image of the backing file, and `headerOf` the disk. Both are missing if it has no backing file. */
+  /**
+   * The image of the backing file, and the disk's `headerOf` fingerprint. Both are absent if the disk has no backing
+   * file.
+   */
   baseImage: v.optional(v.string()),
   header: v.optional(v.string()),
 });
@@ -34,18 +39,24 @@ interface WatchDeps extends Abortable {
   readonly logger: Logger;
 }
 
-/** How to wait for each step of Nova. A killed Nova never finishes or deletes its download. */
+/**
+ * Polling options for each of Nova's steps. The timeout is needed because a killed Nova never finishes or deletes its
+ * download.
+ */
 const STEP = { minPauseMs: 200, timeoutMs: 15 * 60_000 };
 const MAX_FLATTEN_ATTEMPTS = 4;
-/** In a qcow2 file of the writer, the extensions and the name of the backing file lie between these offsets. */
+/**
+ * In a qcow2 file created by the disk writer, the header extensions and the backing file name are between these
+ * offsets.
+ */
 const EXTENSIONS = { from: 104, to: 4096 };
 
 export interface UnusedDisks {
-  /** Marks the disk of an instance while its complete file still has the unfinished name. */
+  /** Writes the marker for an instance's disk. Call this when the disk is complete but still has its temporary name. */
   mark(instance: string, images: { readonly snapshot: string; readonly baseImage: string | undefined }): Promise<void>;
-  /** Does the steps above, and deletes the marks. */
+  /** Applies the rules at the top of this file to the instance's disk, and then deletes the markers. */
   watch(instance: string): void;
-  /** The snapshot of the instance's disk. Undefined unless the disk is unused. */
+  /** Returns the snapshot that the instance's disk was prepared from, or undefined unless the disk is still unused. */
   snapshotOf(instance: string): Promise<string | undefined>;
   close(): Promise<void>;
 }
@@ -83,7 +94,7 @@ async function followDownload({ nova, clock, logger, signal }: WatchDeps, instan
   const image = (await findUntouched(nova, instance))?.snapshot;
   if (image !== undefined) {
     await waitWhile(clock, async () => (await stageOf(nova, image)) === 'downloading', { ...STEP, signal });
-    // Nova may begin another attempt at any time, so its download is examined again right before the deletion.
+    // Nova can start another attempt at any time, so check the download again immediately before deleting the disk.
     const hasFailed = async (): Promise<boolean> => (await stageOf(nova, image)) === 'failed';
     if ((await hasFailed()) && (await findUntouched(nova, instance)) && (await hasFailed())) {
       await rm(disk, { force: true });
@@ -104,34 +115,36 @@ async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance
     const flattening = flatten(disk, baseFilesOf(nova, baseImage).base, { signal });
     await flattening.catch((error: unknown) => logger.warn('cannot remove the backing file', { instance, error }));
   }
-  // The mark of a later disk has its own watcher.
+  // If the marker now belongs to a later disk, leave it to that disk's watcher.
   if ((await readMark(placedMark))?.header === header) await rm(placedMark, { force: true });
 }
 
 async function stageOf(nova: NovaPaths, snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> {
   const { part, converted, base } = baseFilesOf(nova, snapshot);
-  // In the order in which Nova renames them.
+  // Check the names in the order in which Nova renames the file, so that a concurrent rename does not look like a
+  // failure.
   if ((await exists(part)) || (await exists(converted))) return 'downloading';
   return (await exists(base)) ? 'accepted' : 'failed';
 }
 
-/** The mark of a disk that is as the writer wrote it, and whose snapshot Nova has not accepted yet. */
+/** Returns the marker of a disk that is unchanged since it was written and whose snapshot Nova has not accepted yet. */
 async function findUntouched(nova: NovaPaths, instance: string): Promise<Mark | undefined> {
   const { disk, unusedMark } = instanceFilesOf(nova, instance);
   const mark = await readMark(unusedMark);
   return mark && mark.state === (await stateOf(disk)) ? mark : undefined;
 }
 
-/** A power cut may leave an incomplete mark, but then no disk. */
+/** A power failure can leave an incomplete marker, but only before the disk was placed. */
 function readMark(path: string): Promise<Mark | undefined> {
   return readFile(path, 'utf8')
     .then(fromJson(markSchema))
-    .catch(() => undefined); // a disk without a valid mark is left alone
+    .catch(() => undefined); // never touch a disk without a valid marker
 }
 
 /**
- * Changes when the disk is replaced or rebased, but not when it is resized or gets data. A rebase to the same backing
- * file also changes it, because qemu-img adds its table of feature names. Undefined if there is no disk.
+ * Returns a fingerprint that changes when the disk is replaced or rebased, but not when it is resized or written to.
+ * Even a rebase onto the same backing file changes it, because qemu-img adds its feature name table. Returns undefined
+ * if the disk does not exist.
  */
 async function headerOf(disk: string): Promise<string | undefined> {
   await using file = await open(disk, 'r').catch(ignoreMissing);

@@ -1,18 +1,19 @@
 import type { AbortOptions, Clock } from '@quarry/runtime';
 
-/** A pause lasts this part of the time that has passed. */
+/** Each pause lasts this fraction of the time waited so far. */
 const PAUSE_PART = 1 / 4;
 const MAX_PAUSE_MS = 1000;
 
 interface WaitOptions extends AbortOptions {
   readonly minPauseMs: number;
-  /** Default: none. */
+  /** No timeout by default. */
   readonly timeoutMs?: number;
 }
 
 /**
- * Polls until Nova has taken a step. Resolves to false if `isPending` still holds after the timeout.
- * The pauses grow: Nova is slow in a mass unshelve, and frequent polls for all instances would take its processors.
+ * Polls until Nova has completed a step. Resolves to false if `isPending` is still true after the timeout. The polling
+ * interval grows, because Nova is slow during a mass unshelve and frequent polls for every instance would take CPU time
+ * away from it.
  */
 export async function waitWhile(
   clock: Clock,

@@ -9,9 +9,12 @@ import { FILE_MODE } from './instance-files.ts';
 import { badRequest, refused, type NewDisk } from './disk-writer.ts';
 
 const SECTOR_BYTES = 512;
-/** The limit of `encodeDisk`, and of ext4 for a raw file. */
+/** The limit of `encodeDisk`, and also of a raw file on ext4. */
 const MAX_DISK_BYTES = 16 * 2 ** 40;
-/** The modification time of a new disk lies this far in the past. So any later write changes it, on any file system. */
+/**
+ * A new disk's mtime is backdated by this much, so that any later write changes it, even on a file system with coarse
+ * timestamps.
+ */
 const BACKDATED_MS = 2000;
 
 export interface DiskFile {
@@ -20,16 +23,17 @@ export interface DiskFile {
   readonly backingFile: string | undefined;
 }
 
-/** The part of a qcow2 file that has the guest's data, as positions in the file. */
+/** The region of a qcow2 file that holds the guest's data, as file offsets. */
 interface DataArea {
   readonly from: number;
   readonly to: number;
 }
 
 /**
- * Creates and syncs a qcow2 file. Its header and tables are made here, so the daemon chooses only the content. If it
- * rejects, the caller must delete the file. Resolves to whether all whole clusters were cloned.
- * @throws WriterError WRITER_BAD_REQUEST, WRITER_REFUSED; the system's errors; the signal's reason
+ * Creates and syncs a qcow2 file. The header and tables are generated here, so the daemon controls only the guest data.
+ * Resolves to whether all whole clusters were cloned instead of copied. If this rejects, the caller must delete the
+ * file.
+ * @throws WriterError WRITER_BAD_REQUEST, WRITER_REFUSED; system errors; the signal's reason
  */
 export async function writeDisk(
   { path, virtualBytes, backingFile }: DiskFile,
@@ -51,7 +55,7 @@ export async function writeDisk(
   return isCloned;
 }
 
-/** @throws WriterError WRITER_REFUSED if no disk can have this size */
+/** @throws WriterError WRITER_REFUSED if the size is not a multiple of the sector size, or is too large */
 export function countClusters(virtualBytes: number): number {
   if (virtualBytes % SECTOR_BYTES !== 0 || virtualBytes > MAX_DISK_BYTES)
     throw refused(`a disk cannot have ${virtualBytes} bytes`);
@@ -65,7 +69,10 @@ function checkClusters(clusters: Uint32Array, clusterCount: number): void {
     throw badRequest('the clusters are not in ascending order, or lie outside of the disk');
 }
 
-/** QEMU does not read the disk from the page cache, so a copy there only costs time. Undefined: it is unavoidable. */
+/**
+ * Opens the disk with O_DIRECT. QEMU does not read the disk through the page cache, so caching the data would only cost
+ * time. Resolves to undefined if the file system does not support direct I/O.
+ */
 function openDirect(path: string): Promise<FileHandle | undefined> {
   return open(path, constants.O_WRONLY | constants.O_DIRECT).catch((error: unknown) => {
     if (errorCode(error) !== 'EINVAL') throw error;
@@ -86,7 +93,8 @@ async function copyData(
     const { whole, tail, end } = planCopies(ranges, { from, to: area.to });
     await checkSources(ranges);
     if (!(await copier.copy((direct ?? file).fd, whole, options))) isCloned = false;
-    // A direct write cannot end within a block of the disk.
+    // Write the partial last cluster through the page cache, because a direct write cannot end in the middle of a
+    // block.
     if (tail) await createRangeCopier().copy(file.fd, [tail], options);
     from = end;
   }
@@ -95,8 +103,8 @@ async function copyData(
 }
 
 /**
- * Puts the ranges one after another at the start of the area. The caller names no position in the disk, so it cannot
- * reach the header or a table. `tail` is the short cluster at the end of the disk.
+ * Lays out the ranges consecutively from the start of `area`. The daemon never specifies a destination offset, so it
+ * cannot overwrite the header or a table. `tail` is the partial cluster at the end of the disk.
  */
 function planCopies(ranges: readonly FileRange[], area: DataArea) {
   const whole: RangeCopy[] = [];
@@ -116,7 +124,10 @@ function planCopies(ranges: readonly FileRange[], area: DataArea) {
   return { whole, tail, end };
 }
 
-/** A pipe or a device could block a thread. A file in /proc, whose size is 0, could show what only Nova may read. */
+/**
+ * Accepts only ranges within the size of a regular file. A pipe or a device could block a thread, and a file in /proc,
+ * which reports a size of 0, could expose data that only Nova is allowed to read.
+ */
 async function checkSources(ranges: readonly FileRange[]): Promise<void> {
   for (const [fd, ofFile] of Map.groupBy(ranges, (range) => range.fd)) {
     const stats = await promisify(fstat)(fd);
@@ -126,8 +137,9 @@ async function checkSources(ranges: readonly FileRange[]): Promise<void> {
 }
 
 /**
- * Copies the data of the backing file into a disk, which then has none. The header has Nova's path of the backing file,
- * which may lead nowhere in this process. Rejects with the error of qemu-img.
+ * Copies the backing file's data into a disk and removes the backing file reference. The backing file is passed
+ * explicitly, because the header contains Nova's path to it, which may not exist in this process. Rejects with the
+ * error from qemu-img.
  */
 export async function flatten(disk: string, backingFile: string, { signal }: AbortOptions): Promise<void> {
   const fileOf = (filename: string): object => ({ driver: 'file', filename });

@@ -10,11 +10,14 @@ import { CHANNEL_PROTOCOL, encodeBatch } from './disk-messages.ts';
 import { BUILT, CLONED, NEXT, WriterError, SILENCE_MS } from './disk-writer.ts';
 import type { NewDisk, PlaceOptions, DiskWriter, WriterErrorCode } from './disk-writer.ts';
 
-/** An `import` would load Node's own undici. */
+/** An `import` of node:http would also load the undici bundled with Node.js. */
 const http = process.getBuiltinModule('node:http');
 
 type Parts = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
-/** `next` resolves when the writer has sent one more line `NEXT`, and rejects when the call has ended. */
+/**
+ * Produces a request body. `next` resolves when the disk writer sends another `NEXT` line, and rejects when the call
+ * has ended.
+ */
 type Body = (next: () => Promise<void>) => Parts;
 
 interface Connection {
@@ -23,8 +26,8 @@ interface Connection {
 }
 
 /**
- * Calls the process `quarry writer` through its unix socket. systemd starts it with the first request.
- * If the bytes to write cannot be read, their error is thrown.
+ * Creates a client that calls the `quarry writer` process over its Unix socket. systemd starts that process on the
+ * first request. If the data to be written cannot be read, the call rejects with that read error.
  */
 export function createWriterClient(settings: { readonly socketPath: string; readonly silenceMs?: number }): DiskWriter {
   const connection = { socketPath: settings.socketPath, silenceMs: settings.silenceMs ?? SILENCE_MS };
@@ -36,7 +39,8 @@ export function createWriterClient(settings: { readonly socketPath: string; read
   ): Promise<Result> => {
     const query = new URLSearchParams();
     for (const [name, value] of Object.entries(fields)) if (value !== undefined) query.set(name, String(value));
-    // The connection stays open after an early answer, or the answer could be lost with the rest of the body.
+    // Keep the connection open after an early response. Otherwise the response could be lost along with the rest of the
+    // request body.
     const head = { path: `${path}?${query.toString()}`, headers: { connection: 'keep-alive' } };
     let unreadable: { readonly error: unknown } | undefined;
     const exchange = async (request: ClientRequest, ending: Abortable): Promise<Result> => {
@@ -79,7 +83,8 @@ export function createWriterClient(settings: { readonly socketPath: string; read
 }
 
 /**
- * Runs `exchange` with a request, and destroys that afterwards. The signal of `exchange` aborts then.
+ * Creates a request and runs `exchange` with it. Afterwards, destroys the request and aborts the signal passed to
+ * `exchange`.
  * @throws WriterError; the signal's reason
  */
 async function withRequest<Result>(
@@ -92,10 +97,11 @@ async function withRequest<Result>(
   const ended = new AbortController();
   const options = { socketPath, method: 'POST', path, headers: { host: 'writer', ...headers }, agent: false };
   const request = http.request(options);
-  request.on('error', () => {}); // `exchange` reports errors before the answer, and later ones do not matter
+  request.on('error', () => {}); // `exchange` reports errors before the response; later ones do not matter
   const stop = (): void => void request.destroy(signal?.reason);
   signal?.addEventListener('abort', stop, { once: true });
-  // Nova waits only for calls with a signal. The others may wait for a writer that restarts.
+  // Only calls with a signal keep Nova waiting, so only they time out. Other calls can wait for a disk writer that is
+  // restarting.
   const onSilence = (): void => void request.destroy(new Error(`it was silent for ${formatDuration(silenceMs)}`));
   if (signal) request.setTimeout(silenceMs, onSilence);
   try {
@@ -115,10 +121,10 @@ function unreachable({ socketPath }: Pick<Connection, 'socketPath'>, cause: unkn
   return new WriterError('WRITER_UNREACHABLE', message, { cause });
 }
 
-/** The connection that carries the descriptors of one disk. See `disk-messages.ts`. */
+/** The connection that carries the file descriptors for one disk. See `disk-messages.ts`. */
 interface Channel extends Disposable {
   readonly name: string;
-  /** @throws Error after the disposal; WriterError WRITER_UNREACHABLE */
+  /** @throws Error if the channel has been disposed; WriterError WRITER_UNREACHABLE */
   send(fd: number): void;
 }
 
@@ -136,7 +142,7 @@ async function openChannel(connection: Connection, options: AbortOptions): Promi
   return {
     name,
     send(fd) {
-      // The number of a closed descriptor soon names another connection.
+      // The number of a closed descriptor is soon reused, so sending now could reach an unrelated connection.
       if (!isOpen) throw new Error('the request has ended');
       try {
         sendMessage(socketFd, { data: Buffer.alloc(1), fd });
@@ -151,7 +157,10 @@ async function openChannel(connection: Connection, options: AbortOptions): Promi
   };
 }
 
-/** Requests the first batch at once, so that its fetch runs while the writer checks the base file. */
+/**
+ * Yields the request body for a disk. The first batch is requested immediately, so that it is fetched while the disk
+ * writer checks the base file.
+ */
 async function* bodyOf(disk: NewDisk, channel: Channel, next: () => Promise<void>): AsyncGenerator<Uint8Array> {
   for (const { buffer, byteOffset, byteLength } of [disk.data, disk.zeroed])
     yield new Uint8Array(buffer, byteOffset, byteLength);
@@ -166,7 +175,7 @@ async function* bodyOf(disk: NewDisk, channel: Channel, next: () => Promise<void
   }
 }
 
-/** Counts the lines `NEXT` that the body has not used yet. */
+/** Counts the `NEXT` lines that the request body has not consumed yet. Each one permits one batch. */
 function createTurns(ending: Abortable): { readonly give: () => void; readonly take: () => Promise<void> } {
   let count = 0;
   let wake = (): void => {};
@@ -182,13 +191,13 @@ function createTurns(ending: Abortable): { readonly give: () => void; readonly t
   };
 }
 
-/** Sends the bytes until the call ends. Rejects if they cannot be read. */
+/** Streams the request body until the call ends. Rejects if the body cannot be read. */
 async function send(request: ClientRequest, bytes: Parts, ending: Abortable): Promise<void> {
   for await (const part of bytes) await unlessAborted(new Promise((resolve) => request.write(part, resolve)), ending);
   request.end();
 }
 
-/** Calls the listener of each line before the last one, which has the result. */
+/** Reads the response and calls the listener for each intermediate line. The last line contains the result. */
 async function answerOf<Result>(
   request: ClientRequest,
   listeners: Readonly<Record<string, (() => void) | undefined>>,

@@ -9,10 +9,10 @@ import { badRequest, BUILT, CLONED, NEXT, WriterError, SILENCE_MS } from './disk
 import type { BaseFile, NewDisk, PlaceOptions, DiskWriter } from './disk-writer.ts';
 import { countClusters } from './write-disk.ts';
 
-/** An `import` would load Node's own undici. */
+/** An `import` of node:http would also load the undici bundled with Node.js. */
 const http = process.getBuiltinModule('node:http');
 
-/** The query of a request. */
+/** The query parameters of a request. */
 type Fields = Readonly<Record<string, string>>;
 type Call = (writer: DiskWriter, fields: Fields, exchange: Exchange, options: PlaceOptions) => Promise<unknown>;
 
@@ -23,7 +23,10 @@ interface Exchange {
   readonly requestBatch: () => void;
 }
 
-/** Requests by path, such as `/add-base?image=…`. The answer is one line of JSON; `/place` sends other lines first. */
+/**
+ * Request handlers by path, such as `/add-base?image=…`. The response is one line of JSON, which `/place` precedes with
+ * progress lines.
+ */
 const calls: Readonly<Record<string, Call>> = {
   '/look-at-disks': (writer, { snapshot = '', instance }) => writer.lookAtDisks({ snapshot, instance }),
   '/set-aside': (writer, { instance = '', ...tokens }, _, options) => writer.setAside(instance, tokens, options),
@@ -67,14 +70,14 @@ async function diskOf(fields: Fields, exchange: Exchange): Promise<NewDisk | und
   return { instance, baseImage, ...content };
 }
 
-/** Keeps each channel until a request takes it, or until the daemon closes it. */
+/** Holds each channel until a request claims it or the daemon closes it. */
 function createChannels() {
   const sockets = new Map<string, Socket>();
   return {
     accept: ({ url = '' }: IncomingMessage, socket: Socket): void => {
       sockets.get(url)?.destroy();
       sockets.set(url, socket);
-      socket.on('error', () => {}); // the request that needs this channel fails
+      socket.on('error', () => {}); // the request that needs this channel will fail
       socket.on('close', () => sockets.get(url) === socket && sockets.delete(url));
       socket.on('end', () => socket.destroy()).resume();
       socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: ${CHANNEL_PROTOCOL}\r\n\r\n`);
@@ -87,7 +90,7 @@ function createChannels() {
   };
 }
 
-/** Answers the daemon. A request ends when its connection closes. */
+/** Creates the HTTP server that handles the daemon's requests. A request is canceled when its connection closes. */
 export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeatMs: number = SILENCE_MS / 6): Server {
   const channels = createChannels();
   const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
@@ -95,7 +98,7 @@ export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeat
     response.on('close', () => left.abort(new WriterError('WRITER_UNREACHABLE', 'the daemon closed the connection')));
     response.setTimeout(heartbeatMs, () => {
       if (!response.headersSent) response.writeProcessing();
-      else if (!response.writableEnded) response.write(' '); // JSON may begin with spaces
+      else if (!response.writableEnded) response.write(' '); // heartbeat; JSON allows leading spaces
     });
     const [path = '', query = ''] = (request.url ?? '').split('?');
     const sending = (line: string) => (): void => void response.write(`${line}\n`);
@@ -113,7 +116,7 @@ export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeat
       response.end(`${JSON.stringify({ error: { code, message: messageOf(error) } })}\n`);
     }
   };
-  // No timeout: the time to receive a disk depends on the network.
+  // No request timeout, because the time it takes to receive a disk depends on the network.
   const server = http.createServer({ requestTimeout: 0 }, (request, response) => void answer(request, response));
   return server.on('upgrade', channels.accept);
 }

@@ -17,7 +17,7 @@ export const baseImage = '66666666-7777-4888-9999-aaaaaaaaaaaa';
 export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 export const request = 'req-nova';
 
-/** For `describeIf`: elsewhere, the digests of a base file are not remembered. */
+/** The unmet requirement for `describeIf`. On other file systems, the digests of a base file are not remembered. */
 export const missingForCtime: readonly string[] = (await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'];
 
 export const unshelving: NovaInstance = {
@@ -29,30 +29,33 @@ export const unshelving: NovaInstance = {
   hostId: createHash('sha224').update(`alpha${hostname()}`).digest('hex'),
 };
 
-/** Its Nova API is unshelving each instance from `snapshot` on this host. */
+/**
+ * Disk writer dependencies with a fake Nova API, which reports every instance as being unshelved from `snapshot` on
+ * this host.
+ */
 export const writerDeps: WriterDeps = {
   clock: systemClock,
   logger: silentLogger,
   api: { show: async () => unshelving, check: async () => {} },
 };
 
-/** Takes a lock as oslo.concurrency does, and holds it until its input ends. */
+/** Acquires a lock the way oslo.concurrency does, and holds it until stdin is closed. */
 const LOCK =
   'import fcntl, sys; f = open(sys.argv[1], "a"); fcntl.lockf(f, fcntl.LOCK_EX); print(flush=True); sys.stdin.read()';
 
-/** The directories of a nova-compute, in a temporary directory. */
+/** A simulated nova-compute directory tree in a temporary directory. */
 export interface NovaHost {
   readonly nova: NovaConfig;
   readonly disk: string;
-  /** The file of an image in `_base`. */
+  /** Returns the path of an image's base file in `_base`. */
   base(image: string): string;
-  /** Nova has decided to create the disk of the instance. */
+  /** Simulates Nova starting to create the instance's disk. */
   spawn(format?: string): Promise<void>;
-  /** Another process takes Nova's lock of a base file. Resolves to a function that ends that process. */
+  /** Acquires Nova's lock on a base file in another process. Resolves to a function that stops that process. */
   lock(image: string): Promise<() => Promise<void>>;
-  /** Nova opens and empties the file of its download, as it does when it gets the headers. */
+  /** Opens and truncates the download file, as Nova does when it receives the response headers. */
   download(): Promise<void>;
-  /** All files except locks and those of the daemon, as paths from `instances_path`. */
+  /** Lists all files except lock files and the daemon's files, relative to `instances_path`. */
   files(): Promise<readonly string[]>;
   remove(): Promise<void>;
 }
@@ -100,7 +103,7 @@ export async function createNovaHost(parent = tmpdir()): Promise<NovaHost> {
 
 const CLUSTER = 65536;
 
-/** A qcow2 file with these bytes at the beginning of its disk. Their length is a multiple of 64 KiB. */
+/** Returns a qcow2 file whose disk starts with `raw`. The length of `raw` must be a multiple of 64 KiB. */
 export function qcow2Of(raw: Buffer): Buffer {
   return Buffer.concat([...encodeDisk({ virtualBytes: raw.length, data: allClustersOf(raw) }).head, raw]);
 }
@@ -109,7 +112,7 @@ function allClustersOf(raw: Buffer): Uint32Array<ArrayBuffer> {
   return Uint32Array.from({ length: Math.ceil(raw.length / CLUSTER) }, (_, i) => i);
 }
 
-/** A disk that has all of `raw` in itself. */
+/** Returns a disk that contains all of `raw` and has no backing file. */
 export function flatDiskOf(raw: Buffer): NewDisk {
   return {
     instance,
@@ -120,7 +123,10 @@ export function flatDiskOf(raw: Buffer): NewDisk {
   };
 }
 
-/** Yields the bytes in batches of three clusters. Each lies in a deleted file of its own, after three other bytes. */
+/**
+ * Yields the bytes in batches of three clusters. Each batch is stored in its own unlinked file, at an offset of three
+ * bytes.
+ */
 export async function* batchesOf(bytes: Uint8Array): AsyncGenerator<FileRange[]> {
   for (let at = 0; at < bytes.length; at += 3 * CLUSTER) {
     const part = bytes.subarray(at, at + 3 * CLUSTER);
@@ -132,7 +138,10 @@ export async function* batchesOf(bytes: Uint8Array): AsyncGenerator<FileRange[]>
   }
 }
 
-/** Writes the complete base file of the snapshot as the daemon does. Returns the request to place it with its disk. */
+/**
+ * Writes the snapshot's complete base file as the daemon would, and returns the request that places it along with its
+ * disk.
+ */
 export async function placementOf({ baseDirectory }: NovaConfig, raw: Buffer, name = 'a.taken'): Promise<Placement> {
   const path = join(baseDirectory, 'quarry', name);
   await mkdir(dirname(path), { recursive: true });

@@ -8,7 +8,7 @@ import type { PreparerDeps } from '../../src/prepare/preparer-deps.ts';
 
 const compute = createCompute({ maxThreads: 0 });
 
-/** The services of a host that has room for everything. */
+/** Returns the preparer's dependencies for a host with unlimited space. */
 export function preparerDepsOf(
   node: FetchNode,
   own: Pick<PreparerDeps, 'writer' | 'lazyFiles' | 'settings'>,

@@ -9,21 +9,24 @@ const APPLICATION = 'v3applicationcredential';
 const AUTH_TYPES = ['password', 'v3password', APPLICATION];
 const SECRET = /\bOS_(PASSWORD|APPLICATION_CREDENTIAL_SECRET)=/;
 
-/** An account of Keystone. */
+/** The credentials of a Keystone account. */
 export interface KeystoneCredentials {
-  /** Includes `/v3`. */
+  /** The Keystone endpoint, including `/v3`. */
   readonly authUrl: string;
-  /** The field `identity` of a request for a token (Keystone API v3). */
+  /** The `identity` field of a Keystone v3 token request. */
   readonly identity: object;
-  /** The field `scope`. Undefined for an application credential, which belongs to one project. */
+  /**
+   * The `scope` field of the token request. Undefined for an application credential, which is already tied to one
+   * project.
+   */
   readonly scope: object | undefined;
-  /** Name of the account for logs, without secrets. */
+  /** A description of the account for logs. Contains no secrets. */
   readonly who: string;
 }
 
 /**
- * Reads credentials from an openrc file, or from `environment` if the path is `env`. Only the owner may have access to
- * the file.
+ * Reads credentials from an openrc file, or from `environment` if `path` is `env`. The file must be accessible only to
+ * its owner.
  * @throws OriginError ORIGIN_BAD_CREDENTIALS
  */
 export async function readCredentials(
@@ -40,8 +43,8 @@ export async function readCredentials(
 }
 
 /**
- * Returns the file or directory in `OS_CACERT`. Returns undefined if this host does not have it: Kolla writes the path
- * of another host.
+ * Returns the file or directory that `OS_CACERT` refers to, or undefined if it is not available on this host. That
+ * happens with Kolla, which writes a path from another host.
  */
 export function caFileOf(path: string, environment: Readonly<Record<string, string | undefined>>): string | undefined {
   try {
@@ -50,7 +53,7 @@ export function caFileOf(path: string, environment: Readonly<Record<string, stri
     if (file) accessSync(file, constants.R_OK);
     return file || undefined;
   } catch {
-    return undefined; // the login reports an unreadable openrc file, and an untrusted certificate
+    return undefined; // authentication later reports an unreadable openrc file or an untrusted certificate
   }
 }
 
@@ -64,7 +67,10 @@ async function readOwn(path: string): Promise<string> {
   }
 }
 
-/** A relative path begins beside the openrc file. A shell goes on without a missing file, and so does Quarry. */
+/**
+ * Reads a file that the openrc file sources. A relative path is resolved against the openrc file's directory. A missing
+ * file is skipped, as it would be in a shell.
+ */
 function readSourced(openrc: string, sourced: string): string | undefined {
   const path = resolve(dirname(openrc), sourced);
   let text: string;
@@ -82,7 +88,10 @@ function checkPrivate(path: string, { mode }: { readonly mode: number }): void {
   if ((mode & 0o077) !== 0) throw bad(path, 'other users may read it. Run "chmod 600" on it, and change the password');
 }
 
-/** @throws OriginError ORIGIN_BAD_CREDENTIALS, which names missing variables but no values */
+/**
+ * @throws OriginError ORIGIN_BAD_CREDENTIALS, with a message that identifies missing variables but never includes
+ *   values
+ */
 function credentialsFrom(valueOf: (name: string) => string | undefined, where: string): KeystoneCredentials {
   const find = (name: string): string | undefined => valueOf(name) || undefined;
   const get = (name: string): string => {
@@ -101,7 +110,7 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
   const projectId = find('OS_PROJECT_ID') ?? find('OS_TENANT_ID');
   const projectName = projectId ? undefined : (find('OS_PROJECT_NAME') ?? find('OS_TENANT_NAME'));
   const domainOf = (part: 'USER' | 'PROJECT'): object => {
-    // Without a project, OS_DOMAIN_* is only the scope.
+    // If no project is set, OS_DOMAIN_* specifies only the token's scope, and is not a default for the user's domain.
     const named = domainIn(`OS_${part}_DOMAIN`) ?? (projectId || projectName ? domainIn('OS_DOMAIN') : undefined);
     return named ?? { id: find('OS_DEFAULT_DOMAIN') ?? 'default' };
   };

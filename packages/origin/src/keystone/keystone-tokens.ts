@@ -1,6 +1,6 @@
 /**
- * Gets tokens from Keystone's API v3 with a password or an application credential. Renews a token before it expires,
- * and when Glance rejects it. There is no maintained client in the npm registry.
+ * Obtains tokens from Keystone API v3 with a password or an application credential. A token is renewed before it
+ * expires, and whenever Glance rejects it. This is implemented here because npm has no maintained Keystone client.
  */
 import { createSingleFlight, type Clock } from '@quarry/runtime';
 import { createCallScope } from '../call-scope.ts';
@@ -11,8 +11,9 @@ import type { KeystoneCredentials } from './keystone-credentials.ts';
 
 export interface KeystoneTokens {
   /**
-   * Returns a valid token. `refused` is a token that Glance has rejected: if it is the current one, Keystone is asked
-   * for another. Rejects like an origin, with ORIGIN_UNAUTHORIZED for wrong credentials.
+   * Returns a valid token. `refused` is a token that Glance has rejected. If that is still the cached token, a new one
+   * is requested from Keystone. Rejects with the same errors as an origin, including ORIGIN_UNAUTHORIZED for invalid
+   * credentials.
    */
   token(refused?: string): Promise<string>;
   close(): Promise<void>;
@@ -24,8 +25,8 @@ interface CachedToken {
 }
 
 /**
- * Calls `read` for each new token, so that a changed password needs no restart. After Keystone has rejected
- * credentials, they are not used again for a while.
+ * Calls `read` for every new token, so that a password change takes effect without a restart. Credentials that Keystone
+ * has rejected are not retried for a while.
  */
 export function createKeystoneTokens(
   { clock, read }: { readonly clock: Clock; readonly read: () => Promise<KeystoneCredentials> },
@@ -35,7 +36,9 @@ export function createKeystoneTokens(
   const clients = new Map<string, HttpClient>();
   const flight = createSingleFlight<CachedToken>();
   let cached: CachedToken | undefined;
-  /** Too many attempts with a wrong password could lock the account. */
+  /**
+   * The last rejected credentials, remembered because too many attempts with a wrong password could lock the account.
+   */
   let refusal: { readonly identity: string; readonly untilMs: number; readonly error: OriginError } | undefined;
 
   const clientAt = (url: string): HttpClient => {
@@ -61,7 +64,7 @@ export function createKeystoneTokens(
         call,
       );
       if (response.status !== httpStatus.created) {
-        await response.discard(); // the text may contain the password
+        await response.discard(); // never expose the body, which could contain the password
         if (response.status !== httpStatus.unauthorized) throw statusError(response.status, what, { authUrl });
         const message = `${what}: Keystone rejects the credentials (HTTP 401)`;
         const error = new OriginError('ORIGIN_UNAUTHORIZED', message, { details: { authUrl } });
@@ -96,7 +99,10 @@ export function createKeystoneTokens(
   };
 }
 
-/** Lifetime of a token. Both times are from Keystone, because the clock of this host may differ. */
+/**
+ * Returns a token's lifetime in milliseconds. Both timestamps come from Keystone, because this host's clock could be
+ * skewed.
+ */
 function lifeOf(json: unknown): number {
   const { token } = (json ?? {}) as {
     readonly token?: { readonly issued_at?: unknown; readonly expires_at?: unknown };

@@ -1,15 +1,15 @@
 import { splitCommands, type ShellCommand } from './split-commands.ts';
 
-/** A variable of an openrc file. `value` is undefined if only a shell can calculate it. */
+/** A variable in an openrc file. `value` is undefined if evaluating it would require a real shell. */
 export interface OpenrcVariable {
   readonly value: string | undefined;
-  /** First line: 1. */
+  /** One-based line number of the assignment. */
   readonly line: number;
 }
 
 type Variables = Map<string, OpenrcVariable>;
 type Words = ShellCommand['words'];
-/** Undefined if only a shell can know it. */
+/** A three-valued boolean, which is undefined if only a real shell could determine the result. */
 type Truth = boolean | undefined;
 
 interface Shell {
@@ -18,20 +18,20 @@ interface Shell {
   sourcedFiles: number;
 }
 
-/** A condition, a loop or a function. `isTaken`: an earlier branch of the condition has run. */
+/** A conditional, loop or function body. `isTaken` records whether an earlier branch of the conditional has run. */
 interface Block {
   runs: Truth;
   isTaken: Truth;
 }
 
-/** A file may name itself. */
+/** Limits recursion, because a file can source itself. */
 const MAX_SOURCED_FILES = 16;
-/** A password with an apostrophe in single quotes. */
+/** Matches a single-quoted password that contains an unescaped apostrophe. */
 const APOSTROPHE = /^'([^'\n]*'[^'\n]*)(?<!\\)'$/;
 const PART = /\\([\s\S])|'([^']*)'|"((?:\\[\s\S]|[^"\\])*)"|([^\\'"]+)|[\s\S]/g;
 const DECLARATION = /^(export|declare|typeset|readonly|set)$/;
 const KEYWORD = /^(if|then|elif|else|fi|case|esac|for|while|until|do|done|function|\w+[(][)]\{?|[{}()])$/;
-/** Nothing is known about whether the commands in these blocks run. */
+/** Keywords that open a block for which the parser cannot tell whether its commands run. */
 const BLOCK_START = /^(case|for|while|until|\w+[(][)]\{|[{(])$/;
 const BLOCK_END = /^(fi|esac|done|[})])$/;
 const ASSIGNMENT = /^(["']?)([A-Za-z_]\w*)([+]?)=([\s\S]*)$/;
@@ -42,10 +42,10 @@ const and = (...truths: Truth[]): Truth => (truths.includes(false) ? false : tru
 const or = (...truths: Truth[]): Truth => not(and(...truths.map(not)));
 
 /**
- * Parses the variables of an openrc file, as Horizon, Kolla and DevStack write it. The file is a shell script, but no
- * shell runs: this function knows quotes, escapes, comments, references to earlier variables and default values,
- * `unset`, `source`, and conditions that test whether a variable is empty. It ignores all other commands.
- * `readSourced` returns the text of a file that `source` names, or undefined if there is none.
+ * Parses the variables in an openrc file, as written by Horizon, Kolla and DevStack. The file is a shell script, but it
+ * is never executed. The parser supports quotes, escapes, comments, references to earlier variables, default values,
+ * `unset`, `source`, and conditions that test whether a variable is empty. All other commands are ignored.
+ * `readSourced` returns the contents of a sourced file, or undefined if the file does not exist.
  */
 export function parseOpenrc(
   text: string,
@@ -70,7 +70,9 @@ function runScript(commands: Iterable<ShellCommand>, shell: Shell, scriptRuns: T
   }
 }
 
-/** The commands of the file that a `source` command names. They get the line of that command. */
+/**
+ * Returns the commands in the file that a `source` command refers to. They all take the line number of that command.
+ */
 function sourcedCommands([program, argument]: Words, shell: Shell): ShellCommand[] {
   if (!program || !argument || !/^(source|[.])$/.test(program.text)) return [];
   shell.sourcedFiles += 1;
@@ -82,7 +84,7 @@ function sourcedCommands([program, argument]: Words, shell: Shell): ShellCommand
   }));
 }
 
-/** Opens and closes `blocks`, and returns the words after the keywords. */
+/** Processes leading shell keywords, opening and closing `blocks`, and returns the remaining words. */
 function followKeywords(words: Words, blocks: Block[], hasSucceeded: Truth): Words {
   const [first, ...rest] = words;
   if (!first || !KEYWORD.test(first.text)) return words;
@@ -99,7 +101,10 @@ function followKeywords(words: Words, blocks: Block[], hasSucceeded: Truth): Wor
   return followKeywords(text === 'function' ? rest.slice(1) : rest, blocks, hasSucceeded);
 }
 
-/** Returns whether the command succeeds. If it may not run, a variable that it would change loses its value. */
+/**
+ * Evaluates a command and returns whether it succeeds. If it is uncertain whether the command runs, any variable that
+ * it would change becomes unknown.
+ */
 function runCommand(words: Words, variables: Variables, isCertain: boolean): Truth {
   const [program = '', ...args] = words.map(({ text }) => text);
   if (/^(\[\[?|test)$/.test(program)) return testEmptiness(args, variables);
@@ -107,7 +112,8 @@ function runCommand(words: Words, variables: Variables, isCertain: boolean): Tru
     for (const name of isCertain ? args : []) variables.delete(name);
     return true;
   }
-  // Assignments before another command are only for that command. A substitution can have several words, too.
+  // Assignments that prefix another command apply only to that command. An assignment from a command substitution can
+  // also span several words, so it is detected separately.
   const assigns = words.every(({ text }) => ASSIGNMENT.test(text)) || SUBSTITUTION.test(program);
   if (!assigns && !DECLARATION.test(program)) return undefined;
   for (const { text, line } of words) {
@@ -127,7 +133,9 @@ function testEmptiness(args: readonly string[], variables: Variables): Truth {
   return { '-z': value === '', '-n': value !== '' }[flag ?? ''];
 }
 
-/** Returns the value of a word as in a shell. Undefined if it depends on a command or on unknown variables. */
+/**
+ * Expands a word the way a shell would. Returns undefined if the result depends on a command or an unknown variable.
+ */
 function valueOf(raw: string, known: ReadonlyMap<string, OpenrcVariable>): string | undefined {
   const withApostrophe = APOSTROPHE.exec(raw);
   if (withApostrophe) return withApostrophe[1];
@@ -148,7 +156,7 @@ function valueOf(raw: string, known: ReadonlyMap<string, OpenrcVariable>): strin
     (part: string, escaped?: string, literal?: string, quoted?: string, bare?: string) => {
       if (escaped !== undefined) return escaped === '\n' ? '' : escaped;
       if (literal !== undefined) return literal;
-      // In bash, $'...' has escapes of its own.
+      // Bash's $'...' quoting has its own escape sequences, which are not supported.
       if (bare?.endsWith('$') && /\$['"]/.test(raw)) isKnown = false;
       if (bare !== undefined) return expanded(bare);
       if (quoted === undefined) return part;

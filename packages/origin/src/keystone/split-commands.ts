@@ -1,14 +1,17 @@
-/** A simple command of a shell script. Its words still have their quotes. */
+/** A simple command in a shell script. Its words still include their quotes. */
 export interface ShellCommand {
   readonly words: readonly { readonly text: string; readonly line: number }[];
   /** `&&` or `||`, if the command depends on the previous one. */
   readonly operator: string | undefined;
 }
 
-/** A password with an apostrophe in single quotes. A shell would reject it, but some files contain it. */
+/**
+ * Matches a single-quoted password that contains an unescaped apostrophe. A shell would reject it, but it occurs in
+ * some files.
+ */
 const WITH_APOSTROPHE = /(?<==)'[^'\n]*'[^'\n]*(?<!\\)'(?=\s*\n|\s*$)/;
 const QUOTED = /\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"/;
-/** One argument or assignment. Quoted text may have several lines. */
+/** Matches one argument or assignment. Quoted text can span multiple lines. */
 const WORD = new RegExp(`(?:${WITH_APOSTROPHE.source}|${QUOTED.source}|(?!&&|[|][|])[^ \\t\\n;'"\\\\])+`);
 const COMMENT_OR_HERE_DOCUMENT = /#[^\n]*|<<-? *['"]?(?<tag>\w+)[\s\S]*?\n\t*\k<tag>(?=\n|$)/;
 const TOKEN = new RegExp(
@@ -16,7 +19,7 @@ const TOKEN = new RegExp(
   'gy',
 );
 
-/** The first line has the number 1. */
+/** Splits a shell script into simple commands. Line numbers start at 1. */
 export function splitCommands(script: string): ShellCommand[] {
   const commands: ShellCommand[] = [];
   let words: ShellCommand['words'][number][] = [];

@@ -1,12 +1,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { digestOf, serveBytes } from './serve-bytes.ts';
 
-/** An id as Glance makes them, by number. */
+/** Returns a deterministic Glance-style image ID for a number. */
 export function glanceId(number: number): string {
   return `00000000-0000-4000-8000-${number.toString(16).padStart(12, '0')}`;
 }
 
-/** What Glance 25.1 says of an active image. */
+/** Returns the metadata that Glance 25.1 reports for an active image. */
 export function glanceMetadata(id: string, bytes: Uint8Array): Record<string, unknown> {
   return {
     id,
@@ -27,7 +27,10 @@ export interface GlanceLike {
   readonly answer: (request: IncomingMessage, response: ServerResponse) => void;
 }
 
-/** Imitates Glance with a store without ranges, which answers 400. All other cases are tested with a real Glance. */
+/**
+ * Creates a fake Glance. Without `hasRanges`, it imitates a store that rejects range requests with 400. All other cases
+ * are tested against a real Glance.
+ */
 export function createGlanceLike({ hasRanges = true }: { readonly hasRanges?: boolean } = {}): GlanceLike {
   const images = new Map<string, Uint8Array>();
   return {

@@ -7,7 +7,7 @@ import { createGlanceOrigin, type GlanceOrigin, type GlanceOriginOptions } from 
 import { glanceId, glanceMetadata } from './glance-like.ts';
 import { startHttpServer, type TestServer } from './http-server.ts';
 
-/** What Glance has here, and the token that asks for it. */
+/** The test image, and the token used to request it. */
 export const ID: string = glanceId(1);
 export const REF: ImageRef = imageRef(ID);
 export const BYTES: Uint8Array = Uint8Array.from({ length: 200_000 }, (_, i) => (i * 31) >> 3);
@@ -19,7 +19,7 @@ export interface Subject {
   readonly clock: VirtualClock;
 }
 
-/** An origin before the server. Both end with the test. */
+/** Creates a Glance origin for the server. Both are closed when the test ends. */
 export function originAt(
   server: TestServer,
   options: Partial<GlanceOriginOptions> & { token?: () => Promise<string | undefined> } = {},
@@ -36,7 +36,7 @@ export function originAt(
 
 type Answer = (request: IncomingMessage, response: ServerResponse) => void;
 
-/** An origin before a server with one image, which answers requests for its data as the test says. */
+/** Creates an origin for a server with one image. Requests for the image data go to the given handler. */
 export async function withData(
   answer: Answer,
   options: Partial<GlanceOriginOptions> & { record?: object } = {},
@@ -54,7 +54,7 @@ export async function withRecord(record: object): Promise<Subject> {
   return originAt(await startHttpServer((_, response) => response.end(JSON.stringify(record))));
 }
 
-/** The error a promise rejects with; nothing that it carries may show the token. */
+/** Returns the error that a promise rejects with, after asserting that no part of the error contains the token. */
 export async function failureOf(
   work: Promise<unknown>,
 ): Promise<Error & { code: string; canRetry: boolean; details: object }> {

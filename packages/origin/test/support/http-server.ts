@@ -5,12 +5,12 @@ import { createServer as createTcpServer, type AddressInfo, type Socket } from '
 export interface TestServer {
   readonly url: string;
   readonly requests: readonly IncomingMessage[];
-  /** Resolves when `count` requests have come in all. */
+  /** Resolves once the server has received `count` requests in total. */
   requested(count: number): Promise<void>;
   close(): Promise<void>;
 }
 
-/** A real HTTP server whose every answer the test decides. */
+/** Starts a real HTTP server whose responses are all controlled by the test. */
 export async function startHttpServer(
   answer: (request: IncomingMessage, response: ServerResponse) => void,
 ): Promise<TestServer> {
@@ -39,7 +39,7 @@ export async function startHttpServer(
   };
 }
 
-/** A TCP server that says what an HTTP server never would. */
+/** Starts a raw TCP server, so that tests can send responses that an HTTP server never would. */
 export async function startRawServer(serve: (socket: Socket, request: string) => void): Promise<TestServer> {
   const sockets = new Set<Socket>();
   const server = createTcpServer((socket) => {

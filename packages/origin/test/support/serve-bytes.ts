@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 
-/** Answers GET and HEAD as servers of static files do, with a single range where `hasRanges`. */
+/** Responds to GET and HEAD like a static file server. Supports a single range if `hasRanges` is set. */
 export function serveBytes(
   request: IncomingMessage,
   response: ServerResponse,
@@ -23,7 +23,7 @@ export function serveBytes(
 
 const digests = new WeakMap<Uint8Array, Map<string, string>>();
 
-/** The hash of an image that is not changed any more, computed once. */
+/** Returns the hash of an image, computing it only once. The bytes must not change afterward. */
 export function digestOf(algorithm: string, bytes: Uint8Array): string {
   const known = digests.get(bytes) ?? new Map<string, string>();
   digests.set(bytes, known);

@@ -1,23 +1,23 @@
-/** Chooses the hosts of a prefetch. Pure. */
+/** Selects the target hosts of a prefetch. */
 import { digestHex } from '@quarry/content';
 import type { Member } from '@quarry/tracker';
 
 export type Candidate = Pick<Member, 'peer' | 'zone' | 'role'>;
 
 export interface PrefetchTargets {
-  /** Peer ids; each must be a member. */
+  /** Peer IDs, each of which must be a cluster member. */
   readonly nodes: readonly string[];
-  /** All nodes of these zones. */
+  /** Zones whose nodes are candidates. */
   readonly zones: readonly string[];
-  /** 0 to 100: the part of each zone's nodes (rounded up) that keeps the image. */
+  /** The percentage (0 to 100) of each zone's nodes that should store the image. The node count is rounded up. */
   readonly percent: number;
-  /** Maximum number of nodes in each zone. If `percent` gives fewer, that counts. Undefined: no maximum. */
+  /** Upper limit on the number of nodes that `percent` selects in each zone. Undefined means no limit. */
   readonly replicasPerZone?: number | undefined;
 }
 
 /**
- * Selects all named nodes, and a percentage of each named zone. If no node or zone is named, the percentage applies to
- * all zones. `unknown` has the names that fit no node.
+ * Selects every node in `nodes`, plus a percentage of the nodes in each zone in `zones`. If both lists are empty, the
+ * percentage applies to all zones. `unknown` lists the requested nodes and zones that match no node.
  */
 export function chooseHosts(
   candidates: readonly Candidate[],
@@ -41,8 +41,8 @@ export function chooseHosts(
 }
 
 /**
- * Sorts items into an order that differs from key to key, and changes little when an item comes or goes (rendezvous
- * hashing; Thaler and Ravishankar, 1998).
+ * Ranks items by rendezvous hashing (Thaler and Ravishankar, 1998). Each key produces a different order, and adding or
+ * removing an item barely changes that order.
  */
 function rankFor<Item>(key: string, items: readonly Item[], nameOf: (item: Item) => string): Item[] {
   return items

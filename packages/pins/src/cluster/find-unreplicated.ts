@@ -7,8 +7,8 @@ export type ChunksByPack = ReadonlyMap<PackId, ChunkSet>;
 export type Holdings = Fetcher['holdings'];
 
 /**
- * Asks the tracker which of these chunks none of these hosts has. Only whole segments count, because only they are
- * sure sources. Rejects like `Fetcher.holdings`.
+ * Queries the tracker and returns those of `chunks` that none of `hosts` holds. Only complete segments count, because a
+ * host is a reliable source only for those. Rejects with the errors of `Fetcher.holdings`.
  */
 export async function findUnreplicated(
   holdings: Holdings,
@@ -22,7 +22,7 @@ export async function findUnreplicated(
   return minusPackSets(chunks, copied);
 }
 
-/** Asks the tracker how many of these hosts have the rarest of these chunks. Counts like `findUnreplicated`. */
+/** Queries the tracker and returns how many of `hosts` hold the rarest of `chunks`. Only complete segments count. */
 export async function countReplicas(
   holdings: Holdings,
   { chunks, hosts }: { readonly chunks: ChunksByPack; readonly hosts: readonly PeerId[] },

@@ -1,4 +1,7 @@
-/** Requests pins on many hosts, and follows them. The hosts download by themselves, also if the caller goes away. */
+/**
+ * Requests pins on multiple hosts and polls their progress. Each host downloads independently, and continues if the
+ * caller disconnects.
+ */
 import type { PeerId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -13,11 +16,11 @@ export interface FollowDeps {
   readonly logger: Logger;
 }
 
-/** One pin on one host. `followPins` updates it. */
+/** Tracks one pin on one host. `followPins` updates it in place. */
 export interface PinTask {
   readonly host: PeerId;
   readonly pin: WantedPin;
-  /** `waiting`: the host has not reported the pin yet. */
+  /** `waiting` means that the host has not reported a status for the pin yet. */
   state: 'waiting' | 'filling' | 'complete' | 'failed' | 'refused' | 'unreachable';
   reason: string;
   wantedBytes: number;
@@ -25,15 +28,18 @@ export interface PinTask {
 }
 
 export interface FollowOptions extends Abortable {
-  /** `requested`: resolves when each host has answered once. `ended`: resolves when no pin is filling. */
+  /**
+   * When `followPins` resolves: after every host has responded once (`requested`), or when no pin is still filling
+   * (`ended`).
+   */
   readonly until: 'requested' | 'ended';
   readonly onAnswer?: () => void;
 }
 
 const POLL_MS = 1000;
-/** A host that does not answer for this time is given up. */
+/** A host that has not responded for this long is marked unreachable. */
 const TIMEOUT_MS = 30_000;
-/** Maximum time for which a host is asked to confirm the removal of pins. */
+/** How long `removePins` polls a host for confirmation that the pins are removed. */
 const REMOVAL_MS = 12_000;
 
 export function createTask(host: PeerId, pin: WantedPin): PinTask {
@@ -45,7 +51,7 @@ export function isOpenTask(task: PinTask): boolean {
   return task.state === 'waiting' || task.state === 'filling';
 }
 
-/** Rejects only with the signal's reason. */
+/** Requests the pins and polls each host as specified by `until`. Rejects only with the signal's reason. */
 export async function followPins(deps: FollowDeps, tasks: readonly PinTask[], options: FollowOptions): Promise<void> {
   const { requestPins, clock, logger } = deps;
   const { until, onAnswer, signal } = options;
@@ -80,7 +86,7 @@ export async function followPins(deps: FollowDeps, tasks: readonly PinTask[], op
   signal.throwIfAborted();
 }
 
-/** Ends pins on a host. Resolves to whether the host has confirmed that it has cleaned up. Never rejects. */
+/** Removes pins from a host. Resolves to true if the host confirms that it has finished cleaning up. Never rejects. */
 export async function removePins(deps: FollowDeps, host: PeerId, names: readonly PinName[]): Promise<boolean> {
   const { requestPins, clock, logger } = deps;
   const untilMs = clock.now() + REMOVAL_MS;
@@ -97,7 +103,7 @@ export async function removePins(deps: FollowDeps, host: PeerId, names: readonly
   return false;
 }
 
-/** The status of a wanted pin in the answer of its host. */
+/** Finds the status of a requested pin in the host's response. */
 export function findStatus({ pins }: PinAnswer, wanted: WantedPin): PinStatus | undefined {
   return pins.find((status) => isSamePin(status, nameOfPin(wanted)));
 }

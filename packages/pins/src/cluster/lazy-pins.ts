@@ -1,4 +1,4 @@
-/** Pins the raw image of each incomplete lazy file on the seeders, and renews these pins. */
+/** Pins the raw image of each incomplete lazy file on the seeders, and renews those pins periodically. */
 import { publicScope, type ImageRecord, type PeerId } from '@quarry/content';
 import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
@@ -10,7 +10,7 @@ import { findStatus } from './follow-pins.ts';
 import type { FollowDeps } from './follow-pins.ts';
 
 export interface LazyPinsDeps extends FollowDeps {
-  /** The seeders that are connected now. */
+  /** The currently connected seeders. */
   readonly seeders: () => readonly PeerId[];
   /** See `Swarm.reportNoSource`. */
   readonly reportNoSource: (record: ImageRecord) => void;
@@ -18,14 +18,15 @@ export interface LazyPinsDeps extends FollowDeps {
 
 export interface LazyPin {
   /**
-   * Resolves to true as soon as a seeder keeps the whole raw image. False: all have refused, or do not answer in time.
+   * Resolves to true as soon as a seeder has pinned the complete raw image, or to false if every seeder refuses or
+   * fails to respond in time.
    */
   isKept(options?: AbortOptions): Promise<boolean>;
-  /** This host needs no more chunks. Has no effect while the daemon stops. */
+  /** Releases the pin once this host needs no more chunks. Has no effect during daemon shutdown. */
   release(): void;
 }
 
-/** The pins of one raw image. All its lazy files share them. */
+/** The pin state of one raw image, shared by all lazy files of that image. */
 interface PinnedRawImage {
   readonly pin: WantedPin;
   readonly released: AbortController;
@@ -34,18 +35,25 @@ interface PinnedRawImage {
   users: number;
 }
 
-/** Time between two renewals. A seeder that is new, or has lost its cache, has no pin for this long. */
+/** The renewal interval. A seeder that is new or has lost its cache can be without the pin for this long. */
 const RENEW_MS = 15_000;
-/** Pause after a request that failed. It doubles up to `RENEW_MS`, and for a removal up to `MAX_REMOVAL_PAUSE_MS`. */
+/**
+ * Initial backoff after a failed request. It doubles up to `RENEW_MS`, or up to `MAX_REMOVAL_PAUSE_MS` for a removal.
+ */
 const MIN_PAUSE_MS = 500;
 const MAX_REMOVAL_PAUSE_MS = 600_000;
-/** A failed request is no answer for this long. A seeder refuses a host until the tracker has announced that host. */
+/**
+ * For this long, failed requests are retried before `isKept` resolves to false, because a seeder rejects a host until
+ * the tracker has announced that host.
+ */
 const FIRST_ANSWER_MS = 1500;
 
-/** Returns the function that pins a raw image. Call it again after each start of the daemon. */
+/**
+ * Returns a function that pins a raw image on the seeders. Raw images must be pinned again after each daemon restart.
+ */
 export function createLazyPins(deps: LazyPinsDeps, closing: Abortable): (record: ImageRecord) => LazyPin {
   const rawImages = new Map<string, PinnedRawImage>();
-  /** A removal must not overtake a later request for the same raw image. */
+  /** Serializes the requests for each raw image, so that a removal cannot be reordered with a later pin request. */
   const inOrder = createKeyedSemaphore(1);
 
   const follow = async (key: string, rawImage: PinnedRawImage): Promise<void> => {
@@ -101,10 +109,11 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
   const { clock } = deps;
   const { pin, keepingSeeders, firstAnswer } = rawImage;
   const answerByMs = clock.now() + FIRST_ANSWER_MS;
-  // A report can make a seeder read a private image from the store again. If no seeder has ever kept the raw image, the
-  // file does not become lazy, and this host reads the store itself.
+  // A no-source report can make a seeder read a private image from the Glance store again, so send one only after a
+  // seeder has pinned the raw image. If none ever has, the file is not made lazy and this host reads from the store
+  // itself.
   let mayReport = pin.record.dedupScope === publicScope;
-  // The request is not aborted by a release, because the removal could then overtake it.
+  // A release does not abort this request, because the removal could then reach the seeder before the request does.
   const renew = async (seeder: PeerId): Promise<void> => {
     const answer = await deps.requestPins(seeder, { add: [pin], waitMs: MAX_WAIT_MS }, {});
     if (findStatus(answer, pin)?.state !== 'complete') return void keepingSeeders.delete(seeder);
@@ -115,7 +124,7 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
   for (let pauseMs = MIN_PAUSE_MS; !signal.aborted; ) {
     const isAnswered = await requestFromSeeders(deps, renew);
     const isKept = deps.seeders().some((seeder) => keepingSeeders.has(seeder));
-    // A seeder with another manifest of the raw image can keep this one only after it has copied the chunks.
+    // A seeder that has a different manifest of the raw image must copy the chunks before it can pin this manifest.
     if (!isKept && mayReport && !signal.aborted) deps.reportNoSource(pin.record);
     if (isAnswered || clock.now() >= answerByMs) firstAnswer.resolve();
     const isDone = isAnswered && isKept;
@@ -124,7 +133,7 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
   }
 }
 
-/** Resolves to whether there are seeders, and all of them have answered. */
+/** Sends a request to every connected seeder. Resolves to true if there is at least one seeder and all responded. */
 async function requestFromSeeders(deps: LazyPinsDeps, request: (seeder: PeerId) => Promise<unknown>): Promise<boolean> {
   const seeders = deps.seeders();
   const results = await Promise.allSettled(seeders.map(request));

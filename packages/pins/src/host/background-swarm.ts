@@ -2,8 +2,9 @@ import { publicScope } from '@quarry/content';
 import type { ImageFileDeps } from '@quarry/download';
 
 /**
- * The swarm for a pin. A seeder reads an image again when a host reports that it finds no source. No download waits for
- * a pin, so that read takes its turn. With `isPublicOnly`, a private image is not reported, and causes no read.
+ * Wraps the swarm for use by pins. When a host reports that it cannot find a source, a seeder reads the image again. No
+ * download is waiting for a pin, so the report is marked as a prefetch and the seeder queues that read. With
+ * `isPublicOnly`, private images are not reported and therefore cause no read.
  */
 export function backgroundSwarm<Swarm extends Pick<ImageFileDeps['swarm'], 'reportNoSource'>>(
   swarm: Swarm,

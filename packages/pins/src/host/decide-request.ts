@@ -1,4 +1,4 @@
-/** Decides whether a host accepts the request for a new pin. Pure. `decide-space.ts` decides about its size later. */
+/** Admission rules for new pins on a host. The size of a pin is checked later, in `decide-space.ts`. */
 import { isRawImage } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { ownerRules } from '../pin.ts';
@@ -6,18 +6,18 @@ import type { WantedPin } from '../pin.ts';
 import type { Requester } from '../pin-calls.ts';
 
 export interface HostFacts {
-  /** The peer id of this host. */
+  /** This host's peer ID. */
   readonly self: string;
   readonly isSeeder: boolean;
   readonly isDraining: boolean;
-  /** Number of pins of this owner that count for `OwnerRules.maxPins`. */
+  /** The number of existing pins of the same owner that count toward `OwnerRules.maxPins`. */
   readonly pinCount: number;
-  /** Whether the record has the valid signature of a seeder. */
+  /** Whether the record has a valid signature from a seeder. */
   readonly isSigned: (record: ImageRecord) => boolean;
   readonly hasTombstone: (record: ImageRecord) => boolean;
 }
 
-/** Returns the reason for a refusal. Undefined: the host accepts. */
+/** Returns the reason why the host refuses the pin, or undefined if it accepts the pin. */
 export function findObstacle(
   { owner, record, shelvedOn }: WantedPin,
   from: Requester,
@@ -29,9 +29,10 @@ export function findObstacle(
   if (requester === 'trusted' && !from.isTrusted)
     return 'only a seeder can request such a pin. Run the command on a seeder';
   if (host.pinCount >= maxPins) return `this host takes at most ${maxPins} such pins`;
-  // The seeder has this raw image already, so the signature and the state of the image do not matter.
+  // A lazy pin retains a raw image that the seeder already has, so the signature and the image's state are irrelevant.
   if (owner === 'lazy') return undefined;
-  // A drained host has its own new snapshot already. With a pin, the seeder moves it away like any other copy.
+  // A draining host already has any snapshot that it has just shelved. Accepting that pin lets the seeder move the
+  // snapshot to another host like any other replica.
   if (host.isDraining && shelvedOn?.host !== host.self) return 'this host takes no new images';
   if (isRawImage(record.ref)) return 'only a lazy file pins a raw image';
   if (!host.isSigned(record)) return 'no seeder of this cluster has signed the image';

@@ -1,34 +1,42 @@
-/** Decides whether a host has space for one more pin. Pure. */
+/** Space accounting for pins: decides whether a new pin fits on a host. */
 import { addPackSets, addRun, chunksOf, chunksPerSegment, countChunks, createChunkSet } from '@quarry/content';
 import { minusPackSets, segmentChunks } from '@quarry/content';
 import type { ChunkSet, PackId, UsedChunks } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import type { PinProgress } from '../pin.ts';
 
-/** The chunks that a pin wants. It keeps their mean size, because the descriptors of a large image take megabytes. */
+/**
+ * The chunks that a pin requires. Only their mean size per pack is stored, because the pack descriptors of a large
+ * image take megabytes.
+ */
 export type PinNeeds = UsedChunks;
 
 export interface Reservation {
   readonly needs: PinNeeds;
-  /** Whether it is the copy of a shelved snapshot. A seeder fits these into the room that the other pins leave. */
+  /**
+   * Whether the pin is a replica of a shelved snapshot. A seeder fits replicas into the space that other pins leave.
+   */
   readonly isReplica: boolean;
-  /** Only for the pin of a lazy file. The pins with the same value share one budget. */
+  /** Set only for the pins of lazy files. Pins with the same value share one quota. */
   readonly payer?: string | undefined;
 }
 
 export interface Space {
-  /** Maximum size of all pins. */
+  /** Maximum total size of all pins. */
   readonly maxPinnedBytes: number;
-  /** Maximum size of these pins together with the base images of shelved snapshots. */
+  /** Maximum total size of all pins plus the base images of shelved snapshots. */
   readonly maxWithBasesBytes: number;
 }
 
 export type PresentChunks = (pack: PackId) => ChunkSet | undefined;
 
-/** The parts of a seeder's room for pins that lazy files may take: those of one payer, and all together. */
+/** The fraction of a seeder's pin capacity that lazy files can use, per quota key and in total. */
 const LAZY_PARTS = { payer: 1 / 4, all: 1 / 2 };
 
-/** Returns why the host refuses the new reservation. Undefined: it fits. Chunks that pins share count once. */
+/**
+ * Returns the reason why the new reservation is refused, or undefined if it fits. Chunks that are shared between pins
+ * are counted once.
+ */
 export function findLackOfSpace(
   added: Reservation,
   others: readonly Reservation[],
@@ -47,13 +55,16 @@ export function findLackOfSpace(
   );
 }
 
-/** See `PinAnswer`. */
+/** See the fields of the same name in `PinAnswer`. */
 export interface ReplicaCapacity {
   readonly capacityBytes: number;
   readonly capacityWithBasesBytes: number;
 }
 
-/** `localBytes`: the size of the operator's pins, which reserve nothing. */
+/**
+ * Returns the capacity left for replicas after all other pins. `localBytes` is the size of the operator's pins, which
+ * have no reservation.
+ */
 export function capacityForReplicas(all: readonly Reservation[], localBytes: number, space: Space): ReplicaCapacity {
   const otherBytes = totalBytesOf(unionOf(all)) - totalBytesOf(unionOf(all.filter(({ isReplica }) => isReplica)));
   const leftOf = (maxBytes: number): number =>
@@ -61,7 +72,9 @@ export function capacityForReplicas(all: readonly Reservation[], localBytes: num
   return { capacityBytes: leftOf(space.maxPinnedBytes), capacityWithBasesBytes: leftOf(space.maxWithBasesBytes) };
 }
 
-/** The size of each whole pack. A pin keeps whole packs, however few of their chunks it needs. */
+/**
+ * Returns the full size of each pack, because a pin retains entire packs even if it needs only a few of their chunks.
+ */
 export function packSizesOf({ chunks, meanChunkBytes }: PinNeeds): ReadonlyMap<PackId, number> {
   return new Map(
     Array.from(chunks, ([pack, { chunkCount }]) => [pack, Math.round(chunkCount * (meanChunkBytes.get(pack) ?? 0))]),
@@ -104,7 +117,7 @@ export function totalBytesOf({ chunks, meanChunkBytes }: PinNeeds): number {
   return Math.round(bytes);
 }
 
-/** All chunks of the segments in which these chunks lie. */
+/** Expands a set of chunks to the complete segments that contain them. */
 export function wholeSegmentsOf(chunks: PinNeeds['chunks']): PinNeeds['chunks'] {
   const whole = new Map<PackId, ChunkSet>();
   for (const [pack, set] of chunks)
@@ -112,7 +125,7 @@ export function wholeSegmentsOf(chunks: PinNeeds['chunks']): PinNeeds['chunks'] 
   return whole;
 }
 
-/** One set for each segment in which these chunks lie, with all its chunks. */
+/** Returns one chunk set for each segment that `set` touches, containing all chunks of that segment. */
 export function segmentsOf(set: ChunkSet): ChunkSet[] {
   const perSegment = chunksPerSegment(set.chunkCount);
   return Array.from(new Set(chunksOf(set).map((chunk) => Math.floor(chunk / perSegment))), (segment) => {

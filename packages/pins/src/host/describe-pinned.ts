@@ -15,13 +15,14 @@ export interface NeededImage {
   readonly needs: PinNeeds;
 }
 
-/** Maximum time for which peers are asked for a manifest or a descriptor. */
+/** Timeout for querying peers for a manifest or a pack descriptor. */
 const SEARCH_MS = 5000;
-/** Maximum number of descriptors that `findNeeds` has in memory. Each takes up to 144 KiB. */
+/** Maximum number of pack descriptors that `findNeeds` holds in memory. Each takes up to 144 KiB. */
 const BATCH_PACKS = 64;
 
 /**
- * Finds the chunks that an image has in the chosen packs. Keeps no descriptors, because those of 1 TiB take 576 MiB.
+ * Finds the chunks that an image uses in the `chosen` packs. The pack descriptors are not retained, because they take
+ * 576 MiB for a 1 TiB image.
  * @throws ImageError IMAGE_UNKNOWN_LAYOUT, IMAGE_BAD_MANIFEST; the signal's reason
  */
 export async function findNeeds(
@@ -41,7 +42,7 @@ export async function findNeeds(
 }
 
 /**
- * Finds the record and the manifest of a pin, here or on other hosts. Saves nothing.
+ * Finds the image record and manifest for a pin, locally or on other hosts, without saving them.
  * @throws PinError PIN_REFUSED; ImageError IMAGE_UNKNOWN_LAYOUT; the signal's reason
  */
 export async function findPinned(deps: DescribeDeps, { pin, record, signal }: PinJob): Promise<FoundManifest> {

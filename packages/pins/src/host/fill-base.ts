@@ -1,4 +1,4 @@
-/** Brings the chunks that a shelved snapshot shares with public images to the host of its copy. */
+/** Caches the chunks that a shelved snapshot shares with public images on the host that holds the replica. */
 import { intersect, receivedOf } from '@quarry/content';
 import type { ImageRef, PackId, PackWant } from '@quarry/content';
 import { fillFromCopy, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
@@ -11,35 +11,39 @@ import { rangesInPacks } from './pin-work.ts';
 
 export type BaseDeps = FillDeps &
   ManifestDeps & {
-    /** Opens Nova's base file of an image. Undefined if this host has no complete one that it may read. */
+    /** Opens Nova's base file for an image. Resolves to undefined if this host has no complete, readable base file. */
     readonly openBaseFile: (image: ImageRef) => Promise<({ readonly fd: number } & AsyncDisposable) | undefined>;
-    /** Makes the pass over that file which an unshelve would need. Rejects with ENOENT or ELOOP if there is none. */
+    /**
+     * Runs the verification scan of the base file that an unshelve would otherwise need. Rejects with ENOENT or ELOOP
+     * if there is no base file.
+     */
     readonly readBaseFile: (image: ImageRef, options: Abortable & { readonly pace: Pace }) => Promise<void>;
   };
 
-/** Called with the size of each step. The next one waits for the result. */
+/** A rate limiter. Call it with the size of each step, and await the result before starting the next step. */
 export type Pace = (bytes: number, options: Abortable) => Promise<void>;
 
 export interface WantedBase {
   readonly snapshot: ImageRef;
-  /** See `WantedPin`. */
+  /** See `WantedPin.baseImage`. */
   readonly baseImage: ImageRef | undefined;
-  /** The cache has the descriptors of these packs. */
+  /** The required chunks. The descriptors of their packs must already be cached. */
   readonly needs: PinNeeds;
 }
 
 export interface BasePolicy extends Pick<FillPolicy, 'downloading'> {
-  /** For transfers. */
+  /** Rate limit for network transfers. */
   readonly pace: Pace;
-  /** For work with Nova's base file. */
+  /** Rate limit for reading Nova's base file. */
   readonly diskPace: Pace;
 }
 
 const COPIED_TOGETHER_BYTES = 16 * 2 ** 20;
 
 /**
- * Spares the unshelve of a new copy its pass over the base file. The pass goes on after `waitMs`, until the signal aborts.
- * Rejects only with the signal's reason.
+ * Scans the base file when a replica is created, so that a later unshelve can skip the scan. Waits for at most
+ * `waitMs`, after which the scan continues in the background until the signal aborts. Rejects only with the signal's
+ * reason.
  */
 export async function readBaseAhead(
   { readBaseFile, clock, logger }: BaseDeps,
@@ -56,8 +60,9 @@ export async function readBaseAhead(
 }
 
 /**
- * Takes the chunks from Nova's base file, and the rest from other hosts. Rejects with the reason why that is not possible.
- * It also tries to complete their segments, because the tracker counts only whole ones as sure sources.
+ * Caches the required chunks from Nova's base file where possible and fetches the rest from other hosts, or rejects
+ * with the reason why it cannot. Also tries to complete the segments that contain those chunks, because the tracker
+ * counts only complete segments as reliable sources.
  */
 export async function fillBase(
   deps: BaseDeps,
@@ -88,7 +93,8 @@ export async function fillBase(
         }
       };
       await fetchAll(needs.chunks);
-      // A base file lacks the tables of its qcow2 file. So no host may have these after the image is retired.
+      // Best effort. A base file does not contain the tables of the original qcow2 file, so those chunks may be
+      // unavailable on every host once the image is retired.
       await fetchAll(segments).catch(() => options.signal.throwIfAborted());
     });
   };
@@ -100,7 +106,9 @@ function* bySegment(missing: PinNeeds['chunks']): Generator<PackWant> {
     for (const segment of segmentsOf(set)) yield { pack, chunks: intersect(set, segment) };
 }
 
-/** A wait for a source would delay the base images of all other copies. */
+/**
+ * Fails immediately if there is no source, because waiting for one would delay the base images of all other replicas.
+ */
 async function fetchFromHosts({ swarm }: BaseDeps, want: PackWant, { signal }: Abortable) {
   const lost = new AbortController();
   const onNoSource = (): void => lost.abort(new Error('no host or seeder has these chunks'));
@@ -112,8 +120,9 @@ async function fetchFromHosts({ swarm }: BaseDeps, want: PackWant, { signal }: A
 }
 
 /**
- * Without a record of their own, the chunks of the base image would leave the cache with the last snapshot that has
- * them. Tomorrow's copies need them again. Undefined if the image is retired, or cannot be found now.
+ * Adds the record of the base image's raw image to the catalog. Without that record, its chunks would be removed from
+ * the cache together with the last snapshot that uses them, although the next day's replicas need them again. Returns
+ * undefined if the image is retired or cannot currently be found.
  */
 async function listBaseImage(deps: BaseDeps, image: ImageRef, options: Abortable): Promise<FoundManifest | undefined> {
   try {
@@ -133,7 +142,10 @@ interface WantedPacks {
   readonly packs: ReadonlySet<PackId>;
 }
 
-/** Nova may have made the file before Quarry came. Each chunk is compared with its digest. */
+/**
+ * Copies chunks from Nova's base file into the cache. The file may predate Quarry, so every chunk is verified against
+ * its digest.
+ */
 async function takeFromBaseFile(deps: BaseDeps, wanted: WantedPacks, { diskPace }: BasePolicy, options: Abortable) {
   const { baseImage, rawImage, packs } = wanted;
   await using copy = await deps.openBaseFile(baseImage);

@@ -1,4 +1,4 @@
-/** The work of a prefetch, which copies a whole image to this host. */
+/** Fills prefetch pins, which download an entire image to this host. */
 import { asImage, type PackId } from '@quarry/content';
 import { listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
@@ -19,13 +19,13 @@ export interface FillDeps extends DescribeDeps {
 type Turn = (options: Abortable) => Promise<unknown>;
 
 export interface FillPolicy {
-  /** Limits the number of downloads at once. */
+  /** Limits the number of concurrent downloads. */
   readonly downloading: ReturnType<typeof createSemaphore>;
-  /** Divides a download into turns. After each of them it waits behind the other downloads. */
+  /** Splits a download into turns (time slices). After each turn, the download queues behind the other downloads. */
   readonly turnsOf: (file: ImageFile, ranges: readonly ImageRange[]) => Iterable<Turn>;
 }
 
-/** Maximum number of images whose descriptors are read at once. After a start, all pins are checked again. */
+/** Maximum number of images whose pack descriptors are read concurrently. Every pin is rechecked at startup. */
 export const MAX_DESCRIBED = 4;
 const MAX_DOWNLOADS = 2;
 
@@ -53,7 +53,10 @@ export function createImageWork(deps: FillDeps): PinWork {
   };
 }
 
-/** Fetches the needed chunks that this host lacks, as one download. @throws as `ImageFile.fill` */
+/**
+ * Fetches the required chunks that this host is missing, tracked as a single download.
+ * @throws the errors of `ImageFile.fill`
+ */
 export async function fetchMissing(
   deps: FillDeps,
   { found, needs }: NeededImage,
@@ -65,12 +68,12 @@ export async function fetchMissing(
   const ranges = rangesInPacks(found.manifest, new Set(needs.chunks.keys()));
   const totalBytes = bytesInRanges(ranges);
   const start = { image: asImage(found.record).ref, via: 'prefetch', totalBytes, signal } as const;
-  // The file knows only the slice that it fills now.
+  // Report the progress of the entire pin, because the file only tracks the slice that it is currently filling.
   const progress = () => {
     const { wantedBytes, presentBytes } = progressOf(needs, present);
     return { peer: 0, seeder: 0, origin: 0, missingBytes: Math.ceil(wantedBytes - presentBytes) };
   };
-  // The record begins with the first turn, and goes on while the download waits for a later one.
+  // The download record starts with the first turn, and stays open while the download is queued for later turns.
   using firstTurn = await downloading.acquire({ signal });
   await deps.downloads.run(start, async ({ follow }) => {
     follow({ progress });
@@ -84,7 +87,7 @@ export async function fetchMissing(
   });
 }
 
-/** Groups ranges into lists of at most `maxBytes`, and splits the ranges that cross such a border. */
+/** Groups ranges into slices of at most `maxBytes`, splitting any range that crosses a slice boundary. */
 export function* sliceRanges(ranges: readonly ImageRange[], maxBytes: number): Generator<readonly ImageRange[]> {
   let slice: ImageRange[] = [];
   let leftBytes = maxBytes;

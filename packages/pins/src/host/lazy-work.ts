@@ -1,6 +1,6 @@
 /**
- * The work of a seeder for the lazy file of a host: it keeps the raw image, also after the image is deleted. The
- * record goes with the image, so only hosts that have the manifest already can still read the chunks.
+ * Handles lazy pins on a seeder, which retains the raw image behind a host's lazy file even after the image is deleted.
+ * Deleting the image removes its record, so from then on only hosts that already have the manifest can read the chunks.
  */
 import { countChunks, fullChunkSet, isRawImage, isOfImage, limits } from '@quarry/content';
 import type { ImageCatalog, PackId, PackCache } from '@quarry/content';
@@ -16,9 +16,9 @@ export interface LazyDeps {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   readonly trust: Trust;
-  /** Signed manifests that are not in the catalog, and into whose packs this seeder has copied its own chunks. */
+  /** Signed manifests that are not in the catalog, but whose packs this seeder has filled from its own chunks. */
   readonly restored: () => readonly FoundManifest[];
-  /** Whether the catalog may lack records. A pack without a record may then still belong to an image. */
+  /** Whether the catalog may be missing records, in which case an unreferenced pack may still belong to an image. */
   readonly hasLostRecords: () => boolean;
 }
 
@@ -26,7 +26,7 @@ export function createLazyWork(deps: LazyDeps): PinWork {
   const { cache } = deps;
   return {
     async complete(job) {
-      // A host may also join after the deletion, because it can have a new identity.
+      // A host can share an existing pin even after the image is deleted, because the host may have a new identity.
       const packs = findSameRawImage(job.savedPins(), job.pin)?.packs ?? (await findWholeRawImage(deps, job));
       const bytes = bytesOf(cache, packs);
       job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(cache, packs)) }));
@@ -34,7 +34,7 @@ export function createLazyWork(deps: LazyDeps): PinWork {
       if (!job.record) return undefined;
       await job.save(packs);
       if (packs.some((pack) => !cache.present(pack))) throw refusal('the image was deleted');
-      // The cache may have evicted chunks until the pin was saved, and their packs stay known.
+      // Check again: the cache may have evicted chunks before the pin was saved, and their packs would still be known.
       if (await findListed(deps, job.pin)) await findWholeRawImage(deps, job);
       return undefined;
     },
@@ -53,7 +53,11 @@ function findSameRawImage(saved: Iterable<SavedPin>, { image, manifest }: Pin): 
   return undefined;
 }
 
-/** Only a host that has read the raw image knows its key and the id of its manifest. @throws PinError PIN_REFUSED */
+/**
+ * Returns the packs of the raw image if this seeder has all of it. The requester must present the image's key and
+ * manifest ID, which only a host that has read the raw image knows.
+ * @throws PinError PIN_REFUSED
+ */
 async function findWholeRawImage(
   { cache, catalog, trust, restored }: LazyDeps,
   { pin, record }: PinJob,
@@ -65,7 +69,7 @@ async function findWholeRawImage(
   throw refusal('this seeder does not have the whole raw image');
 }
 
-/** A pin keeps whole packs, also the chunks that arrive later. */
+/** Counts every chunk of the packs, because a pin retains entire packs, including chunks that arrive later. */
 function wholePacksOf(cache: Pick<PackCache, 'present'>, packs: readonly PackId[]): PinNeeds {
   const chunks = packs.flatMap((pack) => {
     const present = cache.present(pack);

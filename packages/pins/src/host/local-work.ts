@@ -1,4 +1,4 @@
-/** The work of the pins of an operator. They keep what this host has of an image, and fetch nothing. */
+/** Handles operator pins, which retain whatever this host already has of an image and download nothing. */
 import { possibleRawImageRef } from '@quarry/content';
 import type { ImageCatalog, ImageRef, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { dataBytesOf } from '@quarry/image';
@@ -36,7 +36,7 @@ export function createLocalWork({ cache, catalog }: LocalDeps): PinWork {
   };
 }
 
-/** The latest manifests that this host has of an image and of its raw image, in this order. */
+/** Returns this host's latest manifests of an image and of its raw image, in that order. */
 export async function findLocalManifests(catalog: LocalDeps['catalog'], image: ImageRef): Promise<readonly Manifest[]> {
   const manifests: Manifest[] = [];
   for (const ref of [image, possibleRawImageRef(image) ?? []].flat()) {

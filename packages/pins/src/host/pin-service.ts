@@ -1,4 +1,4 @@
-/** The pins of this host. The host is the only place at which a pin is saved. */
+/** Manages this host's pins. A pin is persisted only on the host that stores the image. */
 import { asImage, isEmpty } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
@@ -22,43 +22,47 @@ export interface PinServiceDeps extends Pick<HostFacts, 'self' | 'isSeeder' | 'i
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly works: Readonly<Record<PinOwner, PinWork>>;
   readonly isDraining: () => boolean;
-  /** Whether the whole cluster has banned or removed the peer. */
+  /** Whether the peer has been banned cluster-wide or removed from the cluster. */
   readonly isExpelled: (peer: string) => boolean;
-  /** Whether the peer is a seeder, or a node that an operator has approved. */
+  /** Whether the peer is a seeder or an operator-approved node. */
   readonly isApproved: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
-  /** Deletes a snapshot whose pin a seeder has ended, unless a download uses it. */
+  /** Deletes a snapshot after a seeder has removed its pin, unless a download is using it. */
   readonly deleteCopy: (image: ImageRef) => Promise<void>;
-  /** Called every hour with the pins whose image is deleted. */
+  /** Called hourly with the pins whose image has been deleted. */
   readonly onOutlived: (pins: readonly Pin[]) => void;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
 const CHECK_EVERY_MS = 5000;
-/** Time for which an ended pin can still be reported to its requester. */
+/** How long a refused or removed pin is remembered, so that the reason can be reported to its requester. */
 const KEEP_REFUSAL_MS = 60_000;
-/** Time after a start in which hosts can renew the lazy pins that have run out while this seeder was off. */
+/** Grace period after startup in which hosts can renew lazy pins that expired while this seeder was down. */
 const RENEWAL_GRACE_MS = 3_600_000;
 const OUTLIVED_EVERY_MS = 3_600_000;
-/** One join token can make any number of hosts that wait for approval. So these count as one requester. */
+/** All hosts awaiting approval count as a single requester, because one join token can create any number of them. */
 const WAITING_HOSTS = 'waiting';
 const DELETED = 'the image was deleted';
 const EVICTED = 'this host needed the disk space';
 
 /**
- * Laws:
- * - A saved pin survives a restart, and its download continues.
- * - A pin ends at its time, on request, and with its image unless `outlivesImage`. A weak pin also ends when the cache
- *   evicts one of its packs. The pins of a requester end with its ban or its removal.
- * - A new pin that another host has requested fits into its budget. See `findLackOfSpace`.
- * - A host that is not trusted learns nothing about the pins of other requesters.
+ * Invariants:
+ * - A saved pin survives a restart, and its download resumes.
+ * - A pin is removed when it expires, on request, or together with its image (unless `outlivesImage` is set).
+ * - A weak pin is also removed when the cache evicts one of its packs.
+ * - Banning or removing a requester removes its pins.
+ * - A new pin requested by another host fits within its quota. See `findQuotaViolation`.
+ * - An untrusted host learns nothing about the pins of other requesters.
  */
 export class PinService {
   readonly #deps: PinServiceDeps;
   readonly #table: PinTable;
   readonly #pins = new Map<string, RunningPin>();
-  /** The removals that have not finished. A later pin with the same key may have replaced theirs. */
+  /**
+   * Removals in progress. Tracked separately, because a newer pin with the same key may have replaced the entry in
+   * `#pins`.
+   */
   readonly #endings = new Set<Promise<void>>();
   readonly #closing = new AbortController();
   #stopListening = (): void => {};
@@ -69,7 +73,7 @@ export class PinService {
     this.#table = createPinTable(deps.cache);
   }
 
-  /** Loads the saved pins, and checks all pins regularly from now on. Never rejects. */
+  /** Loads the saved pins and starts the periodic check of all pins. Never rejects. */
   async open(): Promise<void> {
     this.#stopListening = this.#deps.cache.onAbsent((pack) => this.#onAbsent(pack));
     await this.#check();
@@ -84,12 +88,12 @@ export class PinService {
     await Promise.all([...Array.from(this.#pins.values(), (running) => running.stop()), ...this.#endings]);
   }
 
-  /** The pins that keep something, or are about to. */
+  /** Lists the active pins, including those that do not retain any data yet. */
   list(): readonly PinStatus[] {
     return this.#live().map((running) => running.status());
   }
 
-  /** The images that one of these owners has pinned on this host. */
+  /** Returns the images that any of `owners` has pinned on this host. */
   imagesOf(...owners: readonly PinOwner[]): ReadonlySet<ImageRef> {
     return new Set(this.#live().flatMap(({ pin }) => (owners.includes(pin.owner) ? pin.image : [])));
   }
@@ -114,7 +118,10 @@ export class PinService {
     return { ...capacity, pins: [...refused, ...statuses] };
   }
 
-  /** Pins what this host has of an image, for an operator. @throws PinError PIN_REFUSED */
+  /**
+   * Creates an operator pin for whatever this host has cached of an image.
+   * @throws PinError PIN_REFUSED
+   */
   async pinLocal(name: Omit<PinName, 'owner'>): Promise<void> {
     const pin: Pin = { ...name, owner: 'operator', requester: '', untilMs: Infinity };
     const known = this.#pins.get(keyOfPin(pin));
@@ -125,12 +132,12 @@ export class PinService {
     await this.#endOthersOfImage(running);
   }
 
-  /** Ends the operator's pin of this image. Resolves to whether there was one. */
+  /** Removes the operator pin of an image. Resolves to true if there was one. */
   async unpinLocal(image: ImageRef): Promise<boolean> {
     return (await this.#endAll(({ pin }) => pin.owner === 'operator' && pin.image === image, 'it was removed')) > 0;
   }
 
-  /** Ends the pins that go with these records. Call it before the records are deleted. */
+  /** Removes the pins that depend on these image records. Must be called before the records are deleted. */
   async endWith(records: readonly ImageRecord[], { isWholeImage }: { readonly isWholeImage: boolean }): Promise<void> {
     await this.#load();
     const goesWith = ({ pin }: RunningPin, record: ImageRecord): boolean => {
@@ -140,21 +147,21 @@ export class PinService {
     await this.#endAll((running) => records.some((record) => goesWith(running, record)), DELETED);
   }
 
-  /** Ends the pins that other hosts have requested, and with them their downloads. */
+  /** Removes all pins that other hosts have requested, and cancels their downloads. */
   async endRequested(reason: string): Promise<void> {
     await this.#endAll(({ pin }) => ownerRules[pin.owner].requester !== 'none', reason);
   }
 
   /**
-   * Call it before the cache is shrunk to `allowedBytes`. The cache cannot evict the packs of a running download. So
-   * weak downloads end if the pins alone take too much.
+   * Must be called before the cache is shrunk to `allowedBytes`. The cache cannot evict the packs of a running
+   * download, so this cancels the weak pins that are still filling if pins alone exceed the limit.
    */
   async makeSpace(allowedBytes: number): Promise<void> {
     if (totalBytesOf(unionOf(this.#reservations())) <= allowedBytes) return;
     await this.#endAll(({ pin, state }) => ownerRules[pin.owner].isWeak && state === 'filling', EVICTED);
   }
 
-  /** Resolves to a status only if the request is refused at once. */
+  /** Creates or renews a pin. Resolves to a `PinStatus` only if the request is refused immediately. */
   async #add(wanted: WantedPin, from: Requester): Promise<RunningPin | PinStatus> {
     const { clock, isDraining } = this.#deps;
     const maxLifeMs = ownerRules[wanted.owner].requester === 'member' ? MAX_MEMBER_LIFE_MS : Infinity;
@@ -167,9 +174,10 @@ export class PinService {
       await known.renew(pin);
       return known;
     }
-    // The requester learns once why its pin has ended. A pin of an earlier run may be that of another cluster.
+    // Tell the requester once why its pin was removed. Skip pins from a previous daemon run, which may belong to a
+    // different cluster.
     if (known?.record && !known.isReported) return known;
-    // The refusals of a stranger count too, because they take memory for a minute.
+    // For an untrusted requester, refused pins count toward the limit too, because each occupies memory for a minute.
     const counted = from.isTrusted ? this.#live() : [...this.#pins.values()].filter((other) => other !== known);
     const pinCount = counted.filter(
       (other) => other.pin.owner === pin.owner && this.#payerOf(other.pin) === this.#payerOf(pin),
@@ -178,7 +186,8 @@ export class PinService {
     if (reason !== undefined) return refusedStatus(pin, reason);
     const running = this.#create(pin, wanted.record);
     running.start(known?.settled);
-    // A seeder lists one copy of a snapshot for each host, so it would never end that of an earlier owner.
+    // A seeder tracks only one replica of a snapshot per host, so it would never remove the replica from before the
+    // image changed owner.
     if (pin.owner === 'shelve') void this.#endOthersOfImage(running);
     return running;
   }
@@ -200,7 +209,10 @@ export class PinService {
     return running;
   }
 
-  /** A host that should not keep a tenant's disk must not have it in its cache either. Never rejects. */
+  /**
+   * Deletes an image that is no longer pinned, because a host that should not store a tenant's disk must not keep it in
+   * its cache either. Never rejects.
+   */
   async #deleteCopy(image: ImageRef): Promise<void> {
     const { deleteCopy, logger } = this.#deps;
     if (this.#live().some(({ pin }) => pin.image === image)) return;
@@ -222,17 +234,17 @@ export class PinService {
 
   async #reserve(running: RunningPin, needs: PinNeeds): Promise<void> {
     const space = await this.#deps.readSpace();
-    // No await from here on: concurrent pins must not count the same free space.
+    // Do not await below this line, or concurrent pins could reserve the same free space.
     const { pin, record } = running;
     const added = { needs, isReplica: pin.owner === 'shelve' };
-    // Guests depend on the lazy pins of an earlier run, also if the cache is smaller now.
+    // Guests depend on the lazy pins from a previous daemon run, so keep those even if the cache has shrunk.
     const mustStay = record === undefined && !ownerRules[pin.owner].isWeak;
     const reason = findLackOfSpace({ ...added, payer: this.#payerOf(pin) }, this.#reservations(), space);
     if (reason !== undefined && !mustStay) throw refusal(reason);
     running.reservation = added;
   }
 
-  /** Undefined for a shared pin. */
+  /** Returns the key of the quota that the pin counts against, or undefined for a shared pin. */
   #payerOf({ owner, requester }: Pin): string | undefined {
     if (ownerRules[owner].isShared) return undefined;
     return this.#deps.isApproved(requester) ? requester : WAITING_HOSTS;
@@ -240,7 +252,7 @@ export class PinService {
 
   async #readCapacity(): Promise<ReplicaCapacity & { readonly isVacating: boolean }> {
     const { isDraining, readSpace } = this.#deps;
-    // A host whose cache disk fails has no room, and its status reports the fault.
+    // If the cache disk is failing, report zero capacity. The host's status reports the fault itself.
     const space = isDraining() ? undefined : await readSpace().catch(() => undefined);
     const local = this.list().filter(({ owner }) => ownerRules[owner].requester === 'none');
     const localBytes = local.reduce((sum, { presentBytes }) => sum + presentBytes, 0);
@@ -262,7 +274,7 @@ export class PinService {
     for (const running of this.#live()) {
       if (!ownerRules[running.pin.owner].isWeak || !running.packs.includes(pack)) continue;
       const present = this.#deps.cache.present(pack);
-      // A seeder keeps the descriptor of an evicted pack.
+      // A seeder retains the descriptor of an evicted pack, so an empty pack also counts as evicted.
       const isEvicted = !present || (this.#deps.isSeeder && isEmpty(present));
       if (isEvicted) void this.#end(running, EVICTED);
       else if (running.state === 'complete') running.start();
@@ -301,7 +313,9 @@ export class PinService {
     }
   }
 
-  /** A host without the record in its catalog learns of a deletion only from the tombstone. */
+  /**
+   * Checks for a tombstone, which is the only way to detect a deletion while the record is not in this host's catalog.
+   */
   #isDeleted({ pin, record, state }: RunningPin): boolean {
     const isUnlisted = state !== 'complete';
     return (
@@ -330,7 +344,7 @@ export class PinService {
     return ending.then(() => void this.#endings.delete(ending));
   }
 
-  /** Resolves to the number of pins. */
+  /** Removes the matching pins, and resolves to how many there were. */
   async #endAll(which: (running: RunningPin) => boolean, reason: string): Promise<number> {
     const pins = this.#live().filter(which);
     await Promise.all(pins.map((running) => this.#end(running, reason)));

@@ -1,4 +1,4 @@
-/** Saves the pins of this host in its cache, so that a pin and its packs are kept and lost together. */
+/** Persists this host's pins in the cache itself, so that a pin and its packs either survive or are lost together. */
 import type { ImageRef, ManifestId, PackId, PackCache } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import { textAs, tryJson } from '@quarry/runtime/schema';
@@ -7,9 +7,9 @@ import { ownerRules, pinOwners } from '../pin.ts';
 import type { PinName, WantedPin } from '../pin.ts';
 
 export interface Pin extends PinName, Pick<WantedPin, 'shelvedOn' | 'baseImage'> {
-  /** Peer id of the requester. Empty for a shared pin. */
+  /** The requester's peer ID, or empty for a shared pin. */
   readonly requester: string;
-  /** Unix time of its end. Infinity: it has none. */
+  /** Expiry as Unix time, or Infinity if the pin never expires. */
   readonly untilMs: number;
 }
 
@@ -18,20 +18,20 @@ export interface SavedPin {
   readonly packs: readonly PackId[];
 }
 
-/** The calls run one after another. They reject with the errors of the cache. */
+/** Asynchronous calls are serialized, and reject with the cache's errors. */
 export interface PinTable {
   find(key: string): SavedPin | undefined;
   all(): Iterable<SavedPin>;
-  /** Replaces the pin with the same key. Durable when resolved, unless the pin has no packs. */
+  /** Saves a pin, replacing any with the same key. The pin is durable once this resolves, unless it has no packs. */
   save(pin: Pin, packs: readonly PackId[]): Promise<void>;
   remove(key: string): Promise<void>;
-  /** Compares the table with the cache, which can open late, fail, and come back empty. */
+  /** Reconciles the table with the cache, which can open late, fail, or come back empty. */
   load(): Promise<{ readonly found: readonly SavedPin[]; readonly lostKeys: readonly string[] }>;
 }
 
 const REASON_PREFIX = 'pin:';
 
-/** JSON has no Infinity, and writes null. */
+/** JSON serializes Infinity as null, so a null `untilMs` is read back as Infinity. */
 const pinSchema = v.object({
   owner: v.picklist(pinOwners),
   image: textAs<ImageRef>(),
@@ -46,7 +46,10 @@ export function keyOfPin({ owner, requester, image, manifest }: PinName & Pick<P
   return `${owner} ${requester} ${manifest} ${image}`;
 }
 
-/** Decodes a `reason` of `PackCache.pin`. Undefined for other reasons, and for pins of a later version. */
+/**
+ * Decodes a pin from the `reason` string of `PackCache.pin`. Returns undefined for unrelated reasons, and for pins
+ * written by a newer version.
+ */
 export function pinOfReason(reason: string): Pin | undefined {
   return reason.startsWith(REASON_PREFIX) ? tryJson(pinSchema, reason.slice(REASON_PREFIX.length)) : undefined;
 }
@@ -62,7 +65,8 @@ export function createPinTable(cache: Pick<PackCache, 'pin' | 'unpin' | 'pins' |
     if (earlier?.reason === reason && new Set(packs).symmetricDifference(new Set(earlier.packs)).size === 0) return;
     const reference = cache.reference(packs);
     try {
-      // The cache only adds packs to a reason. A pin that only grows stays saved all the time.
+      // `cache.pin` can only add packs to a reason, so a pin that shrinks must be unpinned first. A pin that only grows
+      // stays persisted throughout.
       if (earlier?.reason === reason && !new Set(packs).isSupersetOf(new Set(earlier.packs))) await cache.unpin(reason);
       await cache.pin(packs, reason, { isWeak: ownerRules[pin.owner].isWeak });
       rows.set(key, { pin, packs, reason });
@@ -87,7 +91,7 @@ export function createPinTable(cache: Pick<PackCache, 'pin' | 'unpin' | 'pins' |
       const pin = known.has(reason) ? undefined : pinOfReason(reason);
       if (!pin) continue;
       if (rows.has(keyOfPin(pin)))
-        await cache.unpin(reason); // a renewal was interrupted
+        await cache.unpin(reason); // left over from an interrupted renewal
       else {
         rows.set(keyOfPin(pin), { pin, packs, reason });
         found.push({ pin, packs });

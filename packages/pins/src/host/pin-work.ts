@@ -1,4 +1,4 @@
-/** What a host does for one pin. Each owner has its `PinWork`, and `../open-pins.ts` lists them. */
+/** The work that a host performs for a pin. Each pin owner has its own `PinWork`, registered in `../open-pins.ts`. */
 import { countChunks, plainBytesOf } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { isTrusted, type FoundManifest, type Trust } from '@quarry/download';
@@ -12,32 +12,37 @@ import type { Pin, SavedPin } from './pin-table.ts';
 /** One attempt to complete a pin. */
 export interface PinJob extends Abortable {
   readonly pin: Pin;
-  /** From the request. Undefined for a pin of an earlier run of the daemon. */
+  /** The image record from the request. Undefined for a pin loaded from a previous daemon run. */
   readonly record: ImageRecord | undefined;
-  /** Whether the pin stays `complete` during this attempt. See `repeatLater`. */
+  /** Whether this is a retry of a pin that remains `complete` throughout the attempt. See `repeatLater`. */
   readonly isComplete: boolean;
-  /** The packs that this attempt and earlier ones have pinned. */
+  /** The packs pinned by this and earlier attempts. */
   savedPacks(): readonly PackId[];
-  /** The saved pins of this host, with this one as soon as it is saved. */
+  /** All saved pins on this host, including this one once it has been saved. */
   savedPins(): Iterable<SavedPin>;
   /** Reserves space in the cache. @throws PinError PIN_REFUSED */
   reserve(needs: PinNeeds): Promise<void>;
   readonly readCapacity: () => Promise<ReplicaCapacity & { readonly isVacating: boolean }>;
-  /** Pins these packs. Afterwards the pin survives a restart. */
+  /** Pins these packs and persists the pin, so that it survives a restart. */
   save(packs: readonly PackId[]): Promise<void>;
   showProgress(read: () => PinProgress): void;
-  /** Requests another attempt although this one succeeds, after the same pause as for a failure. */
+  /** Schedules another attempt even if this one succeeds, with the same backoff as after a failure. */
   repeatLater(): void;
 }
 
 export interface PinWork {
-  /** Resolves when the host has the chunks. A partial pin resolves to what it lacks. PIN_REFUSED ends the pin. */
+  /**
+   * Resolves once the host has the chunks. For a partial pin, the result describes what is missing. Rejecting with
+   * PIN_REFUSED removes the pin.
+   */
   complete(job: PinJob): Promise<string | undefined>;
-  /** Runs after the end of the pin, when its packs are no longer pinned. `others` are the pins that remain. */
+  /** Runs after the pin is removed and its packs are unpinned. `others` returns the remaining pins. */
   cleanUp?(ended: SavedPin, others: () => Iterable<SavedPin>): Promise<void>;
 }
 
-/** The record and the manifest of a pin, if the catalog has them. An earlier cluster key does not count. */
+/**
+ * Looks up a pin's image record and manifest in the local catalog, ignoring records signed with a previous cluster key.
+ */
 export async function findListed(
   { catalog, trust }: { readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>; readonly trust: Trust },
   { image, manifest: id }: Omit<PinName, 'owner'>,
@@ -47,7 +52,7 @@ export async function findListed(
   return record && manifest && { record, manifest };
 }
 
-/** The parts of an image that lie in these packs, in ascending order. */
+/** Returns the byte ranges of an image that are stored in the `chosen` packs, in ascending order. */
 export function rangesInPacks({ extents, packs }: Manifest, chosen: ReadonlySet<PackId>): readonly ImageRange[] {
   const ranges: { from: number; to: number }[] = [];
   for (let extent = 0; extent < extents.count; extent += 1) {
@@ -62,7 +67,10 @@ export function rangesInPacks({ extents, packs }: Manifest, chosen: ReadonlySet<
   return ranges;
 }
 
-/** The chunks that an image has in the described packs. @throws ImageError IMAGE_BAD_MANIFEST */
+/**
+ * Returns the chunks that an image uses in the packs for which `descriptors` has an entry.
+ * @throws ImageError IMAGE_BAD_MANIFEST
+ */
 export async function needsOf(manifest: Manifest, descriptors: ReadonlyMap<PackId, PackDescriptor>): Promise<PinNeeds> {
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
   const chunks = await rangeNeeds(manifest, descriptorOf, rangesInPacks(manifest, new Set(descriptors.keys())));

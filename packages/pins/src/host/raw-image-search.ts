@@ -1,4 +1,4 @@
-/** Finds the raw image of a pinned snapshot. A seeder signs the raw image after the snapshot, and perhaps never. */
+/** Finds the raw image of a pinned snapshot. A seeder signs the raw image some time after the snapshot, if at all. */
 import { imageKeyOf, isOfImage, possibleRawImageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId } from '@quarry/content';
 import { findRawImage, usableRecords } from '@quarry/download';
@@ -8,18 +8,19 @@ import { createSemaphore, errorCode, type Abortable } from '@quarry/runtime';
 export type RawImageSearchDeps = ManifestDeps & { readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'> };
 
 /**
- * Takes the record of the snapshot. Waits for up to `waitMs` while a seeder makes the raw image, and rejects with the
- * reason if there is none then. Unlike the wait of a download, it never asks a seeder to read the store.
+ * Finds the raw image for a snapshot's image record. Waits up to `waitMs` while a seeder builds it, and rejects with
+ * the reason if it is still unavailable. Unlike a download, this search never asks a seeder to read from the Glance
+ * store.
  */
 export type RawImageSearch = (
   record: ImageRecord,
   options: Abortable & { readonly waitMs: number },
 ) => Promise<FoundManifest>;
 
-/** The pause between two polls doubles. A poll can cost the seeder a request to Glance. */
+/** Polling backs off exponentially, because each poll can cost the seeder a request to Glance. */
 const FIRST_PAUSE_MS = 200;
 const MAX_PAUSE_MS = 10_000;
-/** Maximum number of polls at once. After a start, each pin without a raw image polls. */
+/** Maximum number of concurrent polls. At startup, every pin without a raw image starts polling. */
 const MAX_POLLS = 4;
 
 export function createRawImageSearch(deps: RawImageSearchDeps): RawImageSearch {
@@ -44,7 +45,7 @@ export function createRawImageSearch(deps: RawImageSearchDeps): RawImageSearch {
       const finished = await find(); // the seeder may have signed the raw image since the first search
       if (finished || !mayRequest) return finished;
       mayRequest = false;
-      // A seeder that has evicted the snapshot makes its raw image only after an offer, from the chunks of hosts.
+      // A seeder that has evicted the snapshot builds the raw image only after an offer, using chunks from hosts.
       await askSeeder(deps, signer, { kind: 'offer', key }, { signal });
       return 'working';
     };
@@ -68,14 +69,14 @@ async function findLocalRawImage(
   return record && manifest && { record, manifest };
 }
 
-/** Groups the connected seeders by the state that the snapshot has there. */
+/** Groups the connected seeders by the signing state that each reports for the snapshot. */
 async function groupSeeders(deps: RawImageSearchDeps, key: ImageKey, options: Abortable) {
   const seeders = deps.swarm.seedersFor(key.ref);
   const states = await Promise.all(seeders.map((seeder) => askSeeder(deps, seeder, { kind: 'follow', key }, options)));
   return Map.groupBy(seeders, (_, index) => states[index]);
 }
 
-/** Undefined if the seeder does not answer. */
+/** Resolves to the signing state that the seeder reports, or to undefined if it does not respond. */
 async function askSeeder(
   { swarm, logger }: RawImageSearchDeps,
   peer: PeerId,

@@ -1,18 +1,18 @@
-/** How fast a host fetches the copies of shelved snapshots. No user waits for them. */
+/** Rate limits and scheduling for fetching replicas of shelved snapshots. No user waits for these transfers. */
 import { createSemaphore, createTokenBucket, type Clock } from '@quarry/runtime';
 import type { Pace } from './fill-base.ts';
 import { sliceRanges, type FillPolicy } from './fill-work.ts';
 
-/** Copies take this part of the link. An unknown or slower one counts as 1 Gbit/s. */
+/** The fraction of the link that replication can use. A link of unknown speed or below 1 Gbit/s counts as 1 Gbit/s. */
 const LINK_PART = 1 / 8;
 const MIN_BYTES_PER_SECOND = 16 * 2 ** 20;
-/** A copy fetches at least one segment at a time, and on a fast link the bytes of a quarter of a second. */
+/** Replication fetches at least one segment at a time, or a quarter of a second's worth of data on a fast link. */
 const MIN_SLICE_BYTES = 16 * 2 ** 20;
 const SLICE_SECONDS = 0.25;
-/** Most copies end within one turn. A huge one lets the others pass after this time. */
+/** Most replicas complete within one turn. A very large one yields to the queued replicas after this time. */
 const TURN_SECONDS = 300;
 
-/** One copy runs at a time. Other transfers that use `pace` share its part of the link. */
+/** Fetches one replica at a time. Other transfers that use the returned `pace` share the same bandwidth limit. */
 export function createReplicaPolicy(clock: Clock, linkBytesPerSecond = 0): FillPolicy & { readonly pace: Pace } {
   const bytesPerSecond = Math.max(MIN_BYTES_PER_SECOND, LINK_PART * linkBytesPerSecond);
   const pace = createPace(clock, bytesPerSecond);
@@ -37,7 +37,7 @@ export function createPace(clock: Clock, bytesPerSecond: number): Pace {
   return (bytes, options) => clock.sleep(bucket.take(clock.now(), bytes), options);
 }
 
-/** In whole segments, so that no chunk lies in two slices. */
+/** Rounds the slice size up to complete segments, so that no chunk spans two slices. */
 function sliceBytesAt(bytesPerSecond: number): number {
   return MIN_SLICE_BYTES * Math.ceil((SLICE_SECONDS * bytesPerSecond) / MIN_SLICE_BYTES);
 }

@@ -1,4 +1,4 @@
-/** One pin on its host, from the request to the removal. */
+/** The state machine of a single pin on its host, from request to removal. */
 import type { ImageRecord, PackId } from '@quarry/content';
 import { codesOf, errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -12,33 +12,35 @@ import type { PinJob, PinWork } from './pin-work.ts';
 export interface RunningPinDeps {
   readonly table: PinTable;
   readonly work: PinWork;
-  /** Sets `reservation` of the pin, or rejects with PIN_REFUSED. */
+  /** Sets the pin's `reservation`, or rejects with PIN_REFUSED. */
   readonly reserve: (pin: RunningPin, needs: PinNeeds) => Promise<void>;
   readonly readCapacity: PinJob['readCapacity'];
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
-/** The first pause after a failed download. It doubles up to `MAX_RETRY_MS`. */
+/** Initial backoff after a failed download. It doubles up to `MAX_RETRY_MS`. */
 const FIRST_RETRY_MS = 10_000;
 const MAX_RETRY_MS = 3_600_000;
-/** A renewal is saved only if it moves the end by more than this part of the time that is left. */
+/** A renewal is persisted only if it changes the expiry by more than this fraction of the remaining lifetime. */
 const MIN_SAVED_CHANGE = 1 / 64;
 const NO_SOURCE =
   'no host or seeder has sent the missing chunks, and a pin cannot read Glance. Nova can still get the image from there';
 
 export class RunningPin {
   readonly key: string;
-  /** From the request. Undefined for a pin of an earlier run of the daemon. */
+  /** The image record from the request. Undefined for a pin loaded from a previous daemon run. */
   readonly record: ImageRecord | undefined;
   pin: Pin;
   state: PinState = 'filling';
   reservation: Reservation | undefined;
   /** Resolves when the pin is no longer `filling` or `ending`. Never rejects. */
   settled: Promise<void> = Promise.resolve();
-  /** `Clock.now` at which the pin is due for `retry`. */
+  /** When `retry` is due, on the `Clock.now` timescale. */
   retryAtMs: number = Infinity;
-  /** Whether the requester knows of the failure or the end. Only then does its next request begin anew. */
+  /**
+   * Whether the requester has been told of the failure or removal. Only then does its next request start a new attempt.
+   */
   isReported = false;
   readonly #deps: RunningPinDeps;
   #stopping = new AbortController();
@@ -57,12 +59,12 @@ export class RunningPin {
     this.#stateAtMs = deps.clock.now();
   }
 
-  /** Whether the pin was refused or removed, or the daemon stops. */
+  /** Whether the pin has been refused or removed, or the daemon is shutting down. */
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
 
-  /** Time since the pin got its state. */
+  /** Time since the last state change. */
   get stateAgeMs(): number {
     return this.#deps.clock.now() - this.#stateAtMs;
   }
@@ -90,14 +92,17 @@ export class RunningPin {
     };
   }
 
-  /** Begins a new attempt, unless the pin has ended. `after`: the removal of an earlier pin with the same key. */
+  /**
+   * Starts a new attempt unless the pin has ended. The attempt first waits for `after`, the removal of a previous pin
+   * with the same key.
+   */
   start(after: Promise<void> = Promise.resolve()): void {
     if (this.#hasEnded) return;
     this.#setState('filling', '');
     this.#begin(after);
   }
 
-  /** Like `start`, but a complete pin keeps its state, so that it still counts as a copy. */
+  /** Like `start`, but a complete pin stays complete, so that it still counts as a replica. */
   retry(): void {
     if (this.state !== 'complete') this.start();
     else if (!this.#hasEnded) this.#begin();
@@ -113,7 +118,8 @@ export class RunningPin {
 
   async renew({ untilMs: wantedMs, shelvedOn }: Pin): Promise<void> {
     const { table, clock } = this.#deps;
-    // All prefetches of an image share one pin, and a timer must not shorten what an operator has asked for.
+    // All prefetches of an image share one pin, so a scheduled prefetch must not shorten the lifetime that an operator
+    // requested.
     const untilMs = this.pin.owner === 'prefetch' ? Math.max(this.pin.untilMs, wantedMs) : wantedMs;
     this.pin = { ...this.pin, untilMs, shelvedOn: renewedHome(this.pin.shelvedOn, shelvedOn) };
     const saved = table.find(this.key);
@@ -124,12 +130,13 @@ export class RunningPin {
     if (Math.abs(saved.pin.untilMs - untilMs) > MIN_SAVED_CHANGE * leftMs) await table.save(this.pin, saved.packs);
   }
 
-  /** Stops the work, unpins the packs and cleans up. Afterwards the state is `refused`, with this reason. */
+  /** Stops the work, unpins the packs and cleans up. The final state is `refused`, with the given reason. */
   end(reason: string): Promise<void> {
     if (this.#hasEnded) return this.settled;
     this.#hasEnded = true;
     this.#stopping.abort(new Error(reason));
-    // No requester waits for a complete pin. So the next request may begin anew.
+    // No requester is waiting for a complete pin, so its removal need not be reported and the next request can start
+    // over.
     const isAwaited = this.state !== 'complete';
     this.#setState('ending', reason);
     this.isReported = !isAwaited;
@@ -137,7 +144,7 @@ export class RunningPin {
     return this.settled;
   }
 
-  /** Stops the work. The saved pin stays for the next start. */
+  /** Stops the work, but leaves the saved pin in place for the next daemon start. */
   stop(): Promise<void> {
     this.#hasEnded = true;
     this.#stopping.abort(new Error('the daemon stops'));

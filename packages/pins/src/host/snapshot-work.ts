@@ -1,7 +1,8 @@
 /**
- * The work of the pin of a shelved snapshot. A copy is what an unshelve reads, so that it works without a seeder:
- * Glance's file and its raw image, each with its record and its chunks. The public chunks belong to base images. All
- * copies on a host share them, and they stay when Glance deletes the base image.
+ * Fills the pins of shelved snapshots. A replica contains everything that an unshelve reads, so that no seeder is
+ * needed: the file stored in Glance and its raw image, each with its image record and chunks. The public chunks belong
+ * to base images. They are shared by all replicas on a host, and are retained even if the base image is deleted from
+ * Glance.
  */
 import { imageKeyOf } from '@quarry/content';
 import type { Manifest, PackId, PackReference } from '@quarry/content';
@@ -21,20 +22,23 @@ import { unpackRawImage } from './unpack-raw-image.ts';
 
 export type SnapshotDeps = BaseDeps &
   RawImageSearchDeps & {
-    /** The speed of this host's link. Undefined: unknown. */
+    /** The speed of this host's network link, or undefined if it is unknown. */
     readonly linkBytesPerSecond?: number | undefined;
   };
 
-/** The speed of the work with Nova's base files, and with compressed snapshots. Guests use the same disk. */
+/** Rate limit for reading Nova's base files and unpacking compressed snapshots, because guests use the same disk. */
 const DISK_BYTES_PER_SECOND = 128 * 2 ** 20;
-/** Maximum time for which a pin stays `filling` for its raw image, or for a pass. The second copy waits meanwhile. */
+/**
+ * Maximum time that a pin stays `filling` while it waits for its raw image or for a base file scan. The second replica
+ * cannot start during this wait.
+ */
 const MAX_WAIT_MS = 30_000;
 
 /**
- * Laws:
- * - The private chunks of the file alone spare the store. So a pin that cannot get the raw image or the base image
- *   is complete with a remark, and tries again later.
- * - The records and the chunks of a complete pin survive a power failure.
+ * Invariants:
+ * - A pin that cannot obtain the raw image or the base image is reported as complete but partial, and retries later.
+ *   The private chunks of the Glance file are enough to avoid reading the snapshot from the Glance store.
+ * - The records and chunks of a complete pin survive a power failure.
  */
 export class SnapshotWork implements PinWork {
   readonly #deps: SnapshotDeps;
@@ -42,7 +46,9 @@ export class SnapshotWork implements PinWork {
   readonly #basePolicy: BasePolicy;
   readonly #findRawImage: RawImageSearch;
   readonly #describing = createSemaphore(MAX_DESCRIBED);
-  /** Keeps the descriptors of public packs in a full cache. By the key of the pin, then by the manifest's id. */
+  /**
+   * References that keep a full cache from evicting the descriptors of public packs. Keyed by pin, then by manifest ID.
+   */
   readonly #references = new Map<string, Map<string, PackReference>>();
 
   constructor(deps: SnapshotDeps) {
@@ -50,14 +56,14 @@ export class SnapshotWork implements PinWork {
     const { pace, ...policy } = createReplicaPolicy(deps.clock, deps.linkBytesPerSecond);
     this.#policy = policy;
     const diskPace = createPace(deps.clock, DISK_BYTES_PER_SECOND);
-    // The pin of a new snapshot must not wait behind the long copy of another one.
+    // Base images have their own queue, so that a new snapshot's pin is not blocked by the slow replication of another.
     this.#basePolicy = { downloading: createSemaphore(1), pace, diskPace };
     this.#findRawImage = createRawImageSearch(deps);
   }
 
   async complete(job: PinJob): Promise<string | undefined> {
     const { signal } = job;
-    // After a restart, all pins are checked again. They should not all read their base files at once.
+    // Only a new pin scans its base file. All pins are rechecked after a restart, and should not all scan concurrently.
     const isNew = job.savedPacks().length === 0;
     const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
     if (!job.isComplete) await this.#pin(job, file, []);
@@ -85,7 +91,9 @@ export class SnapshotWork implements PinWork {
     this.#references.delete(key);
   }
 
-  /** Rejects with the reason why this host cannot have the whole raw image now. */
+  /**
+   * Pins and fetches the snapshot's raw image. Rejects with the reason if this host cannot currently obtain all of it.
+   */
   async #copyRawImage(job: PinJob, file: NeededImage): Promise<NeededImage> {
     const { signal } = job;
     const waitMs = job.isComplete ? Infinity : MAX_WAIT_MS;
@@ -101,7 +109,8 @@ export class SnapshotWork implements PinWork {
       });
     });
 
-    // The seeder may have evicted the raw image. A wait for a source would delay all other copies of this host.
+    // Fail immediately if there is no source. The seeder may have evicted the raw image, and waiting would delay all
+    // other replicas on this host.
     const lost = new AbortController();
     const reportNoSource = (): void => lost.abort(new Error('no host or seeder has its chunks'));
     const impatient = { ...this.#deps, swarm: { ...this.#deps.swarm, reportNoSource } };
@@ -113,7 +122,7 @@ export class SnapshotWork implements PinWork {
     return rawImage;
   }
 
-  /** The seeder takes the file from this host, and converts it again. */
+  /** Asks the seeder to fetch the snapshot file from this host and convert it to a raw image again. */
   async #requestRawImage({ found: { record } }: NeededImage, options: Abortable): Promise<void> {
     const { swarm } = this.#deps;
     const key = imageKeyOf(record);
@@ -121,7 +130,10 @@ export class SnapshotWork implements PinWork {
     if (key && seeder) await swarm.askSeeder(seeder, { kind: 'replica', key }, options);
   }
 
-  /** Rejects with the reason why this host cannot have all public chunks of these forms now. */
+  /**
+   * Pins and fetches the public chunks of the snapshot's forms (file and raw image). Rejects with the reason if this
+   * host cannot currently obtain all of them.
+   */
   async #copyBase(job: PinJob, forms: readonly NeededImage[]): Promise<void> {
     const { pin, signal } = job;
     const { cache } = this.#deps;
@@ -136,7 +148,8 @@ export class SnapshotWork implements PinWork {
       throw new Error('they would take more than half of the room for copies. Raise cache.maxBytes');
     await job.save([...new Set([...job.savedPacks(), ...packs])]);
     await fillBase(this.#deps, { snapshot: pin.image, baseImage: pin.baseImage, needs }, this.#basePolicy, { signal });
-    // A full cache evicts pinned packs by their last use, and each pin ends with its packs. So the shared ones go last.
+    // Mark the shared packs as recently used so that they are evicted last. A full cache evicts pinned packs in LRU
+    // order, and evicting a pack removes every pin that depends on it.
     cache.reference(packs).release();
   }
 
@@ -147,7 +160,10 @@ export class SnapshotWork implements PinWork {
     }, options);
   }
 
-  /** Adds one form of the snapshot to the pin. @throws PinError PIN_REFUSED; as `listImage` */
+  /**
+   * Adds one form of the snapshot (file or raw image) to the pin.
+   * @throws PinError PIN_REFUSED; the errors of `listImage`
+   */
   async #pin(job: PinJob, added: NeededImage, earlier: readonly NeededImage[]): Promise<void> {
     const { signal } = job;
     const { cache } = this.#deps;
@@ -156,7 +172,7 @@ export class SnapshotWork implements PinWork {
     await job.reserve(needs);
     job.showProgress(() => progressOf(needs, (pack) => cache.present(pack)));
     await listImage(this.#deps, added.found, { isDurable: true, signal });
-    // An earlier attempt may have pinned the raw image, which must stay while this attempt checks the file.
+    // An earlier attempt may have pinned the raw image, which must stay pinned while this attempt checks the file.
     await job.save([...new Set([...job.savedPacks(), ...needs.chunks.keys()])]);
 
     const key = keyOfPin(job.pin);

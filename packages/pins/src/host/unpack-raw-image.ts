@@ -1,4 +1,7 @@
-/** The file of a compressed snapshot has all data of its raw image. So no seeder has to send that data. */
+/**
+ * A compressed snapshot file contains all the data of its raw image, so a host can unpack it locally instead of
+ * fetching that data from a seeder.
+ */
 import { chunkLength, hasChunk, verifyPiece } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
 import { openImageFile } from '@quarry/download';
@@ -14,8 +17,9 @@ import { rangesInPacks } from './pin-work.ts';
 const DESCRIBED_TOGETHER_BYTES = 256 * 2 ** 20;
 
 /**
- * Caches the missing private chunks of a raw image from the cached qcow2 file, each after a comparison with its digest.
- * @throws Qcow2Error QCOW2_UNSUPPORTED; ContentError if a chunk differs; the errors of zlib and of the cache
+ * Extracts the missing private chunks of a raw image from the cached qcow2 file, verifies each against its digest, and
+ * caches it.
+ * @throws Qcow2Error QCOW2_UNSUPPORTED; ContentError on a digest mismatch; zlib and cache errors
  */
 export async function unpackRawImage(
   deps: FillDeps,

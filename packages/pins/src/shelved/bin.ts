@@ -1,20 +1,20 @@
-/** The room of one host while the copies are decided, the most valuable one first. Pure. */
+/** Tracks one host's capacity during replica placement, which processes replicas in descending order of priority. */
 import type { PackId } from '@quarry/content';
 import { keepsBase } from '../pin.ts';
 import type { HostCapacity, Snapshot } from './replica-facts.ts';
 
 type Size = Pick<Snapshot, 'bytes' | 'basePacks' | 'baseBytes'>;
 
-/** A copy that a host has already. */
+/** A replica that already exists on the host. */
 export interface Resident {
-  /** The place in the list of `rankReplicas`. */
+  /** The replica's position in the result of `rankReplicas`. */
   readonly rank: number;
   readonly tier: number;
-  /** 0 as soon as the copy is decided. */
+  /** The replica's size, reset to 0 once placement has processed it. */
   bytes: number;
 }
 
-/** The base packs of some copies. Each counts once. */
+/** The base image packs of a set of replicas. Each pack is counted once. */
 interface Bases {
   readonly packs: Set<PackId>;
   bytes: number;
@@ -22,15 +22,15 @@ interface Bases {
 
 export class Bin {
   readonly host: HostCapacity;
-  /** For `placementScore`. */
+  /** The host's seed for `placementScore`. */
   readonly seed: number;
-  /** The size of the copies that stay or arrive, as far as they are decided. */
+  /** Total size of the replicas that placement has kept on or added to this host so far. */
   #usedBytes = 0;
   readonly #usedBases: Bases = { packs: new Set(), bytes: 0 };
-  /** The existing copies in the order of their ranks, and the size of those that are not decided yet. */
+  /** The existing replicas in rank order, and the total size of those that placement has not processed yet. */
   readonly #residents: Resident[] = [];
   #undecidedBytes = 0;
-  /** The base packs of the residents, and of the copies that arrive. */
+  /** The base image packs of both existing and newly added replicas. */
   readonly #allBases: Bases = { packs: new Set(), bytes: 0 };
 
   constructor(host: HostCapacity, seed: number) {
@@ -38,7 +38,7 @@ export class Bin {
     this.seed = seed;
   }
 
-  /** Call it in the order of the ranks, before the first copy is decided. */
+  /** Registers an existing replica. Must be called in rank order, before placement processes the first replica. */
   addResident(size: Size, { rank, tier }: Omit<Resident, 'bytes'>): Resident {
     const resident = { rank, tier, bytes: size.bytes };
     this.#residents.push(resident);
@@ -52,19 +52,21 @@ export class Bin {
     resident.bytes = 0;
   }
 
-  /** Counts a copy that stays or arrives. */
+  /** Allocates capacity for a replica that is kept or added. */
   take(size: Size): void {
     this.#usedBytes += size.bytes;
     this.#addBase(this.#usedBases, size);
     this.#addBase(this.#allBases, size);
   }
 
-  /** Whether the copy fits beside all that are worth more. */
+  /** Whether the replica fits alongside all higher-priority replicas. */
   hasSpace(size: Size): boolean {
     return this.host.capacityBytes > 0 && this.#missingBytes(size, this.#usedBytes, this.#usedBases) <= 0;
   }
 
-  /** The most valuable copy that loses its room to the new one. Undefined: the host has free room. */
+  /**
+   * Returns the highest-priority replica that the new one would evict, or undefined if the host has enough free space.
+   */
   findVictim(size: Size): Resident | undefined {
     let missingBytes = this.#missingBytes(size, this.#usedBytes + this.#undecidedBytes, this.#allBases);
     let victim: Resident | undefined;
@@ -75,7 +77,7 @@ export class Bin {
     return victim;
   }
 
-  /** 0 or less if the copy fits. */
+  /** Returns the capacity shortfall, which is 0 or negative if the replica fits. */
   #missingBytes(size: Size, usedBytes: number, bases: Bases): number {
     const { capacityBytes, capacityWithBasesBytes } = this.host;
     const withoutBases = usedBytes + size.bytes - capacityBytes;

@@ -1,6 +1,7 @@
 /**
- * Chooses the host of a new copy. Pure. A host with a copy can read the snapshot, and any host can lie about its room.
- * So a lottery selects a few hosts for each snapshot, and room and zones decide only among these.
+ * Chooses the host for a new replica. A host that holds a replica can read the snapshot, and any host can overstate its
+ * free space. Placement is therefore randomized: a few candidate hosts are selected for each snapshot, and capacity and
+ * zones only decide among those candidates.
  */
 import { digestHex } from '@quarry/content';
 import type { Bin } from './bin.ts';
@@ -10,16 +11,17 @@ import { tiers } from './rank-replicas.ts';
 interface NewReplica {
   readonly snapshot: Snapshot;
   readonly tier: number;
-  /** The hosts that keep the snapshot. */
+  /** The hosts already chosen to store the snapshot. */
   readonly taken: readonly Bin[];
 }
 
-/** The lottery selects this part of a group on average, and at most this number of hosts. */
+/** Randomized placement selects this fraction of a group's hosts on average, up to `maxHosts`. */
 const SELECTED = { part: 1 / 4, maxHosts: 8 };
 
 /**
- * The hosts that may get a copy of the snapshot, those with the lowest lots first. `bins` are the hosts of its group
- * that take copies. The result depends on no size, and has at least `minHosts` beside the host that has shelved.
+ * Returns the candidate hosts for a snapshot's replicas, lowest placement score first. `bins` are the hosts in the
+ * snapshot's group that accept replicas. The result is independent of all sizes and capacities, and contains at least
+ * `minHosts` hosts in addition to the shelving host.
  */
 export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[], minHosts: number): readonly Bin[] {
   const seed = seedOf(secret);
@@ -37,22 +39,23 @@ export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[
 }
 
 /**
- * Takes one of the `selected` hosts: one with free room, or else the one on which the copy evicts the least. Among
- * equal ones it prefers a further zone. Undefined if the copy is not worth the room on any of them.
+ * Chooses one of the `selected` hosts: one with free space if possible, otherwise the one where eviction costs the
+ * least. Ties go to a zone that has no replica yet. Returns undefined if the replica's priority is too low to claim
+ * space on any of them.
  */
 export function chooseHost({ snapshot, tier, taken }: NewReplica, selected: readonly Bin[]): Bin | undefined {
   const { copies, unable } = snapshot;
   const { recentSpare } = tiers;
-  /** Lower is better. Infinity: the copy is not worth the room. */
+  /** Lower is better. Infinity means that the replica cannot claim space on this host. */
   const harmOn = (bin: Bin): number => {
     const { peer } = bin.host;
     if (unable.has(peer) || taken.includes(bin) || copies.some(({ host }) => host === peer)) return Infinity;
     if (!bin.hasSpace(snapshot)) return Infinity;
     const victim = bin.findVictim(snapshot);
     if (!victim) return -Infinity;
-    // Spare copies would otherwise chase each other from host to host.
+    // Without this rule, extra replicas would keep evicting each other from host to host.
     if (tier >= recentSpare && victim.tier <= tier) return Infinity;
-    // All spare copies count alike, and so do all old ones. That leaves a choice of zones in a full cluster.
+    // All extra replicas cost the same to evict, as do all old ones, so a full cluster still has a choice of zones.
     return victim.tier >= recentSpare ? -victim.tier : 1 / (1 + victim.rank);
   };
   const harms = selected.map(harmOn);
@@ -62,14 +65,14 @@ export function chooseHost({ snapshot, tier, taken }: NewReplica, selected: read
   return best.find((bin) => !taken.some(({ host }) => host.zone === bin.host.zone)) ?? best[0];
 }
 
-/** 32 bits of the text's digest. */
+/** Returns the first 32 bits of the text's digest. */
 export function seedOf(text: string): number {
   return Number.parseInt(digestHex(Buffer.from(text)).slice(0, 8), 16) | 0;
 }
 
 /**
- * A number from 0 to 1 for rendezvous hashing. A digest for each of millions of pairs would take seconds, so this mixes
- * two seeds by multiplicative hashing (Knuth, TAOCP 6.4).
+ * Returns a rendezvous hashing score between 0 and 1. Computing a digest for millions of snapshot-host pairs would take
+ * seconds, so this mixes two seeds with multiplicative hashing instead (Knuth, TAOCP 6.4).
  */
 function placementScore(one: number, other: number): number {
   const GOLDEN_RATIO = 0x9e3779b1;

@@ -1,29 +1,35 @@
-/** Decides which snapshots without a copy are worth a read of the store, and why the others get none. Pure. */
+/**
+ * Decides which unreplicated snapshots are worth reading from the Glance store, and explains why the others are not.
+ */
 import type { HostCapacity, Snapshot } from './replica-facts.ts';
 import { decideReplicas } from './decide-replicas.ts';
 import type { Unready } from './forecast.ts';
 import { rankReplicas, tierOf, tiers } from './rank-replicas.ts';
 
 export interface ReadPlan<T> {
-  /** The candidates that would get a place, the most valuable first. */
+  /** The candidates that would be assigned a host, highest priority first. */
   readonly placed: readonly T[];
   readonly unplaced: ReadonlyMap<T, Unready>;
 }
 
-/** Whether a copy needs a sender: no host has the snapshot, or is receiving it. */
+/** Whether the snapshot needs a source for replication, because no host holds it or is receiving it. */
 export function lacksSource({ copies, offer }: Snapshot): boolean {
   return offer !== 'unpinned' && copies.every(({ state }) => state === 'failed');
 }
 
-/** The snapshot while a seeder can send it. A copy that has failed for lack of a sender then goes on. */
+/**
+ * Returns the snapshot as placement sees it while a seeder can send it. Replicas that failed for lack of a source count
+ * as filling again.
+ */
 export function sentBySeeder<T extends Snapshot>(snapshot: T): T {
   const copies = snapshot.copies.map((copy) => (copy.state === 'failed' ? { ...copy, state: 'filling' } : copy));
   return { ...snapshot, copies, offer: 'unpinned' };
 }
 
 /**
- * Decides all copies as if a seeder had read the candidates. The result moves no copy, so a snapshot that waits for its
- * turn takes no room from others. `pinnedPart` is the part of a cache, 0 to 1, that copies may fill.
+ * Runs replica placement as if a seeder had already read the candidates. This is a dry run that moves no replicas, so a
+ * snapshot that is queued for reading does not evict others. `pinnedFraction` is the fraction of a cache (0 to 1) that
+ * replicas can fill.
  */
 export function decideReads<T extends Snapshot>(
   { candidates, others }: { readonly candidates: readonly T[]; readonly others: readonly Snapshot[] },
@@ -43,7 +49,8 @@ export function decideReads<T extends Snapshot>(
     countOf(snapshot) > 0 ? 'placed' : 'left',
   );
 
-  // New room goes to the spare copies of the last day first. So it must be enough for these too.
+  // Added capacity goes first to the extra replicas of snapshots from the last 24 hours, so the shortfall includes
+  // them.
   const maxReplicas = Math.min(wantedReplicas, hosts.length);
   const missingOf = (snapshot: Snapshot): number => {
     const isFromLastDay = tierOf(snapshot, 0) === tiers.lastDay;

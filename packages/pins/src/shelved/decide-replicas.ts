@@ -1,10 +1,13 @@
 /**
- * Decides which host keeps which shelved snapshot. Pure. It goes through all wanted copies, the most valuable first.
- * Each stays where it is if it still fits there, and else looks for another host. Laws:
- * - The copies that stay or arrive fit into the room of their host.
- * - A copy begins only if a compute host can send it or a seeder has read it for that, and only in the snapshot's
- *   group, on a host that the lottery has selected for it.
- * - The last source of a snapshot that moves stays until the new copy is complete.
+ * Replica placement: decides which hosts store which shelved snapshots. This pure function processes all desired
+ * replicas in descending order of priority. Each replica stays on its current host if it still fits, and is otherwise
+ * assigned to another host.
+ *
+ * Invariants:
+ * - The replicas that are kept or added fit within their host's capacity.
+ * - A replica is added only if a compute host can send the snapshot, or a seeder has read it for replication.
+ * - A replica is added only on one of the snapshot's randomly selected candidate hosts, within the snapshot's group.
+ * - When a snapshot moves, its last source is kept until the new replica is complete.
  */
 import type { PeerId } from '@quarry/content';
 import { Bin, type Resident } from './bin.ts';
@@ -23,19 +26,19 @@ interface Placed extends Replica {
   resident?: Resident;
 }
 
-/** One snapshot during the decision. */
+/** The working state of one snapshot during placement. */
 interface Plan<T extends Snapshot = Snapshot> {
   readonly snapshot: T;
   readonly count: number;
   readonly canReplicate: boolean;
   readonly copies: readonly Placed[];
-  /** The copies that may stay, in the order of preference. */
+  /** The existing replicas that are eligible to stay, in order of preference. */
   readonly candidates: readonly Placed[];
   readonly kept: Placed[];
   readonly added: Bin[];
 }
 
-/** Returns only the snapshots that change. `hosts` must have the host of each copy. */
+/** Returns only the snapshots whose replicas change. `hosts` must include the host of every existing replica. */
 export function decideReplicas<T extends Snapshot>(
   snapshots: readonly T[],
   hosts: readonly HostCapacity[],
@@ -80,7 +83,7 @@ export function decideReplicas<T extends Snapshot>(
 function beginPlan<T extends Snapshot>(snapshot: T, bins: ReadonlyMap<PeerId, Bin>, wantedReplicas: number): Plan<T> {
   const { group, offer, mayAdd } = snapshot;
   const copies = snapshot.copies.map((copy): Placed => ({ ...copy, bin: bins.get(copy.host) as Bin }));
-  // An operator who wants one copy wants no other host to read the snapshot.
+  // An operator who configures a single replica does not want any other host to read the snapshot.
   const canReplicate =
     mayAdd && group !== undefined && wantedReplicas > 1 && (copies.some(isSource) || offer === 'unpinned');
   const isReplaced = (copy: Placed): boolean => mustLeave(copy, snapshot) || (copy.state === 'failed' && canReplicate);
@@ -88,7 +91,7 @@ function beginPlan<T extends Snapshot>(snapshot: T, bins: ReadonlyMap<PeerId, Bi
     copies.filter((copy) => !isReplaced(copy)),
     snapshot,
   );
-  // An old snapshot may move, but it does not take back the room that each morning frees.
+  // An old snapshot can move but gains no replicas, so it does not reclaim the space that each mass unshelve frees.
   const mayGrow = canReplicate && (snapshot.isRecent || offer !== 'none');
   const count = Math.min(wantedReplicas, mayGrow ? bins.size : copies.length);
   return { snapshot, count, canReplicate, copies, candidates, kept: [], added: [] };
@@ -112,7 +115,10 @@ function inOrderOfPreference(copies: readonly Placed[], { firstHost }: Snapshot)
   return ordered;
 }
 
-/** The existing copies that have the rank of the wanted copy with this index. The last one also has those that are too many. */
+/**
+ * Returns the existing replicas that are ranked as the desired replica at `index`. The last index also covers any
+ * surplus replicas.
+ */
 function replicasAtRank({ candidates, count }: Plan, index: number): readonly Placed[] {
   return candidates.slice(index, index === count - 1 ? undefined : index + 1);
 }
@@ -125,7 +131,7 @@ function findSurplus({ snapshot, copies, kept, added }: Plan, wantedReplicas: nu
   const others = copies.filter((copy) => copy.bin.host.isAvailable && !kept.includes(copy));
   if (wantedReplicas === 0 || kept.some(isSource)) return others;
   if (kept.length + added.length > 0) return others.filter((copy) => copy.state === 'failed');
-  // The snapshot has no place. A drained host keeps it until another host has room.
+  // No host has capacity for the snapshot. A draining host keeps its replica until another host has space.
   return others.filter((copy) => !mustLeave(copy, snapshot));
 }
 
@@ -133,7 +139,7 @@ function isSource({ state, bin }: Placed): boolean {
   return state === 'complete' && bin.host.isAvailable;
 }
 
-/** Whether the host is being drained, or is in another group. */
+/** Whether the replica must move, because its host is draining or belongs to a different group. */
 function mustLeave({ bin: { host } }: Placed, { group }: Snapshot): boolean {
   return host.isVacating === true || (group !== undefined && host.group !== undefined && host.group !== group);
 }

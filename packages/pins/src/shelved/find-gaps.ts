@@ -1,4 +1,7 @@
-/** Asks the tracker which chunks of some snapshots no host has, and counts what the store would send for them. */
+/**
+ * Queries the tracker for snapshot chunks that no host holds, and computes how much would have to be read from the
+ * Glance store as a result.
+ */
 import { intersect, isEmpty } from '@quarry/content';
 import type { ChunkSet, ImageRef, PackId, PeerId, UsedChunks } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
@@ -12,25 +15,28 @@ export interface GapDeps extends Pick<SnapshotCache, 'cache'> {
   readonly nodes: () => readonly PeerId[];
   /** The connected seeders. */
   readonly seeders: () => readonly PeerId[];
-  /** See `ShelvedReplicas.hasWholeCopy`. */
+  /** See `ShelvedReplicas.hasCompleteReplica`. */
   readonly hasWholeCopy: (image: ImageRef) => boolean;
 }
 
 interface NeededSnapshot {
   readonly snapshot: GlanceSnapshot;
-  /** The chunks of Glance's file, and those that an unshelve reads. Undefined: this seeder does not know them yet. */
+  /**
+   * `file` holds the chunks of the Glance file, and `needs` the chunks that an unshelve reads. Each is undefined if
+   * this seeder does not know them yet.
+   */
   readonly file: UsedChunks | undefined;
   readonly needs: UsedChunks | undefined;
 }
 
 export interface Gap {
   readonly snapshot: GlanceSnapshot;
-  /** Whether compute hosts have all that an unshelve reads. */
+  /** Whether compute hosts hold everything that an unshelve reads. */
   readonly isReady: boolean;
   readonly storeBytes: number;
 }
 
-/** Rejects like `holdings`. */
+/** Rejects with the errors of `deps.holdings`. */
 export async function findGaps(
   deps: GapDeps,
   snapshots: readonly NeededSnapshot[],
@@ -47,12 +53,13 @@ export async function findGaps(
 
   return snapshots.map(({ snapshot, file, needs }): Gap => {
     const lacking = needs && [...partOf(needs, notOnHosts).keys()];
-    // The tracker does not report parts of segments, and a copy may have only such parts of a retired base image.
+    // The tracker does not report partial segments, which may be all that a replica has of a retired base image. For
+    // public packs, therefore, accept a host's report that its replica is complete.
     const isReady = lacking?.every(isPublic) === true && (lacking.length === 0 || deps.hasWholeCopy(snapshot.ref));
     const missing = file && partOf(file, onlyInStore);
-    // Without its raw image, a snapshot still arrives as Glance's file.
+    // Even without its raw image, a snapshot can still be served from the caches as the Glance file.
     const isSpared = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);
-    // Most stores cannot send parts of a file, so one missing chunk costs the whole file.
+    // Most Glance stores do not support range reads, so one missing chunk means reading the entire file.
     return { snapshot, isReady, storeBytes: isReady || isSpared ? 0 : snapshot.imageBytes };
   });
 }

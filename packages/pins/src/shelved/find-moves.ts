@@ -1,32 +1,32 @@
-/** Finds out what a decision means for the snapshots of a host that is being drained. Pure. */
+/** Derives from a placement decision which snapshots of a draining host are still moving, and which cannot move. */
 import type { ImageRef, PeerId } from '@quarry/content';
 import type { HostCapacity } from './replica-facts.ts';
 import type { ReplicaChange } from './decide-replicas.ts';
 import { capacityOf, type KnownSnapshot } from './listed-pins.ts';
 import type { Listing } from './listings.ts';
 
-/** The last round of the seeder that decides. */
+/** The result of the most recent placement round on the deciding seeder. */
 export interface Decision {
   readonly snapshots: ReadonlyMap<ImageRef, readonly KnownSnapshot[]>;
   readonly changes: ReadonlyMap<KnownSnapshot, ReplicaChange<KnownSnapshot>>;
   /** The hosts that were vacating in that round. */
   readonly drainedHosts: ReadonlySet<PeerId>;
-  /** False while hosts may still return after a start of the seeder. It adds no copies until then. */
+  /** False while hosts may still be reconnecting after the seeder's startup. The seeder adds no replicas until then. */
   readonly hasSeenHosts: boolean;
 }
 
 export interface Moves {
-  /** The snapshots for which the host is still needed as a sender, or whose pin the seeder is about to end. */
+  /** The snapshots for which the host is still needed as a source, or whose pin the seeder is about to remove. */
   readonly moving: readonly ImageRef[];
-  /** The snapshots that no other host can take now. The host keeps them. */
+  /** The snapshots that no other host can currently accept. They stay on the draining host. */
   readonly unplaced: readonly ImageRef[];
 }
 
-/** What a host that is being drained must know about the others. */
+/** What a draining host needs to know about the other hosts. */
 export interface HostStates {
-  /** The hosts that are about to leave. What they have is no lasting copy. */
+  /** The hosts that are about to leave the cluster, whose data does not count as a lasting replica. */
   readonly drainedHosts: readonly PeerId[];
-  /** The opposite of `Decision.hasSeenHosts`. */
+  /** The negation of `Decision.hasSeenHosts`. */
   readonly isAwaitingHosts: boolean;
 }
 
@@ -44,7 +44,7 @@ export function decisionOf(
   };
 }
 
-/** `offered`: the snapshots that the host has just uploaded, and whose pins it has refused. */
+/** `offered` lists the snapshots that the host has just uploaded but refused to pin. */
 export function findMoves(decision: Decision | undefined, listing: Listing, offered: readonly ImageRef[]): Moves {
   const { peer } = listing.host;
   const stateOf = (image: ImageRef): keyof Moves | 'moved' => {

@@ -1,18 +1,18 @@
-/** What a seeder foretells about the unshelve of each shelved snapshot. */
+/** Types for a seeder's prediction of what unshelving each shelved snapshot would require. */
 import type { ImageRef } from '@quarry/content';
 
 /**
- * Why compute hosts lack chunks of a snapshot.
- * - `copying`: it has a place, and its copy runs or waits for its turn.
- * - `no-capacity`: no selected host has room for it beside the copies that are worth more.
- * - `no-host`: no approved host can take a copy.
- * - `no-group`: the cluster has several groups, and the host that has shelved it is unknown.
- * - `replication-off`: `pins.shelvedReplicas` allows no copy on another host.
- * - `hosts-offline`: its hosts have left, or may not have returned since the start of the seeder.
- * - `already-read`: the seeder has read it unasked once, and these chunks are lost.
- * - `seeder-refused`: the seeder does not read it. The detail says why.
- * - `replication-failed`: its host cannot complete the copy. The detail says why.
- * - `old`: it is older than `pins.recentMs`, so it gets no new copy.
+ * Why compute hosts are missing chunks of a snapshot.
+ * - `replicating`: a host is assigned, and replication is in progress or queued.
+ * - `no-capacity`: no candidate host has space for it alongside higher-priority replicas.
+ * - `no-host`: no approved host can accept a replica.
+ * - `no-group`: the cluster has several host groups, and the shelving host is unknown.
+ * - `replication-off`: `pins.shelvedReplicas` does not allow a replica on another host.
+ * - `hosts-offline`: the hosts that hold it are disconnected, or may not have reconnected since the seeder started.
+ * - `already-read`: the seeder has already read it once in the background, and those chunks have been lost.
+ * - `seeder-refused`: the seeder refuses to read it. `detail` explains why.
+ * - `replication-failed`: the assigned host cannot complete the replica. `detail` explains why.
+ * - `old`: it is older than `pins.recentMs`, so no new replica is created.
  */
 export const unreadyReasons = [
   'replicating',
@@ -30,29 +30,33 @@ export type UnreadyReason = (typeof unreadyReasons)[number];
 
 export interface Unready {
   readonly reason: UnreadyReason;
-  /** A clause for operators, from the seeder or the host. */
+  /** An explanation for operators from the seeder or the host, phrased as a clause. */
   readonly detail?: string | undefined;
-  /** For `no-capacity`: by how much the caches of the hosts must grow for one copy of it. */
+  /** For `no-capacity`: how much additional cache the hosts need to store one replica of the snapshot. */
   readonly missingCacheBytes?: number | undefined;
 }
 
 export interface SnapshotForecast {
   readonly image: ImageRef;
   readonly name: string;
-  /** Time since Glance has created it. */
+  /** Time since the snapshot was created in Glance. */
   readonly ageMs: number;
-  /** Whether it is at most `pins.recentMs` old. */
+  /** Whether the snapshot is at most `pins.recentMs` old. */
   readonly isRecent: boolean;
-  /** Bytes that would leave the store if it were unshelved now. 0 also if only a seeder's cache has it. */
+  /**
+   * Bytes that an unshelve would read from the Glance store right now. Also 0 if only a seeder has the snapshot cached.
+   */
   readonly storeBytes: number;
-  /** Undefined: it is ready. */
+  /** Why the snapshot is not ready, or undefined if it is ready. */
   readonly unready: Unready | undefined;
 }
 
-/** The reads of shelved snapshots from the store for which no download has waited, on this seeder. */
+/**
+ * This seeder's background reads of shelved snapshots from the Glance store: reads that no download was waiting for.
+ */
 export interface BackgroundReads {
-  /** Since the start of the daemon. */
+  /** Total since daemon startup. */
   readonly bytes: number;
-  /** The mean speed of the reads that run now. */
+  /** The mean rate of the reads in progress. */
   readonly bytesPerSecond: number;
 }

@@ -4,7 +4,10 @@ import { findUnreplicated } from '../cluster/find-unreplicated.ts';
 import type { GapDeps } from './find-gaps.ts';
 import { readNeeds, type SnapshotCache } from './snapshots.ts';
 
-/** Whether connected compute hosts have all private chunks of a signed image. Rejects like `Fetcher.holdings`. */
+/**
+ * Whether the connected compute hosts hold all private chunks of a signed image. Rejects with the errors of
+ * `Fetcher.holdings`.
+ */
 export async function isOnHosts(
   deps: SnapshotCache & Pick<GapDeps, 'holdings' | 'nodes'>,
   ref: ImageRef,

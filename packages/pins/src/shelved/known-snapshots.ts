@@ -1,4 +1,4 @@
-/** Collects the facts of the decision about each snapshot that has a pin or a sender. */
+/** Collects the placement inputs for every snapshot that has a pin or a source. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { findHome, renewedHome, type HostGroups } from '../groups.ts';
@@ -11,26 +11,29 @@ import { ageOf, type GlanceSnapshot } from './snapshots.ts';
 
 export interface KnownSnapshotsDeps {
   readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
-  /** Undefined: this seeder does not know the image. */
+  /** Returns undefined if this seeder does not know the image. */
   readonly describe: (image: ImageRef) => GlanceSnapshot | undefined;
-  /** Has `describe` return this from now on, also after a restart. */
+  /** Persists where the instance was shelved, so that `describe` returns it from now on, even after a restart. */
   readonly noteShelvedOn: (image: ImageRef, shelvedOn: ShelvedOn) => void;
   readonly recentMs: number;
-  /** See `Snapshot.secret`. All seeders return the same. */
+  /** See `Snapshot.secret`. Every seeder returns the same value for a given image. */
   readonly secretOf: (image: ImageRef) => string;
 }
 
-/** What the running loop knows. */
+/** State that the replication loop provides for the current round. */
 export interface RoundFacts {
   readonly table: SnapshotTable;
-  /** One time for all ages. Glance has whole seconds, and snapshots of equal age must keep their order. */
+  /**
+   * The single reference time for all ages. Glance timestamps have one-second resolution, and snapshots of equal age
+   * must keep a stable order.
+   */
   readonly wallMs: number;
-  /** The group of a copy from the store. */
+  /** The host group for replicas that are created from the Glance store. */
   readonly storeGroup: string | undefined;
-  /** The offer can be older than the entry of the image on this seeder. */
+  /** Looks up a recent offer, which can predate this seeder's entry for the image. */
   readonly findOffer: (image: ImageRef) => ShelvedOn | undefined;
   readonly findRecent: (record: ImageRecord) => Pick<Snapshot, 'offer' | 'mayAdd' | 'unable'>;
-  /** Called if a host has pinned a snapshot of which this seeder has no record. */
+  /** Called when a host has pinned a snapshot for which this seeder has no image record. */
   readonly onUnsigned: (key: ImageKey) => void;
 }
 
@@ -75,7 +78,8 @@ export async function findKnownSnapshots(
     );
     const unsigned = found ? undefined : imageKeyOf({ hash: undefined, ...glance });
     if (unsigned) round.onUnsigned(unsigned);
-    // A host that names the manifest has read the snapshot. Any other claim only takes room on that host.
+    // Reporting the correct manifest ID proves that the host has read the snapshot. Any other reported pin only counts
+    // against that host's capacity.
     const { proven = [], unproven = [] } = Object.groupBy(pins, ({ pin }) =>
       pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
     );

@@ -1,4 +1,4 @@
-/** Translates the lists of the hosts into the facts of the decision. Pure. */
+/** Converts the pin listings reported by hosts into inputs for replica placement. */
 import type { ImageRef } from '@quarry/content';
 import { renewedHome } from '../groups.ts';
 import type { Holder } from '../groups.ts';
@@ -14,7 +14,7 @@ export interface ListedPin {
 export interface KnownSnapshot extends Snapshot {
   readonly image: ImageRef;
   readonly pins: readonly ListedPin[];
-  /** Undefined if this seeder lacks the record. */
+  /** The pin to request for a new replica. Undefined if this seeder does not have the image record. */
   readonly wanted: WantedPin | undefined;
 }
 
@@ -27,7 +27,10 @@ export function copyOf({ listing, pin: { state } }: ListedPin): Replica {
   return { host: listing.host.peer, state: state === 'complete' || state === 'failed' ? state : 'filling' };
 }
 
-/** A pin that this seeder cannot check. It counts for its host and not for a project, and can only be evicted. */
+/**
+ * Represents a reported pin that this seeder cannot verify. It is charged to its host instead of a project, and can be
+ * evicted but never replicated.
+ */
 export function unprovenSnapshotOf(listed: ListedPin, age: Pick<Snapshot, 'ageMs' | 'isRecent'>): KnownSnapshot {
   const { listing, pin } = listed;
   return {
@@ -49,12 +52,15 @@ export function unprovenSnapshotOf(listed: ListedPin, age: Pick<Snapshot, 'ageMs
   };
 }
 
-/** Whether the copy has begun at the store, while the host that has shelved the snapshot was unknown. */
+/** Whether the replica was created from the Glance store while the shelving host was unknown. */
 export function isFromStore({ shelvedOn }: Holder): boolean {
   return shelvedOn?.host === '';
 }
 
-/** The best evidence of where a snapshot belongs: its pins, else what the seeder remembers, else copies from the store. */
+/**
+ * Returns the best evidence of which group a snapshot belongs to. In order of preference: pins that identify the
+ * shelving host, the seeder's own note of that host, and replicas created from the Glance store.
+ */
 export function holdersIn(pins: readonly ListedPin[], remembered: ShelvedOn | undefined): readonly Holder[] {
   const all = pins.map(({ listing, pin }) => ({ host: listing.host.peer, shelvedOn: pin.shelvedOn }));
   const withHost = all.filter((holder) => !isFromStore(holder));
@@ -62,7 +68,7 @@ export function holdersIn(pins: readonly ListedPin[], remembered: ShelvedOn | un
   return remembered ? [{ host: remembered.host, shelvedOn: remembered }] : all;
 }
 
-/** Whether a host in the snapshot's group has a pin from the time before that group. */
+/** Whether a host in the snapshot's group holds a pin that predates the group assignment and needs to be renewed. */
 export function hasOldHome({ listing, pin }: ListedPin, home: ShelvedOn | undefined): boolean {
   return listing.host.group === home?.group && renewedHome(pin.shelvedOn, home) !== pin.shelvedOn;
 }

@@ -1,4 +1,4 @@
-/** What a seeder knows about the pins of shelved snapshots on each compute host. */
+/** A seeder's view of the shelved-snapshot pins on each compute host. */
 import type { ImageRef, PeerId } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -10,43 +10,43 @@ export interface Listing {
   host: ReplicaHost;
   isConnected: boolean;
   pins: ReadonlyMap<ImageRef, PinStatus>;
-  /** See `PinAnswer.capacityBytes`. Pins of images that the seeder does not know are subtracted. */
+  /** `PinAnswer.capacityBytes`, minus the size of any pinned images that the seeder does not know. */
   capacityBytes: number;
   capacityWithBasesBytes: number;
   isVacating: boolean;
   /** The pinned images that the seeder does not know. */
   unknownImages: readonly ImageRef[];
-  /** The last answer. The fields above come from it. */
+  /** The host's most recent response, from which the fields above are derived. */
   answer: PinAnswer | undefined;
-  /** Whether the host has answered the last request. */
+  /** Whether the host responded to the most recent request. */
   isAnswering: boolean;
-  /** Times of `Clock.now`. */
+  /** Both times are on the `Clock.now` timescale. */
   answeredAtMs: number;
   dueAtMs: number;
 }
 
 export interface Listings {
-  /** Takes the hosts that are connected now. Returns them, and those that have left a short time ago. */
+  /** Sets the currently connected hosts. Returns their listings, plus those of recently disconnected hosts. */
   update(hosts: readonly ReplicaHost[]): readonly Listing[];
-  /** Counts the pins of the images that the seeder has got to know since their hosts have answered. */
+  /** Reprocesses stored responses to include the pins of images that the seeder has discovered since they arrived. */
   recognize(): void;
   all(): readonly Listing[];
   find(host: PeerId): Listing | undefined;
-  /** A host that is no member at the moment counts as one that has just left. */
+  /** A host that is not currently a member is treated as recently disconnected. */
   findOrAdd(host: PeerId): Listing;
-  /** Sends changes to a host, and takes its list from the answer. Rejects only with the signal's reason. */
+  /** Sends pin changes to a host, and updates its listing from the response. Rejects only with the signal's reason. */
   exchange(listing: Listing, changes: Partial<PinRequest>, options: Abortable): Promise<void>;
 }
 
 export interface ListingsDeps extends FollowDeps {
-  /** Whether Glance has shown the image to this seeder. A host can invent pins. */
+  /** Whether this seeder has seen the image in Glance. A malicious host can report fabricated pins. */
   readonly isKnown: (image: ImageRef) => boolean;
-  /** A banned or removed host does not come back, so its copies stop counting at once. */
+  /** A banned or removed host will not return, so its replicas stop counting immediately. */
   readonly isExpelled: (peer: PeerId) => boolean;
 }
 
 const LIST_EVERY_MS = 60_000;
-/** The copies of a host count for this time after its last answer, so that a reboot moves no data. */
+/** A host's replicas still count for this long after its last response, so that a reboot does not move any data. */
 export const ABSENCE_MS = 600_000;
 const MAX_HOSTS_AT_ONCE = 16;
 
@@ -77,7 +77,7 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
       for (const listing of listings.values()) listing.isConnected = false;
       for (const host of hosts) Object.assign(findOrAdd(host.peer), { host, isConnected: true });
       for (const [peer, listing] of listings) {
-        if (!listing.isConnected) listing.dueAtMs = -Infinity; // an absent host is asked as soon as it is back
+        if (!listing.isConnected) listing.dueAtMs = -Infinity; // query the host as soon as it reconnects
         if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
         if (listing.isConnected) Object.assign(listing, { pins: new Map(), answer: undefined });
         else listings.delete(peer);

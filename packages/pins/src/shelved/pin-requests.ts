@@ -1,4 +1,4 @@
-/** Turns a decision into one request for each host. Pure. */
+/** Converts a placement decision into one pin request per host. */
 import type { PeerId } from '@quarry/content';
 import type { PinName, WantedPin } from '../pin.ts';
 import type { ReplicaChange } from './decide-replicas.ts';
@@ -10,10 +10,15 @@ interface HostRequest {
   readonly remove: PinName[];
 }
 
-/** Maximum age of the lists on which a change is based. A round can wait five seconds for a silent host. */
+/**
+ * Maximum age of the listings that a change can be based on. A round can wait five seconds for an unresponsive host.
+ */
 const FRESH_MS = 10_000;
 
-/** An old list may name a copy that is gone. So a change waits until the hosts in `outdated` have listed again. */
+/**
+ * A stale listing may include a replica that no longer exists, so the affected changes are deferred until the listings
+ * in `outdated` have been refreshed.
+ */
 export function requestsFor(
   snapshots: readonly KnownSnapshot[],
   changes: readonly ReplicaChange<KnownSnapshot>[],

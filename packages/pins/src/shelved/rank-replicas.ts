@@ -1,36 +1,42 @@
-/** Decides which copies are worth most when room is short. Pure. */
+/** Ranks replicas by priority, which determines which ones are kept when capacity is short. */
 import type { PackId } from '@quarry/content';
 import { sumOf } from '../host/decide-space.ts';
 import { keepsBase } from '../pin.ts';
 import type { HostCapacity, Snapshot } from './replica-facts.ts';
 
-/** Room goes to the tiers in this order. `beyondHalf`: the copies of the first two beyond a project's allowance. */
+/**
+ * Priority tiers, in the order in which they receive capacity. `beyondHalf` holds the replicas from the first two tiers
+ * that exceed their project's allowance.
+ */
 export const tiers = { lastDay: 0, recentFirst: 1, beyondHalf: 2, recentSpare: 3, old: 4 } as const;
 
 const DAY_MS = 86_400_000;
 const HALF = 1 / 2;
-/** The largest room in a group counts at most this many times the next one, because a host can claim any. */
+/**
+ * The largest capacity in a group is capped at this multiple of the second largest, because a host can report any
+ * value.
+ */
 const MAX_LEAD = 2;
 
 type Ranked = 'secret' | 'project' | 'group' | 'bytes' | 'basePacks' | 'baseBytes' | 'ageMs' | 'isRecent';
 
 export interface Wish {
   readonly snapshot: Pick<Snapshot, Ranked>;
-  /** Number of copies that the snapshot should have, and could get. */
+  /** The number of replicas that the snapshot should have and is able to obtain. */
   readonly count: number;
 }
 
 export interface RankedReplica<T> {
   readonly wish: T;
-  /** 0 for the first copy of the snapshot. */
+  /** 0 for the snapshot's first replica. */
   readonly index: number;
   readonly tier: number;
 }
 
 /**
- * Sorts all wanted copies, the most valuable first. Within a tier, the project that has the fewest bytes gets its next
- * copy (max-min fairness): first copies before further ones, and the newest snapshot first. So from the end of the
- * list, the largest holder loses its oldest.
+ * Sorts all desired replicas, highest priority first. Within a tier, the project with the fewest bytes so far receives
+ * the next replica (max-min fairness). Within a project, first replicas precede additional ones, and newer snapshots
+ * precede older ones. Evicting from the end of the list therefore removes the oldest snapshot of the largest consumer.
  */
 export function rankReplicas<T extends Wish>(
   wishes: readonly T[],
@@ -51,14 +57,14 @@ export function rankReplicas<T extends Wish>(
   return charged.sort((a, b) => a.tier - b.tier || a.shareBytes - b.shareBytes);
 }
 
-/** A copy with the cost of all copies of its project up to this one. */
+/** A replica, with the cumulative cost of its project's replicas up to and including this one. */
 interface ChargedReplica<T> extends RankedReplica<T> {
   readonly shareBytes: number;
-  /** As a part of the group's room. It can exceed 1. */
+  /** The cumulative cost as a fraction of the group's capacity. It can exceed 1. */
   readonly sharePart: number;
 }
 
-/** Takes the copies of one group in their order, and lowers the tier of those beyond the allowance of their project. */
+/** Walks one group's replicas in priority order, and demotes those that exceed their project's allowance. */
 function chargeProjects<T extends Wish>(
   copies: readonly RankedReplica<T>[],
   capacity: GroupCapacity,
@@ -71,7 +77,8 @@ function chargeProjects<T extends Wish>(
   });
   const allPart = sumOf(projects.map(({ recentPart }) => recentPart));
   return projects.flatMap(({ charged, lastDayPart, recentPart }) => {
-    // Each further shelve of a larger night would evict on yet another host. That ends when the others are down to half.
+    // If a project has shelved more than half of the capacity in the last 24 hours, each further shelve would evict
+    // replicas on yet another host. Revoking its allowance stops this once the other projects are down to half.
     const allowance = lastDayPart > HALF && allPart - recentPart <= HALF ? 0 : HALF;
     return charged.map((copy) =>
       copy.sharePart > allowance ? { ...copy, tier: Math.max(copy.tier, tiers.beyondHalf) } : copy,
@@ -79,7 +86,7 @@ function chargeProjects<T extends Wish>(
   });
 }
 
-/** The tier that the age gives a copy. */
+/** Returns a replica's tier based on the snapshot's age, before any project allowance is applied. */
 export function tierOf(snapshot: Pick<Snapshot, 'ageMs' | 'isRecent'>, index: number): number {
   if (!snapshot.isRecent) return tiers.old;
   if (snapshot.ageMs <= DAY_MS) return tiers.lastDay;
@@ -88,11 +95,11 @@ export function tierOf(snapshot: Pick<Snapshot, 'ageMs' | 'isRecent'>, index: nu
 
 interface Capacity {
   readonly totalBytes: number;
-  /** The room of the largest host. */
+  /** The capacity of the largest host. */
   readonly maxBytes: number;
 }
 
-/** See `HostCapacity`. */
+/** The combined capacity of a group's hosts, without and with base images. See `HostCapacity`. */
 interface GroupCapacity {
   readonly hosts: number;
   readonly own: Capacity;
@@ -100,7 +107,7 @@ interface GroupCapacity {
 }
 
 const ENDLESS: Capacity = { totalBytes: Infinity, maxBytes: Infinity };
-/** A snapshot without a group gets no new copy, so it can only keep the room that it has. */
+/** A snapshot without a group receives no new replicas, so it can only keep the space that it already occupies. */
 const UNKNOWN_CAPACITY: GroupCapacity = { hosts: Infinity, own: ENDLESS, withBases: ENDLESS };
 
 function capacityOfGroup(hosts: readonly HostCapacity[]): GroupCapacity {
@@ -115,29 +122,29 @@ function capacityOfGroup(hosts: readonly HostCapacity[]): GroupCapacity {
   };
 }
 
-/** The most that some copies of one project can make the hosts of a group keep. */
+/** Accumulates the worst-case storage that one project's replicas can consume on the hosts of a group. */
 class Share {
   readonly #capacity: GroupCapacity;
   #ownBytes = 0;
   #baseBytes = 0;
-  /** The number of hosts for which each base pack is paid. */
+  /** For each base image pack, the number of hosts for which the project has been charged. */
   readonly #paid = new Map<PackId, number>();
 
   constructor(capacity: GroupCapacity) {
     this.#capacity = capacity;
   }
 
-  /** Returns the cost of all copies so far. */
+  /** Adds a replica, and returns the cumulative cost of all replicas added so far. */
   add(snapshot: Wish['snapshot']): Pick<ChargedReplica<unknown>, 'shareBytes' | 'sharePart'> {
     const { own, withBases } = this.#capacity;
-    // What fits on no host costs nothing.
+    // A snapshot that is too large for every host is never stored, so it is not charged.
     if (snapshot.bytes <= own.maxBytes) this.#charge(snapshot);
     const shareBytes = this.#ownBytes + this.#baseBytes;
     const partOf = (bytes: number, { totalBytes }: Capacity): number => (bytes > 0 ? bytes / totalBytes : 0);
     return { shareBytes, sharePart: Math.max(partOf(this.#ownBytes, own), partOf(shareBytes, withBases)) };
   }
 
-  /** Each copy can bring its base packs to a further host. */
+  /** Charges base image packs per replica, because each replica can bring them to one more host. */
   #charge({ bytes, basePacks, baseBytes }: Wish['snapshot']): void {
     const { hosts, withBases } = this.#capacity;
     this.#ownBytes += bytes;

@@ -1,4 +1,4 @@
-/** Finds out what a mass unshelve would read from the store now. */
+/** Computes how much a mass unshelve would read from the Glance store right now. */
 import { possibleRawImageRef, publicScope } from '@quarry/content';
 import type { ImageRef, UsedChunks } from '@quarry/content';
 import { counted, formatBytes, isTimeout, unlessAborted, within } from '@quarry/runtime';
@@ -10,33 +10,36 @@ import { isOnHosts } from './is-on-hosts.ts';
 import { ageOf, findSigned, readNeeds, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
 
 export interface Readiness {
-  /** Number of shelved snapshots, and of those whose chunks are all on connected compute hosts. */
+  /** The total number of shelved snapshots, and how many of them have all their chunks on connected compute hosts. */
   readonly snapshots: number;
   readonly readySnapshots: number;
-  /** Bytes that would leave the store if all were unshelved now. */
+  /** Bytes that would be read from the Glance store if all snapshots were unshelved now. */
   readonly storeBytes: number;
-  /** Sentences for operators: why these numbers may be wrong. Undefined: they are exact. */
+  /** Tells operators, in full sentences, why these results may be inaccurate. Undefined if they are exact. */
   readonly caveat: string | undefined;
   readonly forecasts: readonly SnapshotForecast[];
   readonly backgroundReads: BackgroundReads;
 }
 
-/** What a host reads in an unshelve: the file in Glance, or its raw image if the host prepares disks. */
+/** What a host reads during an unshelve: the Glance file, or its raw image if the host prepares disks. */
 export type SnapshotForm = 'file' | 'rawImage';
 
 export interface ReadinessDeps extends SnapshotCache, GapDeps {
-  /** The forms that these hosts read. It asks each of them. */
+  /** Queries every connected compute host for the snapshot form that it reads. */
   readonly requestForms: (options: Abortable) => Promise<ReadonlySet<SnapshotForm>>;
   readonly isMakingRawImage: (image: ImageRef) => boolean;
-  /** Unix time at which this seeder has last listed its origin. Undefined: never, or that list has failed. */
+  /**
+   * Unix time at which this seeder last listed the origin's images. Undefined if it never has, or if that attempt
+   * failed.
+   */
   readonly listedAtMs: () => number | undefined;
-  /** The shelved snapshots that this seeder knows, signed or not. */
+  /** All shelved snapshots known to this seeder, whether or not they are signed. */
   readonly snapshots: () => readonly GlanceSnapshot[];
   /** See `ShelvedReplicas.explain`. */
   readonly explain: (image: ImageRef) => Unready;
   readonly backgroundReads: () => BackgroundReads;
   readonly recentMs: number;
-  /** Undefined: Glance does not list the image. */
+  /** Returns undefined if Glance does not list the image. */
   readonly describe: (image: ImageRef) => GlanceSnapshot | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -44,23 +47,32 @@ export interface ReadinessDeps extends SnapshotCache, GapDeps {
 
 interface KnownSnapshot {
   readonly snapshot: GlanceSnapshot;
-  /** Each is undefined if this seeder lacks its signed manifest. Without a raw image, all hosts read the file. */
+  /**
+   * Each form is undefined if this seeder does not have its signed manifest. Without a raw image, all hosts read the
+   * file.
+   */
   readonly file: UsedChunks | undefined;
   readonly rawImage: UsedChunks | undefined;
   readonly isMakingRawImage: boolean;
 }
 
-/** Maximum time for which a caller waits for a new count. It gets the last one then. */
+/** How long a caller waits for a fresh readiness count before it receives the previous one. */
 const WAIT_MS = 2000;
 const COUNT_TIMEOUT_MS = 600_000;
-/** A count stays valid for this many times its duration, so that counting takes little of the seeder's time. */
+/** A readiness count is cached for this multiple of the time it took, to limit the load on the seeder. */
 const REST_FACTOR = 20;
-/** Between two lists, a seeder does not learn of the snapshots that hosts offer to another seeder. */
+/**
+ * Maximum age of an image list that is still considered current. Between polls of Glance, a seeder does not see
+ * snapshots that hosts offer to another seeder.
+ */
 const MAX_LIST_AGE_MS = 300_000;
-/** Snapshots are counted in groups of about this many packs, because the chunks of all would fill the memory. */
+/** Snapshots are processed in batches of about this many packs, because the chunk sets of all would exhaust memory. */
 const GROUP_PACKS = 4096;
 
-/** Returns the function that counts. It resolves to undefined until the first count has succeeded, and never rejects. */
+/**
+ * Returns a function that computes readiness. That function never rejects, and resolves to undefined until the first
+ * count has succeeded.
+ */
 export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => Promise<Readiness | undefined> {
   const { clock, logger } = deps;
   let last: Readiness | undefined;
@@ -83,7 +95,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
         forecasts.push(forecastOf(deps, gap));
         storeBytes += gap.storeBytes;
       }
-      workMs += Math.min(WAIT_MS, clock.now() - beganMs); // a longer time is a wait for a silent host
+      workMs += Math.min(WAIT_MS, clock.now() - beganMs); // anything longer was a wait for an unresponsive host
       beganMs = clock.now();
     }
     const readySnapshots = forecasts.filter(({ unready }) => !unready).length;
@@ -115,13 +127,18 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
   };
 }
 
-/** The raw image of an uncompressed snapshot has the packs of its file. That of a compressed one has other packs. */
+/**
+ * Whether readiness depends on the form that hosts read. The raw image of an uncompressed snapshot uses the same packs
+ * as its file, whereas that of a compressed snapshot uses different packs.
+ */
 function dependsOnForm({ file, rawImage, isMakingRawImage }: KnownSnapshot): boolean {
   if (!file) return false;
   return rawImage ? rawImage.chunks.keys().some((pack) => !file.chunks.has(pack)) : isMakingRawImage;
 }
 
-/** The chunks that an unshelve on any of the hosts reads. Undefined: this seeder does not know them yet. */
+/**
+ * Returns the chunks needed to unshelve the snapshot on any host, or undefined if this seeder does not know them yet.
+ */
 function needsIn(forms: ReadonlySet<SnapshotForm>, snapshot: KnownSnapshot): UsedChunks | undefined {
   const { file, rawImage } = snapshot;
   if (!file || !forms.has('rawImage') || !dependsOnForm(snapshot)) return file;
@@ -129,7 +146,10 @@ function needsIn(forms: ReadonlySet<SnapshotForm>, snapshot: KnownSnapshot): Use
   return unionOf([{ needs: file }, { needs: rawImage }]);
 }
 
-/** A copy has all blocks of a private base image, but Nova still wants that image as the backing file of the disk. */
+/**
+ * Finds the private base images that no host has cached. A replica includes all blocks that it shares with a private
+ * base image, but Nova still needs that image as the disk's backing file.
+ */
 async function findAbsentBases(deps: ReadinessDeps, snapshots: readonly GlanceSnapshot[], options: Abortable) {
   const absent: GlanceSnapshot[] = [];
   const recent = snapshots.filter((snapshot) => ageOf(snapshot, deps.clock.wallMs(), deps.recentMs).isRecent);
@@ -137,7 +157,7 @@ async function findAbsentBases(deps: ReadinessDeps, snapshots: readonly GlanceSn
     const base = deps.describe(ref);
     if (!base || base.dedupScope === publicScope) continue;
     const forms = [ref, possibleRawImageRef(ref) ?? []].flat();
-    // The record from the time when the image was public no longer counts.
+    // Ignore any record from when the image was still public.
     const isSigned = (await findSigned(deps, ref)).some(({ dedupScope }) => dedupScope !== publicScope);
     const onHosts = isSigned ? await Promise.all(forms.map((form) => isOnHosts(deps, form, options))) : [];
     if (!onHosts.includes(true)) absent.push(base);

@@ -1,21 +1,21 @@
-/** The input of the decision about the copies of shelved snapshots. Sizes are bytes in a host's cache. */
+/** Inputs to the placement of replicas of shelved snapshots. Sizes are in bytes, as stored in a host's cache. */
 import type { PackId, PeerId } from '@quarry/content';
 
 export interface ReplicaHost {
   readonly peer: PeerId;
   readonly zone: string;
-  /** Undefined: the host waits for approval. */
+  /** Undefined while the host is awaiting approval. */
   readonly group: string | undefined;
 }
 
 export interface HostCapacity extends ReplicaHost {
-  /** The size that all its copies may have together. */
+  /** Maximum total size of the replicas on this host. */
   readonly capacityBytes: number;
-  /** The size that its copies may have together with their base packs. */
+  /** Maximum total size of the replicas plus their base image packs. */
   readonly capacityWithBasesBytes: number;
   /** See `PinAnswer.isVacating`. */
   readonly isVacating?: boolean;
-  /** False for a host that has left a short time ago, and may come back. Its copies still count. */
+  /** False for a host that disconnected recently and may return. Its replicas still count. */
   readonly isAvailable: boolean;
 }
 
@@ -25,35 +25,41 @@ export interface Replica {
 }
 
 export interface Snapshot {
-  /** Only seeders know it, so no host can predict the choice of hosts. Signing the snapshot does not change it. */
+  /**
+   * The seed for randomized placement. Only seeders know it, so hosts cannot predict which of them will be selected.
+   * Signing the snapshot does not change it.
+   */
   readonly secret: string;
   readonly project: string;
-  /** The size of its private chunks. */
+  /** The size of the snapshot's private chunks. */
   readonly bytes: number;
-  /** The size of each public pack that it uses. The copies on one host share these. */
+  /** The size of each public pack that the snapshot uses. Replicas on the same host share these packs. */
   readonly basePacks: ReadonlyMap<PackId, number>;
-  /** The sum of these sizes. */
+  /** The total size of `basePacks`. */
   readonly baseBytes: number;
   readonly ageMs: number;
-  /** Most snapshots that are no longer recent never return. */
+  /** Whether the snapshot is at most `pins.recentMs` old. Most older snapshots are never unshelved. */
   readonly isRecent: boolean;
-  /** The group in which the copies belong. Undefined: unknown, so no host gets a new copy. */
+  /** The host group in which the replicas belong. Undefined if it is unknown, in which case no replicas are added. */
   readonly group: string | undefined;
-  /** The host that has shelved it, if that is known. */
+  /** The host that shelved the instance, if known. */
   readonly firstHost: string | undefined;
   /**
-   * True if all its copies must end. They have begun at the store, and the cluster has got a second group since.
-   * Or they have an outdated manifest, and another host has the present one.
+   * True if all replicas must be removed. Either they were created from the Glance store and the cluster has since
+   * gained a second group, or they use an outdated manifest and another host holds the current one.
    */
   readonly isMisplaced?: boolean;
   readonly copies: readonly Replica[];
   /**
-   * Whether it was offered a short time ago. `unpinned`: its sender has no pin. That is a host that has refused the pin,
-   * or a seeder that has read the snapshot for a copy.
+   * Whether the snapshot was offered recently. `unpinned` means that a source exists but holds no pin: either a host
+   * that refused the pin, or a seeder that read the snapshot for replication.
    */
   readonly offer: 'none' | 'pinned' | 'unpinned';
-  /** False if the seeder lacks its record, or if hosts with a copy may exist that the seeder has not seen yet. */
+  /**
+   * Whether replicas can be added. False if the seeder does not have the image record, or if hosts that it has not seen
+   * yet may hold a replica.
+   */
   readonly mayAdd: boolean;
-  /** The hosts that have refused or lost its pin a short time ago. */
+  /** The hosts that recently refused or lost this snapshot's pin. */
   readonly unable: ReadonlySet<string>;
 }

@@ -1,4 +1,4 @@
-/** Asks the seeders for the chunks of one snapshot after another, so that hosts can copy them from there. */
+/** Asks the seeders to cache snapshots, one at a time, so that hosts can replicate them from a seeder. */
 import type { ImageKey, ImageRef } from '@quarry/content';
 import type { SeederCalls, SignAnswer } from '@quarry/download';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -12,35 +12,45 @@ export interface Refusal extends Pick<Unready, 'detail'> {
 
 export interface SeederReadsDeps {
   readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
-  /** Has the other seeders call `noteRefusal`, so that their status has the same reasons. */
+  /** Forwards a refusal to `noteRefusal` on the other seeders, so that all seeders report the same reasons. */
   readonly reportRefusal: (refusal: Refusal) => void;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
-/** The next read waits for the result, because the true size of this snapshot may leave no place for it. Must not reject. */
+/**
+ * Called once a seeder has cached a snapshot. The next read waits for this callback, because the snapshot's actual size
+ * may leave no capacity for the next one. Must not reject.
+ */
 export type OnDelivered = (image: ImageRef, options: Abortable) => Promise<void>;
 
-/** The average rate of these reads: 1 Gbit/s, a tenth of a usual store's link. A single read is as fast as Glance. */
+/**
+ * Limits the average rate of these reads to 1 Gbit/s, a tenth of a typical Glance store link. Each individual read runs
+ * as fast as Glance allows.
+ */
 const AVERAGE_BYTES_PER_MS = 125_000;
-/** Maximum number of snapshots that wait in a seeder's cache for their hosts. */
+/** Maximum number of snapshots held in a seeder's cache while they wait to be replicated to hosts. */
 const MAX_DELIVERIES = 8;
-/** The pause between two polls doubles. */
+/** The polling interval starts at this value, and doubles up to `MAX_POLL_MS`. */
 const FIRST_POLL_MS = 100;
 const MAX_POLL_MS = 2000;
-/** Time after which a seeder is asked again. Each request costs one to Glance. */
+/** Delay before retrying after a seeder's refusal. Each retry costs a request to Glance. */
 const RETRY_MS = { 'seeder-refused': 600_000, 'already-read': 3_600_000 } as const;
 
 export class SeederReads {
-  /** The snapshot on which a seeder works. */
+  /** The snapshot that a seeder is currently reading. */
   current: ImageRef | undefined;
-  /** The snapshots that a seeder holds for their hosts, with the time of its answer. The caller deletes them. */
+  /**
+   * The snapshots that a seeder has cached for replication, with the time of its response. The caller removes entries.
+   */
   readonly delivered: Map<ImageRef, number> = new Map();
   readonly #deps: SeederReadsDeps;
   readonly #onDelivered: OnDelivered;
   readonly #refusals = new Map<ImageRef, Refusal & { readonly retryAtMs: number }>();
   #wanted: readonly ImageKey[] = [];
-  /** Whether the seeder has refused while others filled its cache. It is asked again when they have left. */
+  /**
+   * Whether the seeder refused a read because delivered snapshots filled its cache. Reads resume once those are gone.
+   */
   #isCrowded = false;
   #nextReadAtMs = 0;
 
@@ -49,7 +59,7 @@ export class SeederReads {
     this.#onDelivered = onDelivered;
   }
 
-  /** Replaces the snapshots that should be read, the most valuable first. */
+  /** Replaces the list of snapshots to read, ordered from highest to lowest priority. */
   want(keys: readonly ImageKey[]): void {
     this.#wanted = keys;
   }
@@ -58,24 +68,24 @@ export class SeederReads {
     this.#refusals.set(refusal.image, { ...refusal, retryAtMs: this.#deps.clock.now() + RETRY_MS[refusal.reason] });
   }
 
-  /** The last refusal stays until `retain` ends it, also while the seeder is asked again. */
+  /** Returns the most recent refusal, which is remembered during retries until `retain` drops it. */
   findRefusal(image: ImageRef): Unready | undefined {
     const refusal = this.#refusals.get(image);
     return refusal && { reason: refusal.reason, detail: refusal.detail };
   }
 
-  /** False for some time after a refusal. */
+  /** Returns false during the retry delay after a refusal. */
   mayRequest(image: ImageRef): boolean {
     const refusal = this.#refusals.get(image);
     return !refusal || refusal.retryAtMs <= this.#deps.clock.now();
   }
 
-  /** Forgets the refusals of all other snapshots. */
+  /** Drops the refusals of all snapshots that are not in `images`. */
   retain(images: Pick<ReadonlySet<ImageRef>, 'has'>): void {
     for (const image of this.#refusals.keys()) if (!images.has(image)) this.#refusals.delete(image);
   }
 
-  /** Resolves when the signal aborts. */
+  /** Runs the read loop until the signal aborts. */
   async run({ signal }: Abortable): Promise<void> {
     let pauseMs = MAX_POLL_MS;
     while (await sleepUnlessAborted(this.#deps.clock, pauseMs, { signal })) {
@@ -98,7 +108,7 @@ export class SeederReads {
     return open.find(({ ref }) => ref === this.current) ?? (isTooEarly ? undefined : open[0]);
   }
 
-  /** Resolves to false while the seeder works. */
+  /** Requests a snapshot from the seeders. Resolves to false while the request is still in progress. */
   async #request(key: ImageKey, options: Abortable): Promise<boolean> {
     const { reportRefusal, clock } = this.#deps;
     const image = key.ref;
@@ -110,7 +120,8 @@ export class SeederReads {
       await this.#onDelivered(image, options);
       return true;
     }
-    // A refused snapshot causes no pause. The pause could outlast the refusal, and it would then take each turn.
+    // Do not pace after a refusal. The pause could outlast the retry delay, and the refused snapshot would then starve
+    // all others.
     this.#nextReadAtMs = 0;
     if (answer.obstacle === 'no-capacity' && this.delivered.size > 0) this.#isCrowded = true;
     else {
@@ -125,8 +136,8 @@ export class SeederReads {
   }
 
   /**
-   * Only the first seeder may read the store. If the snapshot was read before, another one may still have it in its
-   * cache. Undefined if a seeder does not answer.
+   * Only the first seeder is allowed to read from the Glance store. If the snapshot has been read before, another
+   * seeder may still have it cached. Resolves to undefined if a seeder does not respond.
    */
   async #askSeeders(key: ImageKey, options: Abortable): Promise<SignAnswer | undefined> {
     const { swarm, logger } = this.#deps;

@@ -1,6 +1,7 @@
 /**
- * The loop that moves the hosts towards `decideReplicas`. Each seeder pins a shelved snapshot on the host that has
- * offered it, and one seeder decides all else. The hosts have the pins, so a seeder can take over at any time.
+ * The reconciliation loop that applies the result of `decideReplicas` to the hosts. Every seeder pins a shelved
+ * snapshot on the host that offered it, and a single deciding seeder makes all other placement decisions. Pins are
+ * stored on the hosts, so another seeder can take over at any time.
  */
 import { isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, ManifestId, PeerId } from '@quarry/content';
@@ -27,13 +28,13 @@ export interface ShelvedReplicasDeps
     SnapshotCache,
     StoreReplicationDeps,
     KnownSnapshotsDeps {
-  /** The compute hosts in the list of hosts that may return, connected or not. */
+  /** All registered compute hosts that may return, whether or not they are currently connected. */
   readonly listedHosts: () => readonly PeerId[];
-  /** Has this seeder take over the signature of another one. It may have been off when that was made. */
+  /** Makes this seeder adopt another seeder's signature of an image, which it may have missed while it was down. */
   readonly adopt: (key: ImageKey) => void;
-  /** Whether this seeder decides. Two at once would evict different copies. */
+  /** Whether this is the deciding seeder. Two seeders deciding concurrently would evict different replicas. */
   readonly isDeciding: () => boolean;
-  /** Has the seeder that decides call `noteOffer`. */
+  /** Forwards an offer to `noteOffer` on the deciding seeder. */
   readonly reportOffer: (offer: Offer) => void;
 }
 
@@ -41,18 +42,18 @@ export interface Offer {
   readonly image: ImageRef;
   readonly host: PeerId;
   readonly shelvedOn: ShelvedOn;
-  /** False if the host has refused the pin of its own snapshot. It can still send the snapshot. */
+  /** False if the host refused to pin its own snapshot. The host can still serve as a source. */
   readonly isPinned: boolean;
 }
 
 const ROUND_MS = 2000;
-/** After a decision without a change, the next one waits this many times its duration, up to a maximum. */
+/** After a placement round without changes, the loop idles for `factor` times the round's duration, up to `maxMs`. */
 const REST = { factor: 100, maxMs: 10_000 };
-/** Time in which running hosts connect to a seeder that has started or taken over, and repeat their offers. */
+/** Time allowed for running hosts to connect and repeat their offers after a seeder starts or takes over. */
 const RECONNECT_MS = 15_000;
-/** How long the seeder remembers an offer, and its requests for a snapshot. */
+/** Retention of the offers and pin requests that the seeder remembers for each snapshot. */
 const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
-/** Maximum time for which the answer to an offer waits until the host has saved its pin. */
+/** How long the response to an offer can be delayed while the host saves its pin. */
 const SAVE_MS = 1000;
 
 export class ShelvedReplicas {
@@ -60,17 +61,20 @@ export class ShelvedReplicas {
   readonly #listings: Listings;
   readonly #table: SnapshotTable;
   readonly #fromStore: StoreReplication;
-  /** By manifest. A host that was asked for a pin, and has none now, is not asked again at once. */
+  /**
+   * The hosts that were recently asked to pin each manifest. A host that no longer has the pin is not asked again
+   * immediately.
+   */
   readonly #requested;
   readonly #offers;
   readonly #adoptions;
   readonly #rounds = createSemaphore(1);
   readonly #startedAtMs: number;
   #restUntilMs = -Infinity;
-  /** The start or the takeover after which all hosts have been seen. */
+  /** The time of the startup or takeover since which all hosts have been seen. */
   #seenAllSinceMs: number | undefined;
   #decision: Decision | undefined;
-  /** The last round in which another seeder has decided. An older list may lack the copies that it has made. */
+  /** When another seeder was last the deciding one. Older listings may be missing replicas that it created. */
   #followedAtMs = -Infinity;
 
   constructor(deps: ShelvedReplicasDeps) {
@@ -89,8 +93,9 @@ export class ShelvedReplicas {
   }
 
   /**
-   * Call it before a host learns that its offer is signed: the host then repeats its offer if this seeder dies. The
-   * caller has checked that the host may have the record. A full host takes the pin too, and the next round makes room.
+   * Pins a snapshot on the host that offered it. Call this before telling the host that its offer is signed, so that
+   * the host repeats the offer if this seeder dies. The caller must have checked that the host is allowed to receive
+   * the image record. Even a full host accepts the pin, and the next round frees space.
    */
   async pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void> {
     const { describe, wantedReplicas, hosts, hostList, isDeciding, reportOffer } = this.#deps;
@@ -108,13 +113,13 @@ export class ShelvedReplicas {
     if (!isDeciding()) reportOffer(offer);
   }
 
-  /** Takes an offer that another seeder has signed. */
+  /** Records an offer that another seeder has signed. */
   noteOffer(offer: Offer): void {
     this.#rememberOffer(offer);
     this.#listings.findOrAdd(offer.host).dueAtMs = -Infinity;
   }
 
-  /** The hosts that have pinned the snapshot. Without any, the host that has shelved it, if that is known. */
+  /** Returns the hosts that have pinned the snapshot. If there are none, returns the shelving host, if known. */
   holdersOf({ ref, manifest }: ImageRecord): readonly Holder[] {
     const pins = this.#listings.all().flatMap((listing) => {
       const pin = listing.pins.get(ref);
@@ -123,7 +128,7 @@ export class ShelvedReplicas {
     return holdersIn(pins, this.#deps.describe(ref)?.shelvedOn ?? this.#offers.get(ref)?.shelvedOn);
   }
 
-  /** Whether a connected host has reported a copy that lacks nothing. */
+  /** Whether a connected host has reported a complete replica with nothing missing. */
   hasWholeCopy(image: ImageRef): boolean {
     return this.#listings.all().some((listing) => {
       const pin = listing.pins.get(image);
@@ -131,11 +136,14 @@ export class ShelvedReplicas {
     });
   }
 
-  /** For a host that is being drained. The next round lists that host, so a drain does not wait for its regular turn. */
+  /**
+   * Reports the progress of moving replicas off a draining host. Also schedules that host's listing for the next round,
+   * so that the drain does not wait for the regular refresh.
+   */
   movesFrom(host: PeerId): Moves {
     const listing = this.#listings.findOrAdd(host);
     listing.dueAtMs = -Infinity;
-    listing.isVacating = true; // another drain can end before that round
+    listing.isVacating = true; // another drain may finish before the next round
     const unpinned = this.#offers.values().filter((offer) => offer.host === host && !offer.isPinned);
     const offered = unpinned.flatMap(({ image }) => (this.#deps.describe(image) ? image : []));
     return findMoves(this.#decision, listing, offered);
@@ -146,17 +154,17 @@ export class ShelvedReplicas {
     return { drainedHosts, isAwaitingHosts: !this.#hasSeenHosts() };
   }
 
-  /** Takes a refusal that the seeder that decides has got. */
+  /** Records a refusal that the deciding seeder received. */
   noteRefusal(refusal: Refusal): void {
     this.#fromStore.reads.noteRefusal(refusal);
   }
 
-  /** Why hosts lack chunks of a recent snapshot, if they do. The answer can be some seconds old. */
+  /** Explains why a recent snapshot is not ready, assuming that it is not. The result can be a few seconds old. */
   explain(image: ImageRef): Unready {
     return this.#fromStore.explain(image);
   }
 
-  /** Resolves when the signal aborts. */
+  /** Runs the reconciliation loop until the signal aborts. */
   async run({ signal }: Abortable): Promise<void> {
     const reading = this.#fromStore.reads.run({ signal });
     while (await sleepUnlessAborted(this.#deps.clock, ROUND_MS, { signal }))
@@ -171,7 +179,7 @@ export class ShelvedReplicas {
     if (!describe(offer.image)?.shelvedOn) noteShelvedOn(offer.image, offer.shelvedOn);
   }
 
-  /** An urgent round also decides during a rest. Never rejects. */
+  /** Runs one round. An urgent round runs placement even while the loop is idling. Never rejects. */
   async #tryRound({ isUrgent, signal }: Abortable & { readonly isUrgent: boolean }): Promise<void> {
     const round = (): Promise<void> => {
       if (isUrgent) this.#restUntilMs = -Infinity;
@@ -218,8 +226,8 @@ export class ShelvedReplicas {
   }
 
   /**
-   * Whether the seeder knows all copies. After a power failure, the hosts come back over minutes. After a takeover,
-   * each host can have copies that the other seeder has begun.
+   * Whether this seeder knows about all replicas. After a power failure, hosts take minutes to return. After a
+   * takeover, any host may hold replicas that the previous seeder created.
    */
   #hasSeenHosts(): boolean {
     const { listedHosts, isDeciding, clock } = this.#deps;
@@ -270,7 +278,7 @@ export class ShelvedReplicas {
     if (!listing.isAnswering) return;
     for (const { record } of request.add ?? [])
       this.#requested.set(record.manifest, new Set(this.#requested.get(record.manifest)).add(listing.host.peer));
-    // A host whose copy this seeder has ended may get it again as soon as it has room.
+    // When this seeder removed the replica itself, the host can receive it again as soon as it has space.
     for (const { manifest } of request.remove ?? []) this.#requested.get(manifest)?.delete(listing.host.peer);
   }
 }

@@ -1,4 +1,6 @@
-/** Remembers the record and the size of each snapshot. A round must not read thousands of manifests. */
+/**
+ * Caches the image record and size of each snapshot, so that a placement round does not read thousands of manifests.
+ */
 import { countChunks, possibleRawImageRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, PackId, UsedChunks } from '@quarry/content';
 import { packSizesOf, sumOf, totalBytesOf, unionOf } from '../host/decide-space.ts';
@@ -6,7 +8,7 @@ import type { PinStatus } from '../pin.ts';
 import type { Snapshot } from './replica-facts.ts';
 import { findSigned, readNeeds, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
 
-/** The seeder counts the size itself, because a host could charge a project any size. */
+/** The seeder computes sizes itself, because a malicious host could otherwise charge any size to a project. */
 export type SnapshotSize = Pick<Snapshot, 'bytes' | 'basePacks' | 'baseBytes'>;
 
 export interface SizedRecord {
@@ -15,25 +17,34 @@ export interface SizedRecord {
 }
 
 /**
- * The size of a snapshot that no seeder has read. Glance does not say how much of a file is compressed, zeros or
- * unchanged. So the signed snapshot of the same base image that is closest in size serves as a sample.
+ * Estimates the size of a snapshot that no seeder has read. Glance does not report how much of a file is compressed,
+ * zero or unchanged, so the estimate extrapolates from a sample: the signed snapshot of the same base image that is
+ * closest in size.
  */
 export type Estimate = (snapshot: Pick<GlanceSnapshot, 'imageBytes' | 'baseImage' | 'format'>) => Promise<SnapshotSize>;
 
 export interface SnapshotTable {
-  /** Prefers the record whose manifest is pinned. Undefined if this seeder has none, or lacks its descriptors. */
+  /**
+   * Finds a snapshot's record and size, preferring the record whose manifest is pinned. Resolves to undefined if this
+   * seeder has no record, or is missing pack descriptors.
+   */
   find(image: ImageRef, pins: readonly PinStatus[]): Promise<SizedRecord | undefined>;
-  /** The result learns from the snapshots that `find` has returned so far. */
+  /** Creates an estimator whose samples are the snapshots that `find` has returned so far. */
   createEstimate(): Estimate;
-  /** Whether this seeder's own cache has all private chunks of an image that `find` has returned. */
+  /** Whether this seeder's own cache holds all private chunks of an image that `find` has returned. */
   isInCache(image: ImageRef): boolean;
-  /** Forgets the images for which `isKept` returns false. */
+  /** Drops the entries for which `isKept` returns false. */
   retain(isKept: (image: ImageRef) => boolean): void;
 }
 
-/** Without a sample, this part of a snapshot counts as changed at least, however large its base image is. */
+/**
+ * Without a sample, at least this fraction of a snapshot is assumed to have changed, however large its base image is.
+ */
 const MIN_CHANGED_PART = 1 / 8;
-/** The sample may be another tenant's, and a small compressed file can hold much. */
+/**
+ * Caps the estimate at this multiple of the file size, because the sample may belong to another tenant and a small
+ * compressed file can expand enormously.
+ */
 const MAX_GROWTH = 4;
 
 interface Row extends SizedRecord {
@@ -47,13 +58,13 @@ export function createSnapshotTable(
   const rows = new Map<ImageRef, Row>();
   const find: SnapshotTable['find'] = async (image, pins) => {
     const isPinned = ({ manifest }: ImageRecord): boolean => pins.some((pin) => pin.manifest === manifest);
-    // No host uses a record that names an earlier owner.
+    // Hosts do not use a record whose dedup scope belongs to a previous owner of the image.
     const hasOwner = ({ dedupScope }: ImageRecord): boolean =>
       dedupScope === (deps.describe(image)?.dedupScope ?? dedupScope);
     const earlier = rows.get(image);
     if (earlier && !hasOwner(earlier.record)) rows.delete(image);
     const known = rows.get(image);
-    // A copy grows when its raw image is signed.
+    // Recompute the size when the reported size changes, because a replica grows once its raw image is signed.
     const reportedBytes = Math.max(0, ...pins.map(({ wantedBytes }) => wantedBytes));
     if (known?.reportedBytes === reportedBytes && (pins.length === 0 || isPinned(known.record))) return known;
     const records = (await findSigned(deps, image)).filter(hasOwner);
@@ -70,9 +81,10 @@ export function createSnapshotTable(
       return async ({ imageBytes, baseImage, format }) => {
         const base = baseImage && (await find(baseImage, []));
         const sample = closestTo(imageBytes, (baseImage && samples.get(baseImage)) ?? []);
-        // A retired base image has no record, but the sample still has its packs.
+        // A retired base image has no record, but the sample still lists its packs.
         const { basePacks = new Map<PackId, number>(), baseBytes = 0 } = (base ?? sample)?.size ?? {};
-        // A raw snapshot has the size of its flavor's disk, and is mostly zeros. If not, it becomes the next sample.
+        // A raw snapshot is as large as the flavor's disk and is usually mostly zeros. If this guess is wrong, the
+        // snapshot becomes the sample for the next estimate.
         const isSparse = format === 'raw' && base !== undefined;
         const guessedPart = Math.max(MIN_CHANGED_PART, isSparse ? 0 : 1 - baseBytes / imageBytes);
         const part = sample ? Math.min(MAX_GROWTH, sample.size.bytes / sample.record.imageBytes) : guessedPart;
@@ -109,7 +121,7 @@ async function readSize(deps: SnapshotCache, image: ImageRef): Promise<Pick<Row,
   });
   const both = unionOf([{ needs: file }, { needs: rawImage }]);
   const own = select(both, isPrivate);
-  // Snapshots share only the raw form of a compressed base image.
+  // When a base image is compressed, snapshots share chunks only with its raw image.
   const basePacks = packSizesOf(select(own.chunks.size > 0 ? both : rawImage, (pack) => !isPrivate(pack)));
   const size = { bytes: totalBytesOf(own), basePacks, baseBytes: sumOf(basePacks.values()) };
   return { size, privatePacks: [...own.chunks.keys()] };

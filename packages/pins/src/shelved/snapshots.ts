@@ -13,7 +13,7 @@ import type { Trust } from '@quarry/download';
 import type { ShelvedOn } from '../pin.ts';
 import type { Snapshot } from './replica-facts.ts';
 
-/** An image as Glance describes it, with its state on this seeder. */
+/** An image's Glance metadata, together with its state on this seeder. */
 export interface GlanceSnapshot {
   readonly ref: ImageRef;
   readonly name: string;
@@ -23,19 +23,22 @@ export interface GlanceSnapshot {
   readonly baseImage?: ImageRef | undefined;
   /** The `disk_format` in Glance. */
   readonly format?: string | undefined;
-  /** Unix time from Glance. Users cannot change it. */
+  /** The creation time reported by Glance, as Unix time. Users cannot change it. */
   readonly createdAtMs?: number | undefined;
   /** See `ShelvedReplicasDeps.noteShelvedOn`. */
   readonly shelvedOn?: ShelvedOn | undefined;
-  /** The bytes that seeders have read from the store while no download waited. */
+  /** Bytes that seeders have read from the Glance store in the background, with no download waiting. */
   readonly backgroundBytes?: number | undefined;
-  /** `queued`: the seeder is about to sign it, or waits for its offer. */
+  /** `queued` means that the seeder is about to sign the image, or is waiting for its offer. */
   readonly stage: 'queued' | 'seeded' | 'skipped';
-  /** False if the seeder never reads it unasked: a rule forbids that, or Glance has deactivated it. */
+  /**
+   * False if the seeder never reads the image in the background, because a rule forbids it or the image is deactivated
+   * in Glance.
+   */
   readonly isTaken?: boolean | undefined;
-  /** Why it has this stage, as a clause for operators. */
+  /** Why the image is in this stage, phrased as a clause for operators. */
   readonly reason?: string | undefined;
-  /** The Unix time at which this seeder has signed it. */
+  /** The Unix time at which this seeder signed the image. */
   readonly seeded: { readonly atMs: number } | undefined;
 }
 
@@ -45,7 +48,7 @@ export interface SnapshotCache {
   readonly trust: Trust;
 }
 
-/** Nova gives this name to the snapshot of a shelved instance (`nova/compute/api.py`, `API.shelve`). */
+/** Matches the name that Nova gives to the snapshot of a shelved instance (`nova/compute/api.py`, `API.shelve`). */
 export function isShelvedName(name: string): boolean {
   return name.endsWith('-shelved');
 }
@@ -59,7 +62,7 @@ export function ageOf(
   return { ageMs, isRecent: ageMs <= recentMs };
 }
 
-/** The records of an image that this host has from seeders. */
+/** Returns the seeder-signed records of an image in this host's catalog. */
 export async function findSigned(
   { catalog, trust }: Pick<SnapshotCache, 'catalog' | 'trust'>,
   ref: ImageRef,
@@ -67,7 +70,10 @@ export async function findSigned(
   return usableRecords(await catalog.findRecords(ref), trust, { ref });
 }
 
-/** The chunks of an image. Undefined if this host lacks its signed manifest, or one of its descriptors. */
+/**
+ * Returns the chunks that an image uses, or undefined if this host is missing its signed manifest or any of its pack
+ * descriptors.
+ */
 export async function readNeeds(deps: SnapshotCache, ref: ImageRef): Promise<UsedChunks | undefined> {
   const [record] = await findSigned(deps, ref);
   const manifest = record && (await deps.catalog.findManifest(record.manifest));

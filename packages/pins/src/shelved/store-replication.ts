@@ -1,4 +1,4 @@
-/** Begins the copies of the snapshots that no host has, and finds out why a snapshot is not ready. */
+/** Replicates snapshots that no host holds from the Glance store, and determines why a snapshot is not ready. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageRef, ManifestId } from '@quarry/content';
 import { DEFAULT_GROUP, findHome, type HostGroups } from '../groups.ts';
@@ -15,7 +15,7 @@ export interface StoreReplicationDeps extends SeederReadsDeps, Pick<KnownSnapsho
   readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
   /** The connected compute hosts. */
   readonly hosts: () => readonly ReplicaHost[];
-  /** The shelved snapshots that this seeder knows, signed or not. */
+  /** All shelved snapshots known to this seeder, whether or not they are signed. */
   readonly snapshots: () => readonly GlanceSnapshot[];
   readonly isMakingRawImage: (image: ImageRef) => boolean;
   readonly wantedReplicas: () => number;
@@ -25,20 +25,23 @@ export interface StoreReplicationDeps extends SeederReadsDeps, Pick<KnownSnapsho
 }
 
 export interface ClusterFacts {
-  /** The snapshots that have a pin or an offer, or that a seeder holds for their hosts. */
+  /** The snapshots that have a pin or an offer, or that a seeder has cached for replication. */
   readonly known: readonly KnownSnapshot[];
-  /** The time of their ages. */
+  /** The reference time from which snapshot ages are computed. */
   readonly wallMs: number;
   readonly hosts: readonly HostCapacity[];
-  /** False while hosts with a copy may exist that this seeder has not seen since its start. */
+  /** False while hosts that this seeder has not seen since startup may hold replicas. */
   readonly hasSeenHosts: boolean;
   readonly findUnable: (manifest: ManifestId) => ReadonlySet<string>;
 }
 
 const REPLICATING: Unready = { reason: 'replicating' };
-/** Time in which a host learns that its offer is signed, and gets its pin. A delivered snapshot gets one as quickly. */
+/**
+ * Time allowed for a host to learn that its offer is signed and to receive its pin. The same limit applies to pinning a
+ * snapshot that a seeder has cached for replication.
+ */
 const PIN_WITHIN_MS = 60_000;
-/** Time for which a failed copy may try again, after a seeder has got its chunks. */
+/** How long a failed replica can keep retrying after a seeder has cached the snapshot's chunks. */
 const DELIVERY_MS = 600_000;
 
 export class StoreReplication {
@@ -53,20 +56,26 @@ export class StoreReplication {
     this.reads = new SeederReads(deps, onDelivered);
   }
 
-  /** The reason as of the last `plan`, in case that hosts lack chunks of the snapshot. */
+  /** Explains why a snapshot is not ready as of the last `plan`, assuming that it is not. */
   explain(image: ImageRef): Unready {
     return this.#reasons.get(image) ?? REPLICATING;
   }
 
-  /** Where a copy from the store belongs. The host that has shelved is unknown, so there must be only one group. */
+  /**
+   * Returns the host group for replicas created from the Glance store. The shelving host is unknown, so the result is
+   * undefined unless there is exactly one group.
+   */
   findGroup(): string | undefined {
     const [group, ...others] = this.#deps.hostList.allGroups();
-    // An operator approves dedicated hosts first, and the others some minutes later.
+    // More groups may be coming: an operator approves dedicated hosts first, and the others a few minutes later.
     const mayGetOthers = group !== DEFAULT_GROUP && this.#deps.hosts().some((host) => host.group === undefined);
     return others.length > 0 || mayGetOthers ? undefined : group;
   }
 
-  /** Ends the deliveries that are over. The result lets the others count as sent by a seeder. */
+  /**
+   * Drops completed and timed-out deliveries, then marks the snapshots that are still being delivered as available from
+   * a seeder.
+   */
   withDeliveries(snapshots: readonly KnownSnapshot[]): KnownSnapshot[] {
     const { delivered } = this.reads;
     const byImage = new Map(snapshots.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
@@ -79,7 +88,10 @@ export class StoreReplication {
     return snapshots.map((one) => (one.wanted && delivered.has(one.image) ? sentBySeeder(one) : one));
   }
 
-  /** Finds the reasons. If `mayRead`, it also has the seeders read the snapshots that have a place. */
+  /**
+   * Recomputes why each snapshot is not ready. If `mayRead` is set, also schedules seeder reads for the snapshots that
+   * hosts have capacity for.
+   */
   async plan(facts: ClusterFacts, { mayRead }: { readonly mayRead: boolean }): Promise<void> {
     const { snapshots, hostList, wantedReplicas, recentMs, pinnedPart } = this.#deps;
     const byImage = new Map(facts.known.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
@@ -118,14 +130,17 @@ export class StoreReplication {
     this.reads.want(mayRead ? placed.flatMap(({ glance }) => imageKeyOf({ hash: undefined, ...glance }) ?? []) : []);
   }
 
-  /** No seeder is asked for a snapshot without a place. But more room is no remedy if the seeder would refuse it. */
+  /**
+   * Predicts a seeder's refusal. Snapshots without capacity are never requested from a seeder, but reporting
+   * `no-capacity` would be misleading if the seeder would refuse them anyway.
+   */
   #foreseeRefusal({ ref, imageBytes, backgroundBytes = 0, isTaken, reason }: GlanceSnapshot): Unready | undefined {
     if (this.#table.isInCache(ref)) return undefined;
     if (backgroundBytes >= imageBytes) return { reason: 'already-read' };
     return isTaken === false ? { reason: 'seeder-refused', detail: reason } : undefined;
   }
 
-  /** The result says why no copy of a snapshot may begin at the store now. */
+  /** Returns a function that reports why a snapshot cannot currently be replicated from the Glance store. */
   #createObstacleCheck({ hosts, hasSeenHosts }: ClusterFacts) {
     const { hostList, isMakingRawImage, wantedReplicas, clock } = this.#deps;
     const hasSeveralGroups = hostList.allGroups().size > 1;

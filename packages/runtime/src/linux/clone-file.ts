@@ -1,4 +1,4 @@
-/** Clones of whole files. A write to either file ends the sharing of that block. See ioctl_ficlone(2). */
+/** Copy-on-write clones (reflinks) of entire files. Writing to either file unshares the block. See ioctl_ficlone(2). */
 import { constants } from 'node:fs';
 import { open, type FileHandle } from 'node:fs/promises';
 import { tryIoctl } from './libc.ts';
@@ -7,14 +7,15 @@ import { listSharedRuns } from './list-extents.ts';
 const FICLONE = 0x4004_9409;
 const O_TMPFILE = 0o2000_0000 | constants.O_DIRECTORY;
 
-/** A new file in the directory that has no name, so no other program finds it. It ends when it is closed. */
+/** Creates an unnamed file in the directory, which other programs cannot find. It is deleted when it is closed. */
 export function openNamelessFile(directory: string): Promise<FileHandle> {
   return open(directory, O_TMPFILE | constants.O_RDWR, 0o600);
 }
 
 /**
- * Resolves to a nameless clone in the directory. Undefined if its file system cannot share blocks with the file.
- * @throws the system's errors of the directory
+ * Creates an unnamed clone of the file in the directory. Resolves to undefined if the directory's file system cannot
+ * share blocks with the file.
+ * @throws system errors from accessing the directory
  */
 export async function openClone({ fd }: FileHandle, directory: string): Promise<FileHandle | undefined> {
   const clone = await openNamelessFile(directory);
@@ -24,8 +25,8 @@ export async function openClone({ fd }: FileHandle, directory: string): Promise<
 }
 
 /**
- * Whether two files on XFS have the same size, and the same blocks at the same offsets. They then have the same bytes.
- * Flushes both, and reads no data.
+ * Returns whether two files on XFS have the same size and share the same blocks at the same offsets, which implies
+ * identical contents. Flushes both files, but reads no data.
  */
 export async function sharesAllBlocks(file: FileHandle, other: FileHandle): Promise<boolean> {
   const runs = await listSharedRuns(file.fd);

@@ -1,26 +1,29 @@
-/** Copies between files on Node's pool. XFS and btrfs share the blocks instead: see ioctl_ficlonerange(2). */
+/**
+ * Copies ranges between files on the Node.js thread pool. On XFS and btrfs, the blocks are shared instead of copied:
+ * see ioctl_ficlonerange(2).
+ */
 import { read, write } from 'node:fs';
 import { promisify } from 'node:util';
 import type { AbortOptions } from '../concurrency.ts';
 import type { FileRange } from '../files.ts';
 import { native, tryIoctl } from './libc.ts';
 
-/** A range, and its position in the target. */
+/** A source range and its offset in the target file. */
 export interface RangeCopy extends FileRange {
   readonly to: number;
 }
 
-/** Keeps its buffers between calls. One call at a time. */
+/** Reuses its buffers between calls, so calls must not overlap. */
 export interface RangeCopier {
   /**
-   * Writes nothing outside of the target ranges, and uses no descriptor after it has settled. Syncs nothing.
-   * Resolves to whether it could clone all ranges.
-   * @throws the system's errors; Error with the code ENODATA if a source ends early; the signal's reason
+   * Copies the ranges, and resolves to whether all of them were cloned. Never writes outside the target ranges, never
+   * uses a descriptor after the promise settles, and does not sync.
+   * @throws system errors, Error with code ENODATA if a source is too short, or the signal's reason
    */
   copy(targetFd: number, copies: readonly RangeCopy[], options?: AbortOptions): Promise<boolean>;
 }
 
-/** Copies that fill one write. */
+/** Source ranges that are combined into a single write. */
 interface Block {
   readonly to: number;
   length: number;
@@ -28,19 +31,19 @@ interface Block {
 }
 
 const FICLONERANGE = 0x4020940d;
-/** Clones and direct writes need multiples of this size. */
+/** The alignment required for clones and direct writes. */
 const PAGE_BYTES = 4096;
-/** From 512 KiB on, the kernel allocates pages so large that a write into the page cache takes longer. */
+/** At 512 KiB and above, the kernel allocates such large pages that writes to the page cache become slower. */
 const CACHED_WRITE_BYTES = 448 * 1024;
-/** A direct write waits for the disk, so a larger one is quicker. */
+/** Direct writes wait for the disk, so larger writes are faster. */
 const DIRECT_WRITE_BYTES = 2 ** 20;
-/** One block is read while the other is written. */
+/** Double buffering: one block is read while the other is written. */
 const BLOCKS_UNDER_WAY = 2;
 
 const readAt = promisify(read);
 const writeAt = promisify(write);
 
-/** `isDirect`: the targets have O_DIRECT. The caller then aligns the position and the length of each copy. */
+/** Set `isDirect` if the targets are opened with O_DIRECT. The caller must then align each copy's offset and length. */
 export function createRangeCopier({ isDirect = false }: { readonly isDirect?: boolean } = {}): RangeCopier {
   const blockBytes = isDirect ? DIRECT_WRITE_BYTES : CACHED_WRITE_BYTES;
   const buffers: Uint8Array[] = [];
@@ -62,19 +65,19 @@ export function createRangeCopier({ isDirect = false }: { readonly isDirect?: bo
   };
 }
 
-/** Joins copies that follow each other in both files. */
+/** Merges copies that are contiguous in both the source and the target. */
 function joinCopies(copies: readonly RangeCopy[]): RangeCopy[] {
   const joined: RangeCopy[] = [];
   for (const copy of copies) {
     const last = joined.at(-1);
     if (last?.fd === copy.fd && last.position + last.length === copy.position && last.to + last.length === copy.to)
       joined[joined.length - 1] = { ...last, length: last.length + copy.length };
-    else if (copy.length > 0) joined.push(copy); // a clone of 0 bytes would reach to the end of its source
+    else if (copy.length > 0) joined.push(copy); // length 0 would clone to the end of the source
   }
   return joined;
 }
 
-/** Resolves to the copies that were not cloned. A source that fails once is not tried again. */
+/** Clones what it can, and resolves to the remaining copies. After one failure, a source file is not tried again. */
 async function cloneAll(targetFd: number, copies: readonly RangeCopy[], { signal }: AbortOptions) {
   const failedFds = new Set<number>();
   const rest: RangeCopy[] = [];
@@ -89,7 +92,7 @@ async function cloneAll(targetFd: number, copies: readonly RangeCopy[], { signal
   return rest;
 }
 
-/** Resolves to false after any error. The ordinary copy then reports those that matter. */
+/** Resolves to false on any error. If the error matters, the fallback to a regular copy reports it. */
 function clone(targetFd: number, { fd, position, length, to }: RangeCopy): Promise<boolean> {
   const range = new BigInt64Array(new ArrayBuffer(4 * BigInt64Array.BYTES_PER_ELEMENT));
   range.set([fd, position, length, to].map(BigInt));

@@ -1,4 +1,4 @@
-/** System calls of Linux that Node lacks. The native module is loaded with the first call. */
+/** Linux system calls that Node.js does not expose. The native module is loaded on first use. */
 export type { TypeObject } from 'koffi';
 export { openClone, openNamelessFile, sharesAllBlocks } from './clone-file.ts';
 export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';

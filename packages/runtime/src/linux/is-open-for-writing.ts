@@ -1,4 +1,4 @@
-/** See "Leases" in fcntl(2): the kernel refuses a read lease while any process can write to the file. */
+/** The kernel refuses a read lease while any process can write to the file. See "Leases" in fcntl(2). */
 import { constants } from 'node:os';
 import { errorCode } from '../coded-error.ts';
 import { callLibc } from './libc.ts';
@@ -10,11 +10,12 @@ const F_RDLCK = 0;
 const F_UNLCK = 2;
 
 /**
- * Whether any process has a descriptor or a mapping through which it can write to this file. `fd` is read-only.
- * @throws Error with the `code` of the system: EACCES if the file belongs to another user
+ * Returns whether any process has a writable descriptor or mapping for this file. `fd` must be read-only.
+ * @throws Error with the system error `code`: EACCES if the file belongs to another user
  */
 export function isOpenForWriting(fd: number): boolean {
-  // A process that opens the file during the lease causes a signal. The default one would end this process.
+  // If another process opens the file during the lease, the kernel sends a signal. The default signal would terminate
+  // this process, so use SIGURG.
   callLibc(FCNTL, fd, F_SETSIG, constants.signals.SIGURG);
   try {
     callLibc(FCNTL, fd, F_SETLEASE, F_RDLCK);

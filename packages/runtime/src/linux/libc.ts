@@ -1,4 +1,4 @@
-/** Calls functions of the C library. */
+/** Calls C library functions through the koffi FFI. */
 import { createRequire } from 'node:module';
 import { getSystemErrorMessage, getSystemErrorName, promisify } from 'node:util';
 import type * as Koffi from 'koffi';
@@ -6,7 +6,7 @@ import type * as Koffi from 'koffi';
 let loaded: { readonly koffi: typeof Koffi; readonly libc: Koffi.LibraryHandle } | undefined;
 const functions = new Map<string, (...args: readonly unknown[]) => unknown>();
 
-/** Loads the native module with the first call. */
+/** Loads the native module on first use. */
 export function native(): NonNullable<typeof loaded> {
   if (loaded) return loaded;
   const koffi = createRequire(import.meta.url)('koffi') as typeof Koffi;
@@ -15,8 +15,8 @@ export function native(): NonNullable<typeof loaded> {
 }
 
 /**
- * Calls a function that returns -1 after an error. `prototype` is its declaration in C.
- * @throws Error with the `code` of the system, as Node's own functions do
+ * Calls a libc function that returns -1 on error. `prototype` is its C declaration.
+ * @throws Error with the system error `code`, like Node's own functions
  */
 export function callLibc(prototype: string, ...args: readonly unknown[]): number {
   const { koffi, libc } = native();
@@ -30,17 +30,20 @@ export function callLibc(prototype: string, ...args: readonly unknown[]): number
 type Ioctl = (fd: number, request: number, argument: ArrayBufferView | bigint) => Promise<number>;
 let ioctl: Ioctl | undefined;
 
-/** Runs on Node's pool, where `errno` is lost. Resolves to false after any error, also if libc cannot be loaded. */
+/**
+ * Runs an ioctl on the Node.js thread pool, where `errno` is unavailable. Resolves to false on any error, including
+ * failure to load libc.
+ */
 export async function tryIoctl(fd: number, request: number, argument: ArrayBufferView | number): Promise<boolean> {
   try {
     ioctl ??= promisify(native().libc.func('int ioctl(int, unsigned long, void *)').async) as Ioctl;
   } catch {
-    return false; // the caller has another way
+    return false; // the caller has a fallback
   }
   return (await ioctl(fd, request, typeof argument === 'number' ? BigInt(argument) : argument)) === 0;
 }
 
-/** An error like those of Node's own functions. `errno` is negative. */
+/** Creates an error in the format of Node's own system errors. `errno` is negative. */
 export function systemError(errno: number, syscall: string | undefined): Error {
   const code = getSystemErrorName(errno);
   return Object.assign(new Error(`${code}: ${getSystemErrorMessage(errno)}, ${syscall}`), { code, errno, syscall });

@@ -1,37 +1,37 @@
-/** Where the data of a file lies on its disk. See filesystems/fiemap.rst in the documentation of Linux. */
+/** Maps a file's data to its location on disk. See filesystems/fiemap.rst in the Linux kernel documentation. */
 import type { FileRange } from '../files.ts';
 import { callLibc, tryIoctl } from './libc.ts';
 
-/** All numbers are bytes. */
+/** All offsets and lengths are in bytes. */
 export interface DiskExtent {
-  /** The offset in the file. */
+  /** The logical offset in the file. */
   readonly position: number;
-  /** The offset on the disk. */
+  /** The physical offset on the disk. */
   readonly address: number;
   readonly length: number;
-  /** Whether another range, of any file, uses the same blocks. */
+  /** Whether the blocks are shared with another range, in this or any other file. */
   readonly isShared: boolean;
 }
 
 export const FS_IOC_FIEMAP = 0xc020_660b;
-/** `struct fiemap` and `struct fiemap_extent`: offsets of the fields, and the size. */
+/** Field offsets and sizes of `struct fiemap` and `struct fiemap_extent`. */
 const MAP = { position: 0, length: 8, flags: 16, count: 20, maxCount: 24, end: 32 };
 const EXTENT = { position: 0, address: 8, length: 16, flags: 40, end: 56 };
 const FIEMAP_FLAG_SYNC = 1;
 const FIEMAP_EXTENT_LAST = 1;
-/** The blocks are allocated, and read as zeros. */
+/** The blocks are allocated, but read as zeros. */
 const FIEMAP_EXTENT_UNWRITTEN = 0x800;
 const FIEMAP_EXTENT_SHARED = 0x2000;
 const MIN_EXTENT_BYTES = 1024;
 const EXTENTS_PER_CALL = 1024;
 
-/** All calls use this buffer, because it is large and the collector would free it late. */
+/** Reused across calls, because the buffer is large and the garbage collector would be slow to free it. */
 let map = Buffer.alloc(0);
 
 /**
- * The extents that overlap a range of a few MiB, in order. A hole has none. The kernel first writes the file's dirty
- * pages, because they have no address yet.
- * @throws Error with the `code` of the system
+ * Returns the extents that overlap a range of up to a few MiB, in order. Holes have no extents. The kernel first
+ * flushes the file's dirty pages, because they have no disk address yet.
+ * @throws Error with the system error `code`
  */
 export function listExtents({ fd, position, length }: FileRange): DiskExtent[] {
   const maxCount = Math.ceil(length / MIN_EXTENT_BYTES) + 1;
@@ -45,8 +45,9 @@ export function listExtents({ fd, position, length }: FileRange): DiskExtent[] {
 }
 
 /**
- * Position, address and length of each run of data in a file, after a flush. Extents that follow each other are one
- * run. Undefined if some data is not in plain shared blocks, or if the kernel gives no map. Runs on Node's pool.
+ * Flushes a file and returns the offset, disk address and length of each run of contiguous extents. Resolves to
+ * undefined if any data is not in plain shared blocks, or if the kernel cannot provide the map. Runs on the Node.js
+ * thread pool.
  */
 export async function listSharedRuns(fd: number): Promise<readonly number[] | undefined> {
   const answer = Buffer.alloc(MAP.end + EXTENTS_PER_CALL * EXTENT.end);

@@ -1,4 +1,4 @@
-/** Passes open files to another process: see SCM_RIGHTS in unix(7). The layouts are those of 64-bit Linux. */
+/** Passes file descriptors to another process: see SCM_RIGHTS in unix(7). Struct layouts assume 64-bit Linux. */
 import type { Socket } from 'node:net';
 import type { TypeObject } from 'koffi';
 import { errorCode } from '../coded-error.ts';
@@ -10,31 +10,31 @@ const SCM_RIGHTS = 1;
 const MSG_DONTWAIT = 0x40;
 const MSG_NOSIGNAL = 0x4000;
 const MSG_CMSG_CLOEXEC = 0x40000000;
-/** `struct cmsghdr` with one descriptor, which is the last word. The kernel closes those that do not fit. */
+/** Size of a `struct cmsghdr` with one descriptor as its last word. The kernel closes descriptors that do not fit. */
 const CONTROL_BYTES = 20;
 const CONTROL_HEAD = [CONTROL_BYTES, 0, SOL_SOCKET, SCM_RIGHTS];
 
 interface Message {
   readonly data: Buffer;
-  /** The open file that the receiver gets. */
+  /** The descriptor to pass to the receiver. */
   readonly fd?: number | undefined;
-  /** `struct sockaddr_un`, for a socket that is not connected. */
+  /** The destination as a `struct sockaddr_un`, for an unconnected socket. */
   readonly address?: Buffer | undefined;
 }
 
-/** `struct msghdr *`. It is defined once, because koffi never frees a type. */
+/** The koffi type for `struct msghdr *`. It is defined only once, because koffi never frees types. */
 let headerType: TypeObject | undefined;
 
-/** @throws Error with the `code` of the system: EAGAIN if a non-blocking socket is full */
+/** @throws Error with the system error `code`: EAGAIN if a non-blocking socket's buffer is full */
 export function sendMessage(socketFd: number, { data, fd, address }: Message): void {
   const control = Int32Array.from(fd === undefined ? [] : [...CONTROL_HEAD, fd]);
   callLibc('long sendmsg(int, void *, int)', socketFd, headerOf(data, control, address), MSG_NOSIGNAL);
 }
 
 /**
- * Takes one byte from a socket, and returns the descriptor that came with it. The caller closes that. Never waits.
- * Undefined if there is no byte, or no descriptor.
- * @throws Error with the `code` of the system
+ * Reads one byte from a socket without blocking, and returns the descriptor sent with it, which the caller must close.
+ * Returns undefined if no byte is available or no descriptor was attached.
+ * @throws Error with the system error `code`
  */
 export function receiveDescriptor(socketFd: number): number | undefined {
   const control = new Int32Array(new ArrayBuffer(CONTROL_BYTES));
@@ -48,9 +48,9 @@ export function receiveDescriptor(socketFd: number): number | undefined {
 }
 
 /**
- * Takes a connection away from Node, whose reads would drop the descriptors in it. Returns a non-blocking descriptor,
- * which the caller closes.
- * @throws Error with the `code` of the system: EBADF if the socket is closed
+ * Detaches a connection from Node.js, whose reads would discard any descriptors sent over it. Returns a non-blocking
+ * descriptor, which the caller must close.
+ * @throws Error with the system error `code`: EBADF if the socket is closed
  */
 export function detachSocket(socket: Socket): number {
   try {

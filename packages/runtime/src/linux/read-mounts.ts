@@ -2,24 +2,24 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 export interface Mount {
-  /** Differs between mount namespaces. */
+  /** The mount ID, which differs between mount namespaces. */
   readonly id: string;
   readonly device: string;
-  /** The directory of the file system that appears at `path`. */
+  /** The directory within the file system that is mounted at `path`. */
   readonly root: string;
   readonly path: string;
   readonly type: string;
   readonly isReadOnly: boolean;
-  /** Whether it takes part in the propagation of mounts. */
+  /** Whether the mount takes part in mount propagation. */
   readonly isPropagated: boolean;
 }
 
 /**
- * The mounts of the process with this directory in `/proc`. A later mount hides an earlier one at the same path. Empty
- * if the process has ended, or if there is no `/proc`. Source: proc_pid_mountinfo(5).
+ * Lists the mounts of a process, given its `/proc` directory. A later mount hides an earlier one at the same path.
+ * Returns an empty list if the process has exited or `/proc` is not available. Source: proc_pid_mountinfo(5).
  */
 export async function readMounts(directory = '/proc/self'): Promise<readonly Mount[]> {
-  const text = await readFile(join(directory, 'mountinfo'), 'utf8').catch(() => ''); // an ended process has no files
+  const text = await readFile(join(directory, 'mountinfo'), 'utf8').catch(() => ''); // the process may have exited
   return text.split('\n').filter(Boolean).map(parseMount);
 }
 

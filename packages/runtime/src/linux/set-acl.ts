@@ -8,17 +8,17 @@ const ENTRY_BYTES = 8;
 const NO_ID = 0xffff_ffff;
 const tags = { owner: 0x01, user: 0x02, group: 0x04, mask: 0x10, others: 0x20 } as const;
 
-/** The permissions of a mode, and those of one more user. */
+/** The permissions of a file mode, plus an entry for one additional user. */
 interface Acl {
   readonly mode: number;
   readonly uid: number;
-  /** One octal digit, as in a mode. */
+  /** The additional user's permissions, as one octal digit of a mode. */
   readonly permissions: number;
 }
 
 /**
- * Replaces the list of an open file. New files inherit the `default` list of their directory. `chown` keeps both.
- * @throws Error with the `code` of the system: ENOTSUP if the file system has no such lists
+ * Replaces an open file's ACL. New files inherit their directory's `default` ACL. `chown` preserves both kinds.
+ * @throws Error with the system error `code`: ENOTSUP if the file system does not support ACLs
  */
 export function setAcl(fd: number, kind: 'access' | 'default', { mode, uid, permissions }: Acl): void {
   const ofGroup = (mode >> 3) & 7;
@@ -39,7 +39,7 @@ export function setAcl(fd: number, kind: 'access' | 'default', { mode, uid, perm
   callLibc('int fsetxattr(int, str, const void *, size_t, int)', fd, `system.posix_acl_${kind}`, value, at, 0);
 }
 
-/** Whether the file system of this path has POSIX ACLs. True if that cannot be found out. */
+/** Returns whether the path's file system supports POSIX ACLs. Returns true if this cannot be determined. */
 export function supportsAcls(path: string): boolean {
   try {
     callLibc('long getxattr(str, str, void *, size_t)', path, 'system.posix_acl_access', null, 0);

@@ -1,4 +1,4 @@
-/** Locks that conflict with those of Python's `fcntl.lockf`. See "Advisory record locking" in fcntl(2). */
+/** File locks that interoperate with Python's `fcntl.lockf`. See "Advisory record locking" in fcntl(2). */
 import { errorCode } from '../coded-error.ts';
 import { callLibc } from './libc.ts';
 
@@ -7,9 +7,10 @@ const F_WRLCK = 1;
 const FLOCK_BYTES = 32;
 
 /**
- * Locks a whole file that is open for writing. Returns false if another owner has the lock. A lock of the `process`
- * (F_SETLK) ends when that closes any descriptor of the file. One of the `descriptor` (F_OFD_SETLK) ends only with `fd`.
- * @throws Error with the `code` of the system
+ * Tries to lock an entire file that is open for writing. Returns false if another owner holds the lock. A `process`
+ * lock (F_SETLK) is released when the process closes any descriptor for the file, whereas a `descriptor` lock
+ * (F_OFD_SETLK) is released only when `fd` is closed.
+ * @throws Error with the system error `code`
  */
 export function tryLock(fd: number, owner: 'process' | 'descriptor'): boolean {
   const wholeFile = Buffer.alloc(FLOCK_BYTES);

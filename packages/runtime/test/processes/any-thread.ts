@@ -1,4 +1,4 @@
-// A thread for tests of the pool.
+// The worker script for the thread pool tests.
 import { parentPort } from 'node:worker_threads';
 
 parentPort?.on('message', ({ id, task }: { readonly id: number; readonly task: { readonly say: unknown } }) => {
@@ -11,7 +11,9 @@ parentPort?.on('message', ({ id, task }: { readonly id: number; readonly task: {
 });
 parentPort?.postMessage('ready');
 
-/** Returns the number of tasks that wait on this counter, and how the wait ended. */
+/**
+ * Blocks until the test releases it. Returns how many tasks were waiting on this counter, and the result of the wait.
+ */
 function waitIn(counter: Int32Array): readonly [inside: number, end: string] {
   const inside = Atomics.add(counter, 0, 1) + 1;
   const end = Atomics.wait(counter, 1, 0, 5_000);

@@ -1,4 +1,4 @@
-// Closes pools while their only thread starts, and prints when that is complete. Nothing else keeps this process alive.
+// Closes pools while their only thread is starting, and prints a line when done. Nothing else keeps this process alive.
 import { Worker } from 'node:worker_threads';
 import { createThreadPool } from '../../src/thread-pool.ts';
 
@@ -11,7 +11,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
     diedError: () => new Error('died'),
   });
   void pool.warmUp();
-  // before the pool receives "ready" and releases the thread
+  // Resume before the pool receives "ready" and unrefs the thread.
   await new Promise<void>((resolve) => worker?.prependOnceListener('message', () => resolve()));
   await pool.close();
 }

@@ -1,4 +1,4 @@
-// Runs a task on another thread, prints the result and ends.
+// Runs one task on a worker thread, prints the result and exits.
 import { Worker } from 'node:worker_threads';
 import { createThreadPool } from '../../src/thread-pool.ts';
 

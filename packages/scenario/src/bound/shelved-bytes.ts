@@ -4,22 +4,32 @@ import type { PackSets } from '@quarry/content/bound';
 import { formatBytes } from '@quarry/runtime';
 import type { Storm } from '../storm.ts';
 
-/** The bytes that hosts need in a storm with shelved snapshots, and the limit for the link of the store. */
+/**
+ * How much data hosts need to unshelve previously shelved snapshots, and how much of it should come from the Glance
+ * store.
+ */
 export interface ShelvedBytes {
-  /** One copy of the needed data that no host has: the base images of the snapshots. */
+  /** Size of the required data that no host has cached (the snapshots' base images), counted once. */
   readonly baseImageBytes: number;
-  /** The needed data that the shelving hosts have kept. */
+  /** Size of the required changed blocks, which the shelving hosts have retained. */
   readonly changedBytes: number;
-  /** The part of `changedBytes` that dead hosts have shelved. Only real daemons have a second copy of it. */
+  /**
+   * The portion of `changedBytes` that was shelved on dead hosts. Real daemons keep a second replica of it, but the
+   * simulator does not.
+   */
   readonly lostBytes: number;
-  /** The promise: 1.05 copies of the base image and of the lost bytes, and 2 % of the other changed bytes. */
+  /**
+   * Target for reads from the Glance store: 1.05x the base images and lost bytes, plus 2% of the other changed bytes.
+   */
   readonly allowedBytes: number;
 }
 
 const ALLOWED_COPIES = 1.05;
 const ALLOWED_CHANGED_PART = 0.02;
 
-/** Plain bytes. Undefined if no host needs data of an image that was shelved before the start. */
+/**
+ * All sizes are uncompressed. Returns undefined if no host needs data from an image that was shelved before the start.
+ */
 export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
   const shelved = storm.images.filter(({ shelvedOn }) => shelvedOn !== undefined);
   if (shelved.length === 0) return undefined;
@@ -45,10 +55,10 @@ export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
   return { baseImageBytes, changedBytes, lostBytes, allowedBytes: Math.floor(allowedBytes) };
 }
 
-/** Compares the bytes that have left the store, including messages, with the promise. */
+/** Formats a comparison of the bytes read from the Glance store (including protocol messages) with the target. */
 export function describeShelved(shelved: ShelvedBytes, storeBytes: number): string {
   const { baseImageBytes, changedBytes, lostBytes, allowedBytes } = shelved;
-  // Hosts can have a part of the base image already, so the store can send less than one copy.
+  // Hosts may already have part of the base image cached, so the store can send less than the full base image.
   const beyondBaseBytes = Math.max(0, storeBytes - baseImageBytes);
   const percentOf = (bytes: number): string => `${((100 * beyondBaseBytes) / bytes).toFixed(2)} %`;
   const lost = lostBytes > 0 ? `, which is ${percentOf(lostBytes)} of the ${formatBytes(lostBytes)} of dead hosts` : '';

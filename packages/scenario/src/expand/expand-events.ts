@@ -5,7 +5,7 @@ import type { StormFault, StormUnshelve } from '../storm.ts';
 import { byTime, countOf, impossible, msOf, randomIndex, scenarioRandom } from './scales.ts';
 import type { Scales } from './scales.ts';
 
-/** The unshelves or shelves of one table, in no particular order. */
+/** Generates the requests of one [[unshelves]] or [[shelves]] table, in no particular order. */
 export function expandWave(
   wave: WaveTable,
   members: readonly number[],
@@ -25,7 +25,7 @@ export function expandWave(
   }));
 }
 
-/** Deals hosts in rounds, each in another random order, so that they get equal numbers. */
+/** Assigns requests to hosts in rounds, reshuffling the hosts for each round so that the requests are spread evenly. */
 function dealtHosts(count: number, hostCount: number, random: Random): number[] {
   const all = Array.from({ length: hostCount }, (_, host) => host);
   const out: number[] = [];
@@ -65,7 +65,7 @@ function zipfSums(count: number): number[] {
   return Array.from({ length: count }, (_, n) => (sum += 1 / (n + 1)));
 }
 
-/** Number of hosts that live at the start. They are the first ones. */
+/** Returns the number of hosts that are alive at the start. These are the hosts with the lowest indexes. */
 export function livingCountOf(scenario: Scenario, hostCount: number): number {
   const { dead } = scenario.hosts;
   const count = hostCount - (dead === undefined ? 0 : countOf(dead, hostCount));
@@ -73,7 +73,7 @@ export function livingCountOf(scenario: Scenario, hostCount: number): number {
   return count;
 }
 
-/** The faults of a storm, ordered by time. A restart follows its kill. */
+/** Generates the scenario's faults, sorted by time. A restart always comes after the corresponding kill. */
 export function expandFaults(scenario: Scenario, hostCount: number, scales: Scales, seed: number): StormFault[] {
   const alive = new Set(Array.from({ length: livingCountOf(scenario, hostCount) }, (_, host) => host));
   const faults = scenario.faults.flatMap((fault, i) => {

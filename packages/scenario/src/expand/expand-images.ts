@@ -7,13 +7,13 @@ import type { PackSets } from '@quarry/content/bound';
 import type { StormHolding, StormImage, StormPack, StormRun, StormUnshelve } from '../storm.ts';
 import { impossible, randomIndex, scenarioRandom } from './scales.ts';
 
-/** The images of a storm, with information from their tables. */
+/** The images generated from a scenario's [[images]] tables, and their packs. */
 export interface ExpandedImages {
   readonly packs: readonly StormPack[];
   readonly images: readonly StormImage[];
-  /** For each image, the part that its base lacks. It has packs of its own. */
+  /** For each image, the chunks that it does not share with its base image. They are stored in separate packs. */
   readonly own: readonly (readonly StormRun[])[];
-  /** The images of each set, by its name. */
+  /** The image indexes of each set, keyed by set name. */
   readonly sets: ReadonlyMap<string, readonly number[]>;
 }
 
@@ -23,7 +23,7 @@ export function expandImages(
   scenario: Scenario,
   { hostCount, scale, seed }: { readonly hostCount: number; readonly scale: number; readonly seed: number },
 ): ExpandedImages {
-  // The number of chunks for 1 MiB at full size. Random sizes and shared parts are multiples of it.
+  // The number of chunks that 1 MiB becomes after scaling. Random sizes and shared portions are multiples of this unit.
   const unit = Math.max(1, Math.round(chunksPerMiB * scale));
   const packs: StormPack[] = [];
   const images: StormImage[] = [];
@@ -60,7 +60,9 @@ function scaled(table: ImagesTable, scale: number): ImagesTable {
   return { ...table, size: part(table.size), maxSize: table.maxSize === undefined ? undefined : part(table.maxSize) };
 }
 
-/** Random sizes are multiples of `unit`. A fixed size is used as it is. */
+/**
+ * Picks an image size in chunks. Random sizes are rounded to a multiple of `unit`, while a fixed size is used as is.
+ */
 function drawChunks(table: ImagesTable, unit: number, random: Random): number {
   const { size, maxSize } = table;
   if (maxSize === undefined || maxSize === size) return size;
@@ -80,7 +82,7 @@ function firstChunks(runs: readonly StormRun[], count: number): StormRun[] {
   return out;
 }
 
-/** Fills each pack before the next one, like an ingest. */
+/** Appends packs for the chunks, filling each pack before starting the next, as a real ingest does. */
 function newPacks(chunks: number, packs: StormPack[]): StormRun[] {
   const out: StormRun[] = [];
   for (let rest = chunks; rest > 0; rest -= limits.maxChunksPerPack) {
@@ -92,8 +94,8 @@ function newPacks(chunks: number, packs: StormPack[]): StormRun[] {
 }
 
 /**
- * Chooses the host that has shelved each image of the state "shelved": of those that do not unshelve it, a random one
- * with the fewest shelves.
+ * Chooses the shelving host for each image in state "shelved". Among the hosts that do not unshelve the image, it picks
+ * one with the fewest shelves so far, breaking ties at random.
  */
 export function withShelvingHosts(
   scenario: Scenario,
@@ -119,7 +121,7 @@ export function withShelvingHosts(
   return { ...of, images };
 }
 
-/** The data on the hosts at the start, as separate runs in ascending order. */
+/** Computes the chunks that each host has cached at the start, as non-overlapping runs in ascending order. */
 export function expandHoldings(
   scenario: Scenario,
   of: ExpandedImages,
@@ -159,7 +161,7 @@ function* placements(
     throw impossible(scenario, problem, { images: table.images, copies: table.copies, hosts: hostCount });
   }
   const draw = (): number[] => shuffled(all, random).slice(0, table.copies);
-  // Data that several images share is placed once.
+  // Take the union of the images, so that data shared by several of them is placed only once.
   const union = packSetsOf(
     members.flatMap((image) => of.images[image]?.runs ?? []),
     of.packs,

@@ -8,23 +8,23 @@ import { expandHoldings, expandImages, lengthOf, withShelvingHosts } from './exp
 import { byTime, countOf, impossible, linkRateOf, linkScales, msOf, plainRateOf, scenarioRandom } from './scales.ts';
 import type { Scales } from './scales.ts';
 
-/** The duration of messages between daemons, and of the check of a piece. */
+/** Latency of a message between daemons, and the time to verify one 1 MiB piece. */
 const MESSAGES: StormControl = { hopMs: 1.1, verifyMs: 1.1, jitterMs: 0 };
 
 export interface ExpandOptions {
-  /** An integer, of which 32 bits are used. The same seed gives the same storm. */
+  /** An integer, of which only 32 bits are used. The same seed always produces the same `Storm`. */
   readonly seed: number;
-  /** Overrides the number of hosts in the file. */
+  /** Overrides the host count in the scenario file. */
   readonly nodes?: number | undefined;
-  /** Overrides the link rate in the file, in bytes per second. All other links keep their ratio to it. */
+  /** Overrides the host link rate in the scenario file, in bytes per second. All other links scale proportionally. */
   readonly link?: number | undefined;
-  /** Factor for the size of all images, above 0. 1/32 turns 1 GiB into 32 MiB. Default: 1. */
+  /** Positive scale factor for all image sizes. For example, 1/32 turns 1 GiB into 32 MiB. Defaults to 1. */
   readonly scale?: number | undefined;
 }
 
 /**
- * Creates a storm from a scenario. All random choices are made here, and depend only on the seed.
- * @throws ScenarioError SCENARIO_IMPOSSIBLE if it needs more hosts than there are, or data that no one has
+ * Expands a scenario into a fully specified `Storm`. All random choices are made here, and depend only on the seed.
+ * @throws ScenarioError SCENARIO_IMPOSSIBLE if the scenario requires more hosts than exist, or data that has no source
  */
 export function expandScenario(scenario: Scenario, options: ExpandOptions): Storm {
   const { seed } = options;
@@ -91,7 +91,7 @@ function limitOf(scenario: Scenario, storm: Storm, faults: readonly StormFault[]
   return lastMs + Math.max(leastTimeoutMs, timeoutInBounds * scales.boundMs);
 }
 
-/** Parses `1/32` or `0.25`. Undefined if the text is no number above 0. */
+/** Parses a fraction such as `1/32` or `0.25`. Returns undefined unless the text is a positive number. */
 export function parseScale(text: string): number | undefined {
   const [, over, under = '1'] = /^(\d+(?:\.\d+)?)(?:\/(\d+(?:\.\d+)?))?$/.exec(text.trim()) ?? [];
   const scale = Number(over) / Number(under);

@@ -3,15 +3,15 @@ import type { Random } from '@quarry/runtime';
 import { ScenarioError } from '../format/scenario.ts';
 import type { HostShare, Rate, Scenario, Span } from '../format/scenario.ts';
 
-/** The units of relative rates and times. */
+/** Conversion factors for the relative rates ("4x") and times ("0.5F", "0.5T") in a scenario file. */
 export interface Scales {
-  /** Bytes per second. */
+  /** The host link rate, in bytes per second. */
   readonly link: number;
-  /** The factor by which the link rate in the file was changed. Absolute rates of links change with it. */
+  /** The actual host link rate divided by the one in the scenario file. Absolute link rates are multiplied by this. */
   readonly stretch: number;
-  /** The unit F. 0 until the images are known. */
+  /** The time unit F: how long the largest image takes over one host link. 0 until the images are generated. */
   readonly downloadMs: number;
-  /** The unit T. Undefined until the bound is known. */
+  /** The time unit T: the lower bound on completion time. Undefined until it is computed. */
   readonly boundMs?: number;
 }
 
@@ -19,12 +19,12 @@ export function linkScales(scenario: Scenario, link: number = scenario.hosts.lin
   return { link, stretch: link / scenario.hosts.link, downloadMs: 0 };
 }
 
-/** The rate of a link in bytes per second. */
+/** Converts a link's rate to bytes per second. Absolute rates scale with the host link rate. */
 export function linkRateOf(rate: Rate, scales: Scales): number {
   return rate.amount * (rate.unit === 'links' ? scales.link : scales.stretch);
 }
 
-/** A rate that does not belong to a link. Absolute values do not change. */
+/** Converts a rate other than a link's, such as a disk's, to bytes per second. Absolute rates are not scaled. */
 export function plainRateOf(rate: Rate, scales: Scales): number {
   return rate.amount * (rate.unit === 'links' ? scales.link : 1);
 }
@@ -42,7 +42,10 @@ export function impossible(scenario: Scenario, problem: string, details: Record<
   });
 }
 
-/** At least one host. Rounds up, but ignores rounding errors: 10 % of 30 are 3. */
+/**
+ * Converts a share of the hosts to a count of at least 1. Rounds up, but tolerates floating-point error, so 10% of 30
+ * is 3.
+ */
 export function countOf(share: HostShare, hostCount: number): number {
   if (share.unit === 'hosts') return share.amount;
   return Math.max(1, Math.ceil(share.amount * hostCount - 1e-9));
@@ -52,7 +55,10 @@ export function byTime(a: { readonly atMs: number }, b: { readonly atMs: number 
   return a.atMs - b.atMs;
 }
 
-/** A separate random source for each purpose. So another fault in a file does not change the arrivals. */
+/**
+ * Returns an independent random stream for each purpose, so that adding a fault to a scenario, for example, does not
+ * change its arrival times.
+ */
 export function scenarioRandom(seed: number, purpose: string): Random {
   let hash = 0x811c9dc5; // FNV-1a
   for (const letter of purpose) hash = Math.imul(hash ^ letter.charCodeAt(0), 0x01000193);

@@ -14,7 +14,8 @@ const directory = join(import.meta.dirname, '..', '..', 'scenarios');
 const suffix = '.toml';
 
 /**
- * Reads one of `scenarioNames()`, or a file if the name contains a slash or ends in `.toml`.
+ * Loads a built-in scenario by name (see `scenarioNames`), or a file if the argument contains a slash or ends in
+ * `.toml`.
  * @throws ScenarioError SCENARIO_NOT_FOUND, SCENARIO_UNREADABLE, SCENARIO_UNKNOWN_KEY, SCENARIO_BAD_VALUE
  */
 export function loadScenario(nameOrPath: string): Scenario {
@@ -32,7 +33,7 @@ export function loadScenario(nameOrPath: string): Scenario {
 }
 
 /**
- * Parses the text of a scenario. `file` is used in messages, and gives the scenario its name.
+ * Parses and validates a scenario's TOML text. `file` appears in error messages and determines the scenario's name.
  * @throws ScenarioError SCENARIO_UNREADABLE, SCENARIO_UNKNOWN_KEY, SCENARIO_BAD_VALUE
  */
 export function scenarioFrom(toml: string, file: string): Scenario {
@@ -51,7 +52,7 @@ export function scenarioFrom(toml: string, file: string): Scenario {
   return scenario;
 }
 
-/** The scenarios that are part of Quarry. */
+/** Lists the name and description of each built-in scenario. */
 export function scenarioNames(): readonly { readonly name: string; readonly about: string }[] {
   return files().map((file) => {
     const { name, about } = scenarioFrom(read(join(directory, file)), file);
@@ -76,7 +77,7 @@ function read(file: string): string {
   }
 }
 
-/** Adds the defaults. An absent key gets the value undefined. */
+/** Builds the schema entries for a table, applying defaults. An omitted key without a default becomes undefined. */
 function entriesOf<T>(keys: Keys<T>) {
   const entries = Object.entries<Key<unknown>>(keys).map(([name, key]) => {
     const isRequired = key.default === undefined && key.absent === undefined;
@@ -94,13 +95,13 @@ const many = <T>(name: string, table: Schema<T>) => v.optional(v.array(table, `a
 
 const kinds = Object.keys(faults);
 const kind = described(`one of ${kinds.join(', ')}`, v.picklist(kinds));
-/** The keys of a fault depend on its kind. */
+/** Selects the schema by `kind`, because each kind of fault has different keys. */
 const fault = v.lazy((raw) => {
   if (v.is(v.object({ kind }), raw)) return one<object>('faults', faults[(raw as FaultTable).kind], { kind });
   return v.pipe(described('a table: [faults]', anyTable), v.object({ kind }, v.getDescription(kind)));
 }) as Schema<FaultTable>;
 
-/** `checkScenario` checks what concerns several tables. */
+/** Validates each table in isolation. Constraints that span several tables are left to `checkScenario`. */
 const fileSchema: Schema<Omit<Scenario, 'name' | 'file'>> = strictTable({
   ...entriesOf(topKeys),
   hosts: one('hosts', tables.hosts),
@@ -125,7 +126,7 @@ function errorOf(file: string, { kind, key, description, value }: Problem): Scen
 }
 
 /**
- * Checks that names exist, and that keys belong together.
+ * Checks that references to image sets resolve, and that related keys are consistent.
  * @throws ScenarioError SCENARIO_BAD_VALUE
  */
 function checkScenario(scenario: Scenario): void {
@@ -190,7 +191,7 @@ function isNoSet(name: string, known: readonly string[]): string {
   return `is "${name}", but must be the name of a set of images: ${list}`;
 }
 
-/** The location of a value in a file, such as `images[1]`. Empty path: the top level. */
+/** The location of a value in a scenario file, such as `images[1]`. An empty path refers to the top level. */
 interface Place {
   readonly file: string;
   readonly path: string;

@@ -19,14 +19,14 @@ import {
 
 export interface Key<T> {
   readonly schema: Schema<T>;
-  /** The default, as it would be written in a file. A key without `default` and `absent` is required. */
+  /** The default value, as written in a scenario file. A key with neither `default` nor `absent` is required. */
   readonly default?: string | number | boolean;
-  /** The meaning of a missing key. */
+  /** Documents what happens when the key is omitted. */
   readonly absent?: string;
   readonly doc: string;
 }
 
-/** The keys of one table. The type makes sure that none is missing. */
+/** The key definitions of one table. The mapped type ensures that every field of `T` has one. */
 export type Keys<T> = { readonly [Name in keyof T]-?: Key<NonNullable<T[Name]>> };
 
 export const topKeys: Keys<s.ScenarioTop> = {
@@ -158,7 +158,7 @@ const cached: Keys<s.CachedTable> = {
   copies: { schema: integer(1, 1000), default: 1, doc: 'Number of copies.' },
 };
 
-/** The tables of a scenario file, in the order of the documentation. */
+/** The tables of a scenario file, in the order in which the reference page lists them. */
 export const tables = {
   hosts: { keys: hosts, isList: false, isRequired: true, doc: 'The hosts and their links.' },
   groups: { keys: groups, isList: true, isRequired: false, doc: 'Hosts with another link speed.' },
@@ -221,7 +221,7 @@ interface AllFaults {
   readonly originFails: FaultKeys<s.OriginFailsTable>;
 }
 
-/** The keys of `[[faults]]` depend on its `kind`. */
+/** The keys of a `[[faults]]` table, for each value of `kind`. */
 export const faults: AllFaults = {
   kill: {
     doc: 'Hosts stop.',

@@ -1,17 +1,17 @@
 import { CodedError } from '@quarry/runtime';
 
 /**
- * The content of a scenario file, parsed and checked. `expandScenario` adds the number of hosts, the link rate and
- * random choices. Each interface is one table of the file. scenario-keys.ts describes the keys.
+ * A parsed and validated scenario file. `expandScenario` then applies the host count and link rate, and makes the
+ * random choices. Each interface below corresponds to one table of the file, and scenario-keys.ts documents the keys.
  */
 export interface Scenario extends ScenarioTop {
-  /** The file's name without `.toml`. */
+  /** The file name without `.toml`. */
   readonly name: string;
-  /** For messages. */
+  /** The file name or path to show in error messages. */
   readonly file: string;
   readonly hosts: HostsTable;
   readonly groups: readonly GroupTable[];
-  /** Undefined: all hosts are in one zone, and its uplink has no limit. */
+  /** If undefined, all hosts are in one zone with an unlimited uplink. */
   readonly zones: ZonesTable | undefined;
   readonly origin: OriginTable;
   readonly images: readonly ImagesTable[];
@@ -58,22 +58,22 @@ export interface OriginTable {
 export interface ImagesTable {
   readonly name: string;
   readonly count: number | 'perHost';
-  /** Chunks. */
+  /** In chunks. */
   readonly size: number;
-  /** Chunks. */
+  /** In chunks. */
   readonly maxSize: number | undefined;
   readonly base: string | undefined;
   readonly common: number | undefined;
   readonly state: 'seeded' | 'shelved' | 'unread';
 }
 
-/** Unshelves or shelves of one set of images. */
+/** A batch of unshelve or shelve requests for one image set. */
 export interface WaveTable {
   readonly images: string;
   readonly choose: 'first' | 'own' | 'each' | 'uniform' | 'zipf';
-  /** Undefined: one per host. */
+  /** Number of requests. If undefined, there is one per host. */
   readonly count: number | undefined;
-  /** Only the first hosts make the requests. Undefined: all. */
+  /** Restricts the requests to the first N hosts. If undefined, all hosts make requests. */
   readonly hosts?: number | undefined;
   readonly at: Span;
   readonly over: Span;
@@ -130,13 +130,16 @@ export interface OriginFailsTable {
   readonly how: 'errors' | 'hangs' | 'truncates';
 }
 
-/** `links`: multiples of the node link. */
+/** A data rate. The unit `links` means multiples of the host link rate. */
 export interface Rate {
   readonly unit: 'bytesPerSecond' | 'links';
   readonly amount: number;
 }
 
-/** `downloads`: multiples of the time that the largest image takes on a node link. `bounds`: multiples of T*. */
+/**
+ * A duration. The unit `downloads` means multiples of the time that the largest image takes over one host link, and
+ * `bounds` means multiples of T*, the lower bound on completion time.
+ */
 export interface Span {
   readonly unit: 'ms' | 'downloads' | 'bounds';
   readonly amount: number;
@@ -148,15 +151,15 @@ export interface HostShare {
 }
 
 export type ScenarioErrorCode =
-  /** There is no scenario of this name. */
+  /** No built-in scenario has this name. */
   | 'SCENARIO_NOT_FOUND'
-  /** A file cannot be read, or is no TOML. */
+  /** The scenario file cannot be read, or is not valid TOML. */
   | 'SCENARIO_UNREADABLE'
-  /** The key does not exist. */
+  /** The scenario file contains an unknown key. */
   | 'SCENARIO_UNKNOWN_KEY'
-  /** A value has the wrong type, a key is missing, or keys do not belong together. */
+  /** A value in the scenario file has the wrong type, a required key is missing, or keys conflict. */
   | 'SCENARIO_BAD_VALUE'
-  /** The scenario is valid, but impossible with this number of hosts. */
+  /** The scenario is valid, but cannot be run with this number of hosts. */
   | 'SCENARIO_IMPOSSIBLE';
 
 export class ScenarioError extends CodedError<ScenarioErrorCode> {}

@@ -5,10 +5,10 @@ import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { HostShare, Rate, Span } from './scenario.ts';
 
-/** A string that `parse` turns into a number. */
+/** Schema for a string that `parse` converts to a number. */
 const parsed = (parse: (text: string) => number | undefined) => v.pipe(v.string(), v.transform(parse), v.number());
 
-/** The number in a string such as "0.5F". */
+/** Schema for a number followed by a unit suffix, such as "0.5F". */
 const before = (suffix: string) =>
   v.pipe(v.string(), v.regex(new RegExp(`^\\s*\\d+(\\.\\d+)?\\s*${suffix}$`)), parsed(Number.parseFloat));
 
@@ -27,7 +27,7 @@ export function integer(least: number, most: number): Schema<number> {
   return described(`a whole number from ${least} to ${most}`, schema);
 }
 
-/** Above 0, because a storm with a rate of 0 would never end. */
+/** Excludes 0, because a scenario with a rate of 0 would never finish. */
 export const positive: Schema<number> = described('a number above 0', v.pipe(finite, v.gtValue(0)));
 
 export const percent: Schema<number> = described(
@@ -69,7 +69,7 @@ const pieceBytes = v.pipe(
   before('pieces'),
   v.transform((pieces) => pieces * 2 ** 20),
 );
-/** In chunks. */
+/** Parses a size into a number of chunks. */
 export const size: Schema<number> = described(
   'a size such as "1024 pieces" (of 1 MiB), "64MiB" or "1GiB", in whole chunks of 64 KiB',
   v.pipe(

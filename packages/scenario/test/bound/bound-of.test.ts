@@ -60,7 +60,7 @@ describe('boundOf', () => {
       unshelves: allAtOnce(3),
       holdings: [held(0, 0), held(0, 1), held(1, 1), held(2, 2)],
     });
-    expect(boundOf(storm).parts.holderMs).toBe(4000); // pack 0 from host 0, pack 2 from host 2; pack 1 has two holders
+    expect(boundOf(storm).parts.holderMs).toBe(4000); // packs 0 and 2 each have one holder; pack 1 has two
     expect(boundOf(storm).uniqueBytes).toBe(0);
     const faults: Storm['faults'] = [{ kind: 'stall', host: 0, atMs: 0, untilMs: 1 }];
     expect(boundOf({ ...storm, faults }).parts.holderMs).toBe(4000);
@@ -82,7 +82,7 @@ describe('boundOf', () => {
       unshelves: allAtOnce(3),
       holdings: [{ host: 1, run: { pack: 0, firstChunk: 0, chunkCount: 90 } }],
     });
-    expect(boundOf(storm).parts.zoneMs).toBe(20_000); // 10 chunks into zone 0 at 2, but 100 into zone 1 at 5
+    expect(boundOf(storm).parts.zoneMs).toBe(20_000); // zone 0: 10 chunks at 2/s; zone 1: 100 chunks at 5/s
   });
 
   test('does not count what nobody has asked for yet', () => {

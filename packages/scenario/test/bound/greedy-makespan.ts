@@ -6,9 +6,10 @@ import { chunkBytes } from '../storms.ts';
 const slotMs = 1000;
 
 /**
- * Simulates a storm without faults in steps of a second, with whole chunks. Any host that has a missing chunk sends it,
- * chosen at random, within the rates of all links. Others can receive it from the next second on. The origin only sends
- * what no host has. Such a schedule is possible, so it never takes less time than the bound.
+ * Returns the completion time of a greedy schedule for a fault-free scenario, simulated in one-second steps of whole
+ * chunks. Each missing chunk is sent by a random host that has it, subject to all link rates, and the receiver can
+ * forward it from the next step on. The origin sends only chunks that no host has. Because this schedule is feasible,
+ * it can never beat a correct lower bound.
  */
 export function greedyMakespanMs(storm: Storm, random: Random): number {
   const name = (pack: number, chunk: number): string => `${pack}/${chunk}`;

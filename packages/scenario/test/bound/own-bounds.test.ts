@@ -24,15 +24,16 @@ test('alone, an unshelve takes what it misses through the slower of downlink and
 });
 
 test('two on one host share its downlink while both are under way', () => {
-  // 5 s alone, then half and half: 0 has 50 of 100 left and ends 10 s later; 1 has then 50 left of its 100.
+  // The first unshelve runs alone for 5 s, then fetches its remaining 50 chunks at half rate in 10 s. By then, the
+  // second has 50 of its 100 chunks left.
   expect(ownMs(fastOrigin, [0, 0, 0], [0, 1, 5000])).toEqual([15_000, 15_000]);
 });
 
 test('what two on one host share goes over its downlink once, and the second waits for it', () => {
   expect(ownMs(fastOrigin, [0, 0, 0], [0, 0, 5000])).toEqual([10_000, 5000]);
   expect(ownMs(fastOrigin, [0, 0, 0], [0, 0, 20_000])).toEqual([10_000, 0]);
-  // Only the second host needs pack 2. Both hosts have half the rate until 10 s, and then pack 2 is complete. The first
-  // host has all of it until 15 s, and the second one waits for that pack, too.
+  // Both unshelves need pack 0, and only the second needs pack 2. The packs share the downlink until pack 2 completes
+  // at 10 s. Pack 0 then uses the full rate until 15 s, and both unshelves wait for it.
   expect(ownMs(fastOrigin, [0, 0, 0], [0, 2, 0])).toEqual([15_000, 15_000]);
 });
 

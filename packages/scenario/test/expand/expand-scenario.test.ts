@@ -67,7 +67,7 @@ describe('images', () => {
     const many = `${image.replace('size', 'count = 50\nsize')}${all}choose = "zipf"\ncount = 5000\n`;
     const counts = new Map<number, number>();
     for (const { image: wanted } of stormFrom(many).unshelves) counts.set(wanted, (counts.get(wanted) ?? 0) + 1);
-    expect(counts.get(0)).toBeGreaterThan(1000); // 5,000 ÷ (1 + 1/2 + … + 1/50) = 1,111
+    expect(counts.get(0)).toBeGreaterThan(1000); // 5,000 / (1 + 1/2 + ... + 1/50) = 1,111
     expect(counts.get(0)).toBeLessThan(1230);
     expect(counts.get(9)).toBeGreaterThan(70);
     expect(counts.get(9)).toBeLessThan(160);
@@ -105,7 +105,8 @@ describe('what is cached', () => {
       storm.holdings.filter(({ run }) => run.firstChunk <= chunk && chunk < run.firstChunk + run.chunkCount),
     );
     expect(holders.every((hosts) => hosts.length === 3)).toBe(true);
-    // 1,600 chunks make segments of 56: all of a segment lie together, and segments apart.
+    // A pack of 1,600 chunks has segments of 56 chunks. All chunks of a segment are on the same hosts, but different
+    // segments are on different hosts.
     const names = holders.map((hosts) => hosts.map(({ host }) => host).join());
     expect(names.every((name, chunk) => name === names[chunk - (chunk % 56)])).toBe(true);
     expect(new Set(names).size).toBeGreaterThan(20);

@@ -1,4 +1,7 @@
-/** Makes the raw images that need chunks of their own: with qemu-img, or by cutting a raw file at other boundaries. */
+/**
+ * Builds raw images that cannot reuse the chunks of their source image, either by running qemu-img or by rechunking a
+ * raw file at different boundaries.
+ */
 import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { rawImageRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
@@ -16,33 +19,33 @@ export interface ConvertRawImageDeps extends IngestDeps {
   readonly compute: Compute;
   readonly random: Random;
   readonly warnOfQemuImg: WarnOfQemuImg;
-  /** Absolute path for temporary files. Each conversion has a directory in it while it runs. */
+  /** Absolute path for temporary files. Each running conversion has its own subdirectory. */
   readonly directory: string;
   readonly openDirectory: (directory: string) => Origin;
 }
 
-/** The space that a conversion will still take: in temporary files, and in the cache. */
+/** The additional space that a conversion needs for temporary files and in the cache. */
 export interface NeededSpace {
   readonly temporaryBytes: number;
   readonly cachedBytes: number;
 }
 
 export interface ConvertOptions extends Abortable {
-  /** The result of the inspection. */
+  /** The image format detected by `inspectImage`. */
   readonly format: string;
-  /** Whether qemu-img leaves the processor to other programs. */
+  /** Whether to run qemu-img at a lower CPU priority. */
   readonly isNice: boolean;
-  /** Replaces the earlier reservation. Rejects with SEEDER_NO_SPACE. */
+  /** Reserves space, replacing any earlier reservation. Rejects with SEEDER_NO_SPACE. */
   readonly reserve: (space: NeededSpace) => Promise<void>;
 }
 
-/** A small file can describe terabytes of data. Real images expand by a factor of 2 to 5. */
+/** Guards against small files that expand to terabytes of data. Real images expand by a factor of 2 to 5. */
 const MAX_EXPANSION = 64;
 const ALWAYS_ALLOWED_BYTES = 64 * 2 ** 20;
 const RAW_NAME = imageRef('rawImage');
 
 /**
- * Publishes the raw image of an image.
+ * Converts an image and publishes the resulting raw image.
  * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_SPACE, SEEDER_NO_QEMU_IMG; ImageError; the signal's reason
  */
 export async function convertRawImage(

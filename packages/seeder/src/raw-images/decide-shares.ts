@@ -1,28 +1,28 @@
-/** Decides how the operator and the projects share the time and the space that raw images take. */
+/** Fair sharing of raw image conversion time and cache space between the operator and the projects. */
 import { publicScope } from '@quarry/content';
 import type { OriginImage } from '@quarry/content';
 
-/** The fields that name the owner of an image. */
+/** The fields that identify the owner of an image. */
 export type Ownership = Pick<OriginImage, 'isOfUser' | 'owner' | 'dedupScope'>;
 
-/** The name of a project's share. Undefined stands for the operator. */
+/** Key of the project that an image is accounted to. Undefined means the operator. */
 export type Project = string | undefined;
 
-/** A community image is in the public domain, but it counts for its owner. */
+/** A community image is in the public dedup scope, but is accounted to the project that owns it. */
 export function projectOf({ isOfUser, owner, dedupScope = publicScope }: Ownership): Project {
   if (dedupScope !== publicScope) return dedupScope;
   return isOfUser ? `project:${owner ?? ''}` : undefined;
 }
 
-/** The space that a seeded image takes. */
+/** The cache space used by a seeded image. */
 export interface Holding {
   readonly project: Project;
   readonly imageBytes: number;
-  /** The bytes that are freed if its raw image is deleted, or if the conversion is ended. */
+  /** Bytes freed by deleting the image's raw image or canceling its conversion. */
   readonly rawImageBytes: number;
 }
 
-/** An image or a raw image that needs space. `bytes` is not in the holdings yet. */
+/** A request for cache space for an image or a raw image. `bytes` is not yet included in the holdings. */
 export interface Wanted {
   readonly kind: 'image' | 'rawImage';
   readonly project: Project;
@@ -30,10 +30,10 @@ export interface Wanted {
 }
 
 /**
- * Returns the holdings whose raw images are evicted for `wanted`, in order: always the largest one of the project that
- * holds the most. A project loses raw images to the operator, and to projects that would still hold less, so two
- * projects never evict each other in turn. Last, raw images are evicted for an image of their own owner. Those of the
- * operator are evicted for nothing else.
+ * Returns the holdings whose raw images can be evicted for `wanted`, in eviction order: always the largest raw image of
+ * the project that uses the most space. A project's raw images are evicted only for the operator, or for a project that
+ * would still use less space, so two projects cannot keep evicting each other. As a last resort, an image evicts raw
+ * images of its own owner, which is the only case in which the operator's raw images are evicted.
  */
 export function evictedFor<T extends Holding>(wanted: Wanted, holdings: readonly T[]): readonly T[] {
   const shares = Array.from(
@@ -61,17 +61,19 @@ export function evictedFor<T extends Holding>(wanted: Wanted, holdings: readonly
   return wanted.kind === 'image' ? [...ofOthers, ...(own?.rawImages ?? [])] : ofOthers;
 }
 
-/** The image that a snapshot names as its base image, while its raw image is being made. */
+/** The base image of a snapshot, while the base image's raw image is being built. */
 export interface BaseImage {
   readonly project: Project;
   readonly isPublic: boolean;
-  /** False while it waits for its turn. */
+  /** False while the conversion has not started yet. */
   readonly isConverting: boolean;
 }
 
 /**
- * Whether a snapshot waits for the raw image of its base image. Only public chunks are shared between images. In the
- * queue of a project it would also wait for other images of users, and the operator's images wait for no user at all.
+ * Whether chunking a snapshot should wait for the raw image of its base image. This helps only for a public base image,
+ * because only public chunks are shared between images. A tenant's base image is waited for only once its conversion
+ * has started, since the snapshot would otherwise wait behind other tenant images too. Operator images never wait for a
+ * tenant's image.
  */
 export function waitsFor(snapshot: Project, { project, isPublic, isConverting }: BaseImage): boolean {
   if (!isPublic) return false;

@@ -2,12 +2,13 @@ import { createKeyedSemaphore, createSemaphore } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { Project } from './decide-shares.ts';
 
-/** Runs the work of a project when it is its turn. Rejects like the work, or with the signal's reason. */
+/** Runs a project's work as soon as a slot is available. Rejects with the work's error or the signal's reason. */
 export type FairTurns = <T>(project: Project, work: () => Promise<T>, options: Abortable) => Promise<T>;
 
 /**
- * The operator has `limit` places, and never waits for a user. All projects together have as many, and one project has
- * at most half of them, in the queue or at work. If `limit` is at least 2, one project alone delays no other.
+ * Gives the operator `limit` dedicated slots, so that its work never waits for a tenant. All projects share another
+ * `limit` slots, and a single project can hold or queue for at most half of them. With a `limit` of at least 2, one
+ * project on its own therefore cannot delay another.
  */
 export function createFairTurns(limit: number): FairTurns {
   const ofOperator = createSemaphore(limit);

@@ -6,15 +6,16 @@ const REGIONS_AT = 192 * 1024;
 const REGIONS_BYTES = 64 * 1024;
 const FIRST_REGION_AT = 16;
 const REGION_BYTES = 32;
-/** In the byte order of the file. */
+/** GUID of the block allocation table region, in on-disk byte order. */
 const TABLE_GUID = Buffer.from('6677c22d23f600429d64115e9bfd4a08', 'hex');
 const ENTRY_BYTES = 8;
 const STATE_MASK = 0b111;
 const FULLY_PRESENT = 6;
 
 /**
- * Whether no two blocks of the disk share bytes of the file. VHDX has no compression, so the disk then has no more data
- * than the file. Call it after qemu-img has accepted the file, and has reported `blockBytes`.
+ * Whether all blocks of the virtual disk occupy non-overlapping ranges of the file. VHDX has no compression, so in that
+ * case the disk cannot contain more data than the file. Call this only after qemu-img has accepted the file and
+ * reported `blockBytes`.
  */
 export async function hasDistinctBlocks(path: string, blockBytes: number): Promise<boolean> {
   await using file = await open(path);

@@ -1,22 +1,22 @@
 /**
- * Decides from the first bytes of an image whether it may have a raw image. qemu-img must be able to read it without
- * another file. The image must also pass the inspection of all releases of Nova:
- * `nova/image/format_inspector.py` in Zed, and the one of oslo.utils later. All functions are pure.
+ * Inspects the header of an image to decide whether it is safe to convert to raw. qemu-img must be able to read the
+ * image without opening any other file, and the image must pass the format inspection of every Nova release:
+ * `nova/image/format_inspector.py` in Zed, and the oslo.utils inspector in later ones. All functions here are pure.
  */
 import { findFormats } from '@quarry/content';
 import { SeederError } from '../seeder-error.ts';
 
-/** Number of bytes that the inspection needs. The metadata of a VHDX file begins at 2 or 3 MiB. */
+/** Number of leading bytes needed for the inspection. VHDX metadata starts at an offset of 2 or 3 MiB. */
 export const INSPECTED_BYTES: number = 4 * 2 ** 20;
 
 const SECTOR_BYTES = 512;
 
-/** Returns what is wrong. */
+/** Returns a description of the problem, or undefined if the check passes. */
 type Check = (head: Buffer) => string | undefined;
 
 /**
- * The formats that get a raw image. qemu-img refuses a VDI or a VHDX with a parent by itself.
- * Nova refuses `vhd`, and uses `iso`, `aki`, `ari` and `ami` in other ways.
+ * The formats that are converted to raw, with their checks. qemu-img itself rejects a VDI or VHDX file that has a
+ * parent. Nova rejects `vhd`, and handles `iso`, `aki`, `ari` and `ami` differently.
  */
 const CHECKS: Readonly<Record<string, readonly Check[]>> = {
   raw: [],
@@ -31,7 +31,8 @@ export function refusal(reason: string): SeederError {
 }
 
 /**
- * Returns the format of an image that names no other file. `declared` is the format that the origin states, if any.
+ * Detects the format of an image and verifies that the image references no other file. `declared` is the format
+ * reported by the origin, if any.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
 export function inspectImage(head: Buffer, declared: string | undefined): string {
@@ -51,8 +52,8 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
 }
 
 /**
- * Nova inspects the raw image like any file of the format raw. Without Quarry it would not look at the partition
- * table or at an ISO signature inside another format, and would start the instance.
+ * Rejects a converted disk that would fail Nova's inspection of raw-format files. Without Quarry, Nova would not see a
+ * partition table or an ISO signature inside another format, and would start the instance.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
 export function inspectConverted(head: Buffer): void {
@@ -61,11 +62,11 @@ export function inspectConverted(head: Buffer): void {
   if (hasOddPartitions(head)) throw refusal('newer releases of Nova refuse a raw image with its partition table');
 }
 
-/** The incompatible features "dirty", "corrupt" and "compression type". */
+/** The qcow2 incompatible-feature bits "dirty", "corrupt" and "compression type". */
 const KNOWN_FEATURES = 0b1011n;
 const DATA_FILE = 0b100n;
 
-/** QEMU, docs/interop/qcow2.rst. */
+/** For the header layout, see docs/interop/qcow2.rst in QEMU. */
 function checkQcow2(head: Buffer): string | undefined {
   const version = head.readUInt32BE(4);
   if (version !== 2 && version !== 3) return `it has version ${version} of qcow2`;
@@ -74,18 +75,23 @@ function checkQcow2(head: Buffer): string | undefined {
   return version === 3 && head.readBigUInt64BE(72) & DATA_FILE ? 'it has an external data file' : undefined;
 }
 
-/** Zed reads the feature bits also in version 2, which has none. */
+/** Nova Zed checks the feature bits even in qcow2 version 2, which does not define them. */
 function checkQcow2Features(head: Buffer): string | undefined {
   return head.readBigUInt64BE(72) & ~KNOWN_FEATURES ? 'it has features of qcow2 that Nova does not know' : undefined;
 }
 
-/** qemu-img searches this part of the file for a parent, whatever size the header states for the descriptor. */
+/**
+ * qemu-img searches this many leading bytes for a parent reference, regardless of the descriptor size in the header.
+ */
 const VMDK_SEARCHED_BYTES = 21 * SECTOR_BYTES;
 const VMDK_MAX_DESCRIPTOR_BYTES = 2 ** 20 - 1;
 export const OTHER_VMDK_TYPE = 'its type of VMDK is neither monolithicSparse nor streamOptimized';
 const VMDK_EXTENT = /^(rw|rdonly|noaccess) /;
 
-/** Accepts one sparse extent with an embedded descriptor. With a capacity of 0, qemu-img opens the files in it. */
+/**
+ * Accepts only a single sparse extent with an embedded descriptor. If the capacity field is 0, qemu-img opens the files
+ * listed in the descriptor.
+ */
 function checkVmdk(head: Buffer): string | undefined {
   const isEmbedded = head.readBigUInt64LE(12) !== 0n && head.readBigUInt64LE(28) === 1n;
   if (head.toString('latin1', 0, 4) !== 'KDMV' || !isEmbedded) return 'it is a VMDK descriptor that names other files';
@@ -100,7 +106,10 @@ function vmdkDescriptorEnd(head: Buffer): number {
   return SECTOR_BYTES + Math.min(Number(head.readBigUInt64LE(36)) * SECTOR_BYTES, VMDK_MAX_DESCRIPTOR_BYTES);
 }
 
-/** qemu-img ignores the file name in an embedded descriptor, which can have any characters. Nova does not. */
+/**
+ * Applies Nova's stricter VMDK rules. qemu-img ignores the file name in an embedded descriptor, so it can contain any
+ * characters, but Nova validates it.
+ */
 function checkVmdkVariant(head: Buffer): string | undefined {
   const end = vmdkDescriptorEnd(head);
   const [text = '', ...rest] = head.toString('latin1', SECTOR_BYTES, end).toLowerCase().split('\0');
@@ -113,18 +122,20 @@ function checkVmdkVariant(head: Buffer): string | undefined {
     extents.length > 0 &&
     extents.every((line) => VMDK_EXTENT.test(line) && !line.includes('/'));
   if (!isValid) return 'its VMDK descriptor is not valid';
-  // VMware's exports have their tables at the end.
+  // VMware exports store their tables at the end of the file.
   const isUsual = [1, 2, 3].includes(head.readUInt32LE(4)) && head.readBigInt64LE(56) !== -1n;
   return isUsual ? undefined : 'it is a variant of VMDK that not all releases of Nova accept';
 }
 
 const VHDX_REGIONS_AT = 192 * 1024;
 const VHDX_TABLE_BYTES = 64 * 1024;
-/** GUIDs in the byte order of the file ([MS-VHDX] 2.2.3.2 and 2.6.2). */
+/** GUIDs in on-disk byte order ([MS-VHDX] 2.2.3.2 and 2.6.2). */
 const VHDX_METADATA = Buffer.from('06a27c8b90479a4bb8fe575f050f886e', 'hex');
 const VHDX_DISK_SIZE = Buffer.from('2442a52f1bcd7648b2115dbed83bf4b8', 'hex');
 
-/** Nova reads the file once from its start, so each table must lie after the one that points to it. */
+/**
+ * Nova inspects the file in a single sequential read, so each VHDX table must come after the table that points to it.
+ */
 function checkVhdx(head: Buffer): string | undefined {
   const follow = (tableAt: number, firstEntry: number, guid: Buffer): number => {
     const table = head.subarray(tableAt, tableAt + VHDX_TABLE_BYTES);

@@ -1,15 +1,15 @@
-/** Finds and deletes the records of raw images that this seeder has signed. */
+/** Looks up and deletes the raw image records signed by this seeder. */
 import { isOfImage, isOwnRecord, possibleRawImageRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Signer } from '@quarry/content';
 
 export interface OwnRawImagesDeps {
   readonly catalog: ImageCatalog;
   readonly signer: Signer;
-  /** Deletes the records of a raw image that `which` selects, and the packs that only they use. */
+  /** Deletes the raw image records selected by `which`, along with any packs that nothing else uses. */
   readonly forget: (rawImage: ImageRef, which: (record: ImageRecord) => boolean) => Promise<unknown>;
 }
 
-/** Deletes the raw image of an image that this seeder has deleted, or has replaced with another one. */
+/** Deletes the raw image of `ref` if this seeder has deleted or replaced its source image. */
 export async function forgetStale(deps: OwnRawImagesDeps, ref: ImageRef): Promise<void> {
   const rawImageRef = possibleRawImageRef(ref);
   const rawImage = rawImageRef && (await findOwn(deps, rawImageRef));
@@ -18,7 +18,7 @@ export async function forgetStale(deps: OwnRawImagesDeps, ref: ImageRef): Promis
   await deps.forget(rawImage.ref, (other) => isOwn(deps, other) && other.publishedAtMs === rawImage.publishedAtMs);
 }
 
-/** This seeder's record of an image, if it has signed no raw image of it. */
+/** Returns this seeder's record of an image, unless the seeder has already signed a raw image for it. */
 export async function findWithoutRawImage(deps: OwnRawImagesDeps, ref: ImageRef): Promise<ImageRecord | undefined> {
   const rawImageRef = possibleRawImageRef(ref);
   const [image, rawImage] = await Promise.all([findOwn(deps, ref), rawImageRef && findOwn(deps, rawImageRef)]);

@@ -1,4 +1,4 @@
-/** One attempt to find or make the raw image of an image. */
+/** A single attempt to find or build the raw image of an image. */
 import { rawImageKey, imageKeyOf, isOfImage, possibleRawImageRef } from '@quarry/content';
 import type { DedupScope, ImageKey, ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
 import { ImageError, isAllPresent, rangeOf } from '@quarry/image';
@@ -15,18 +15,21 @@ import type { Reserver, RawImageSpace } from './raw-image-space.ts';
 
 export interface ProvideRawImageDeps extends ConvertRawImageDeps, OwnRawImagesDeps {
   /**
-   * Takes over the raw image of another seeder. If it resolves to a manifest, this seeder has published it. `rawImage`
-   * has the key of the raw image, not that of its image.
+   * Adopts a raw image signed by another seeder. If it resolves to a manifest, this seeder has published that manifest.
+   * `rawImage` carries the key of the raw image, not of the source image.
    */
   readonly adoptRawImage?: (
     rawImage: ImageKey & { readonly dedupScope: DedupScope },
     options: Abortable & { readonly needsChunks: boolean },
   ) => Promise<Manifest | undefined>;
-  /** The cache as if it had all chunks. Those that it lacks come from hosts, and are not cached. */
+  /** Returns a read-through view of the cache, which fetches missing chunks from hosts without caching them. */
   readonly withHosts?: (dedupScope: DedupScope, options: Abortable) => RawImageSource['cache'];
 }
 
-/** What all attempts share. There are two queues, so that a raw image from tables never waits for qemu-img. */
+/**
+ * State shared by all attempts. Inspections and conversions have separate queues, so that a raw image derived from
+ * qcow2 tables never waits for qemu-img.
+ */
 export interface Queues {
   readonly inspections: FairTurns;
   readonly conversions: FairTurns;
@@ -35,31 +38,33 @@ export interface Queues {
 
 export interface Attempt extends Reserver, Abortable {
   readonly ref: ImageRef;
-  /** The manifest of the image. It is large, so it is only loaded during a turn. */
+  /**
+   * ID of the source image's manifest. Manifests are large, so it is loaded only while the attempt holds a queue slot.
+   */
   readonly source: ManifestId;
-  /** Without it, the attempt only looks for a complete raw image. */
+  /** The image's metadata from the origin. Without it, the attempt only looks for an existing, complete raw image. */
   readonly image: OriginImage | undefined;
-  /** Whether the seeder must have all chunks of the raw image. */
+  /** Whether the seeder must hold all chunks of the raw image. */
   readonly isKept: boolean;
-  /** Whether chunks of the image that the cache lacks may come from hosts. */
+  /** Whether source chunks that are missing from the cache can be fetched from hosts. */
   readonly mayFetch: boolean;
   isConverting: boolean;
 }
 
-/** An image that has passed the inspection, and needs a conversion. */
+/** An image that passed inspection and requires conversion. */
 interface Inspected {
   readonly key: ImageKey;
   readonly format: string;
 }
 
-/** Time for one turn: this much, and a millisecond for each KiB of the image. */
+/** Time limit for holding a queue slot: this base time plus one millisecond per KiB of the image. */
 const MIN_TIMEOUT_MS = 600_000;
 const BYTES_PER_MS = 1024;
 
 /**
- * Resolves to the raw image, or to undefined if the image is gone, is not described, or lacks chunks that may not be
- * fetched.
- * @throws as `convertRawImage`; RUNTIME_STALLED if a turn takes too long
+ * Resolves to the raw image's manifest, or to undefined if the source image was deleted, its metadata is unavailable,
+ * or it is missing chunks that the attempt is not allowed to fetch.
+ * @throws the errors of `convertRawImage`; RUNTIME_STALLED if the inspection or the conversion times out
  */
 export async function provideRawImage(
   deps: ProvideRawImageDeps,

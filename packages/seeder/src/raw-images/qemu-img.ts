@@ -1,4 +1,4 @@
-/** Runs qemu-img on the image of a user: always with its format, and with limits. Call `inspectImage` first. */
+/** Runs qemu-img on untrusted images, always with an explicit format and resource limits. Call `inspectImage` first. */
 import { open } from 'node:fs/promises';
 import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
@@ -7,22 +7,22 @@ import { OTHER_VMDK_TYPE, refusal } from './inspect-image.ts';
 import { noQemuImg, runQemuImg } from './run-qemu-img.ts';
 import type { Limits, RunOptions } from './run-qemu-img.ts';
 
-/** An image file whose header has passed the inspection. `path` is absolute. */
+/** An image file whose header passed inspection. `path` is absolute. */
 export interface InspectedFile {
   readonly path: string;
   readonly format: string;
 }
 
-/** Sets the warning that qemu-img does not work. Undefined ends it. */
+/** Raises the warning that qemu-img is unusable, or clears it if `message` is undefined. */
 export type WarnOfQemuImg = (message: string | undefined) => void;
 
-/** Nova's own limits for `qemu-img info`. */
+/** The same limits that Nova applies to `qemu-img info`. */
 const INFO_LIMITS: Limits = { cpuSeconds: 30, addressBytes: 2 ** 30 };
-/** A conversion also has threads, whose stacks take addresses. */
+/** A conversion needs more address space than `qemu-img info`, because of its thread stacks. */
 const CONVERT_ADDRESS_BYTES = 2 * 2 ** 30;
-/** A conversion gets one more second of CPU time for this much data. zlib is ten times as fast. */
+/** A conversion is allowed one extra CPU second for this much data. zlib is ten times as fast. */
 const BYTES_PER_CPU_SECOND = 10 * 2 ** 20;
-/** A file system can allocate more than qemu-img writes, for example in records of 128 KiB. */
+/** A file system can allocate more than qemu-img writes, for example if it uses 128 KiB records. */
 const MAX_ALLOCATION_FACTOR = 2;
 const ALLOCATION_SLACK_BYTES = 16 * 2 ** 20;
 const ALLOCATION_CHECK_MS = 250;
@@ -30,7 +30,7 @@ const ALLOCATION_CHECK_MS = 250;
 const BLOCK_BYTES = 512;
 
 /**
- * Sets or ends the warning that qemu-img does not work.
+ * Checks that qemu-img can run, and raises or clears the corresponding warning.
  * @throws SeederError SEEDER_NO_QEMU_IMG; the signal's reason
  */
 export async function requireQemuImg(warn: WarnOfQemuImg, options: RunOptions): Promise<void> {
@@ -47,8 +47,8 @@ export async function requireQemuImg(warn: WarnOfQemuImg, options: RunOptions): 
 }
 
 /**
- * Makes the checks of Nova's `fetch_to_raw` that use qemu-img. Returns an upper bound of the data in the raw form.
- * `sourceBytes` is the size of the file without its holes.
+ * Runs the qemu-img checks from Nova's `fetch_to_raw`, and returns an upper bound on the amount of data in the raw
+ * image. `sourceBytes` is the file size excluding holes.
  * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_QEMU_IMG; the signal's reason
  */
 export async function measureImage(
@@ -57,7 +57,7 @@ export async function measureImage(
 ): Promise<number> {
   const file = ['--output=json', '-f', format, path];
   const limits = { ...INFO_LIMITS, input: path };
-  // This command does not open a backing file.
+  // `qemu-img info` does not open backing files, so it is safe to run before they are ruled out.
   const info = JSON.parse(await runQemuImg(['info', ...file], limits, options)) as {
     readonly 'backing-filename'?: string;
     readonly 'cluster-size': unknown;
@@ -66,21 +66,22 @@ export async function measureImage(
   const { 'data-file': dataFile, 'create-type': type } = info['format-specific']?.data ?? {};
   if (info['backing-filename'] !== undefined || dataFile !== undefined) throw refusal('it names another file');
   if (format === 'vmdk' && type !== 'monolithicSparse' && type !== 'streamOptimized') throw refusal(OTHER_VMDK_TYPE);
-  // qemu-img counts the holes of a VHDX disk as data.
+  // `qemu-img measure` would count the holes of a VHDX disk as data.
   if (format === 'vhdx' && (await hasDistinctBlocks(path, checkedBytes(info['cluster-size'])))) return sourceBytes;
-  // A cluster of qcow2 has the size of a chunk, so this also bounds the chunks of an image with scattered sectors.
+  // A qcow2 cluster is the same size as a chunk, so measuring for qcow2 output also bounds the chunk data of an image
+  // with scattered sectors.
   const measured = await runQemuImg(['measure', '-O', 'qcow2', ...file], limits, options);
   return checkedBytes((JSON.parse(measured) as { readonly required: unknown }).required);
 }
 
-/** The numbers that qemu-img prints become limits and reservations, and it is not trusted. */
+/** Validates a size printed by qemu-img, whose output is untrusted but is used for limits and reservations. */
 function checkedBytes(value: unknown): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 0) return value;
   throw refusal('qemu-img reports a size that is not valid');
 }
 
 /**
- * Writes the raw form as a new sparse file. `dataBytes` is the result of `measureImage`.
+ * Converts an image into a new sparse raw file. `dataBytes` is the result of `measureImage`.
  * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_SPACE, SEEDER_NO_QEMU_IMG; the signal's reason
  */
 export async function convertImage(
@@ -92,7 +93,7 @@ export async function convertImage(
   const limits = { cpuSeconds, addressBytes: CONVERT_ADDRESS_BYTES, input: path, output: destination };
   const words = ['convert', '-f', format, '-O', 'raw', path, destination];
   await using file = await open(destination, 'wx', 0o600);
-  // The kernel can limit only the size of a sparse file, not the space that it takes.
+  // The kernel can limit only the apparent size of a sparse file, so the allocated space has to be polled.
   const checkAllocation = async (): Promise<void> => {
     const { blocks } = await file.stat();
     if (blocks * BLOCK_BYTES > MAX_ALLOCATION_FACTOR * dataBytes + ALLOCATION_SLACK_BYTES)

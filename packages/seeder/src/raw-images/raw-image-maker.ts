@@ -1,6 +1,6 @@
 /**
- * A seeder makes a raw image of each image that it signs, in the background. The catalog is the only state: after a
- * restart, the raw images that are missing are made.
+ * Builds a raw image in the background for each image that the seeder signs. The catalog is the only persistent state:
+ * after a restart, any missing raw images are built.
  */
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
@@ -18,14 +18,17 @@ import type { EvictImages, RawImageSpaceDeps } from './raw-image-space.ts';
 import { RawImageTask, type TaskOwner } from './raw-image-task.ts';
 
 export interface RawImageMakerDeps extends ProvideRawImageDeps, Omit<RawImageSpaceDeps, 'cache'> {
-  /** Number of conversions for the operator at a time, and as many for all users. Default: the cores, from 2 to 8. */
+  /**
+   * Maximum concurrent conversions of operator images. Tenant images share a separate pool of the same size. Default:
+   * the number of CPU cores, clamped to between 2 and 8.
+   */
   readonly maxConversions?: number | undefined;
 }
 
-/** With two, a project cannot take all places. More than eight would only wait for the disk. */
+/** Two slots keep a single project from occupying all of them, and more than eight would just be bound by disk I/O. */
 const MIN_CONVERSIONS = 2;
 const MAX_CONVERSIONS = 8;
-/** Inspections run on the main thread, and each has two manifests in memory. */
+/** Kept low because inspections run on the main thread and each holds two manifests in memory. */
 const MAX_INSPECTIONS = 2;
 const REFUSED: RawImageObstacle = { obstacle: 'image', reason: 'the image cannot be converted safely and in time' };
 
@@ -51,7 +54,7 @@ export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle)
   };
   const owner: TaskOwner = {
     queues: { inspections: createFairTurns(MAX_INSPECTIONS), conversions: createFairTurns(maxConversions), space },
-    // The image may have been deleted meanwhile.
+    // The source image may have been deleted during the attempt.
     onAttempt: ({ ref }, ended) => background(ended.then(() => forgetStale(deps, ref))),
     onRefused: ({ ref, source }) => void refused.set(ref, source.id),
     onEnd(task) {

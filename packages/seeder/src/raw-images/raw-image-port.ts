@@ -3,7 +3,7 @@ import type { AbortOptions } from '@quarry/runtime';
 import type { Ownership } from './decide-shares.ts';
 import type { EvictImages } from './raw-image-space.ts';
 
-/** Hosts get the reason, so it has nothing from the content of the image. */
+/** Why an image has no raw image. The reason is sent to hosts, so it must not include any image content. */
 export interface RawImageObstacle {
   readonly reason: string;
   readonly obstacle?: SeederObstacle;
@@ -11,35 +11,39 @@ export interface RawImageObstacle {
 
 export interface RawImageMaker {
   /**
-   * Keeps a raw image of a seeded image until the reference is released. A missing raw image is made as soon as a call
-   * gives `image`, which has the declared format and the owner. Until then, a community image counts as the operator's.
+   * Retains the raw image of a seeded image until the reference is released. A missing raw image is built as soon as a
+   * caller supplies `image`, which carries the declared format and the owner. Until then, a community image is
+   * accounted to the operator.
    */
   keep(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
   /**
-   * Begins to make the raw image of a signed image, unless it has one or was refused. The record and the manifest of
-   * that raw image stay, and its chunks can be evicted. `mayFetch`: chunks that the cache lacks may come from hosts.
+   * Starts building the raw image of a signed image, unless one exists or the image was rejected. The raw image's
+   * record and manifest are retained, but its chunks can be evicted. With `mayFetch`, source chunks that are missing
+   * from the cache are fetched from hosts.
    */
   make(image: OriginImage, options: { readonly mayFetch: boolean }): Promise<void>;
-  /** Whether the first attempt for this image has not ended, and reads chunks that only hosts have. */
+  /** Whether the first attempt for this image is still in progress and depends on chunks that only hosts have. */
   needsHosts(ref: ImageRef): boolean;
-  /** Resolves when the current attempt for this image has ended. */
+  /** Resolves when the current attempt for this image has finished. */
   attempted(ref: ImageRef): Promise<void>;
   /**
-   * Call it before an image is cut. It waits until the base image has its raw image (see `waitsFor`). A snapshot that
-   * is cut earlier shares no chunk with a compressed base image, so each host would get all of it from the seeder.
-   * Rejects only with the signal's reason.
+   * Waits until the raw image of the image's base image is available (see `waitsFor`). Call this before chunking an
+   * image: a snapshot chunked any earlier shares no chunks with a compressed base image, so every host would have to
+   * fetch all of it from the seeder. Rejects only with the signal's reason.
    */
   awaitBaseImage(image: OriginImage, options: AbortOptions): Promise<void>;
-  /** Whether an attempt to make the raw image of this image is queued or runs. False while it waits for a retry. */
+  /** Whether an attempt to build this image's raw image is queued or running. False while waiting to retry. */
   isMaking(ref: ImageRef): boolean;
-  /** Why the last attempt for this image has made no raw image. Undefined if none has failed. */
+  /** Returns why the last attempt for this image produced no raw image, or undefined if no attempt has failed. */
   findObstacle(ref: ImageRef): RawImageObstacle | undefined;
   /**
-   * Deletes raw images until an image of this size and owner fits into the cache. They are made again when there is
-   * room. If the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still
-   * be evicted.
+   * Deletes raw images until an image of this size and owner fits in the cache. They are rebuilt when space becomes
+   * available. Nothing is deleted if the image would still not fit. Resolves to an upper bound on the bytes that remain
+   * evictable.
    */
   makeSpace(imageBytes: number, ownership: Ownership): Promise<number>;
-  /** Sets the function that makes room for a raw image of the operator if evicting those of users frees too little. */
+  /**
+   * Registers the callback that frees space for an operator's raw image when evicting tenant raw images is not enough.
+   */
   onNoSpace(evict: EvictImages): void;
 }

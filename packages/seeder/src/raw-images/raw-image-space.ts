@@ -1,4 +1,4 @@
-/** Finds room for conversions and for images. It evicts raw images as `evictedFor` decides. */
+/** Finds cache space for conversions and for images, evicting raw images in the order chosen by `evictedFor`. */
 import type { PackCache } from '@quarry/content';
 import { createSemaphore, formatBytes } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -9,23 +9,24 @@ import type { Holding, Project } from './decide-shares.ts';
 
 export interface RawImageSpaceDeps {
   readonly cache: Pick<PackCache, 'evict'>;
-  /** Bytes that the cache can take without evicting anything, while other files take `otherBytes` more of its disk. */
+  /**
+   * Bytes that the cache can accept without eviction, assuming that other files use an additional `otherBytes` of its
+   * disk.
+   */
   readonly freeBytes: (otherBytes?: number) => Promise<number>;
-  /** Bytes that the images which are being copied into the cache still need. A raw image leaves them this room. */
+  /** Bytes still needed by images that are being read into the cache. Raw images leave this space free. */
   readonly arrivingBytes: () => number;
 }
 
-/**
- * Frees this many bytes of the cache if it can, at the cost of users' images. It must not wait for the raw image maker.
- */
+/** Tries to free this many bytes of the cache by evicting tenant images. Must not wait for the raw image builder. */
 export type EvictImages = (missingBytes: number) => Promise<void>;
 
 export interface Holder extends Holding {
-  /** Deletes the raw image, or ends its conversion. Resolves when the space is free. */
+  /** Deletes the raw image or cancels its conversion. Resolves once the space has been freed. */
   evict(): Promise<void>;
 }
 
-/** A conversion that may take space. */
+/** A conversion that can reserve space. */
 export interface Reserver {
   readonly project: Project;
   reserved: NeededSpace | undefined;
@@ -33,16 +34,16 @@ export interface Reserver {
 
 export interface RawImageSpace {
   /**
-   * Sets `reserver.reserved`, or clears it and rejects. It evicts the chunks that no image keeps. Only a raw image of
-   * the operator evicts kept images.
+   * Reserves `space` and stores it in `reserver.reserved`, or clears that field and rejects. Evicts chunks that no
+   * image retains. Retained images are evicted only for an operator's raw image.
    * @throws SeederError SEEDER_NO_SPACE; the signal's reason
    */
   reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
-  /** As `RawImageMaker.makeSpace`. */
+  /** See `RawImageMaker.makeSpace`. */
   makeSpace(imageBytes: number, project: Project): Promise<number>;
 }
 
-/** `holders` lists all seeded images, and `reservers` the conversions that wait or run. */
+/** `holders` lists all seeded images, and `reservers` lists the queued and running conversions. */
 export function createRawImageSpace(
   deps: RawImageSpaceDeps,
   holders: () => readonly Holder[],
@@ -52,7 +53,7 @@ export function createRawImageSpace(
   const reserving = createSemaphore(1);
   const reservations = (): readonly NeededSpace[] => reservers().flatMap(({ reserved }) => reserved ?? []);
 
-  /** The bytes that a conversion has written already count twice, so the result is an upper bound. */
+  /** Returns an upper bound, because bytes that a conversion has already written are counted twice. */
   const missingForRawImage = async (space: NeededSpace): Promise<number> => {
     const all = [space, ...reservations()];
     const freeBytes = await deps.freeBytes(sumOf(all, ({ temporaryBytes }) => temporaryBytes));
@@ -62,7 +63,7 @@ export function createRawImageSpace(
     const neededBytes = imageBytes + sumOf(reservations(), ({ cachedBytes }) => cachedBytes);
     const freeBytes = await deps.freeBytes();
     if (freeBytes >= neededBytes) return 0;
-    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // only reports usage
     return neededBytes - freeBytes - (keptBytes - protectedBytes);
   };
   const makeSpace = async (project: Project, space: NeededSpace): Promise<void> => {
@@ -71,13 +72,14 @@ export function createRawImageSpace(
     const bytes = space.temporaryBytes + space.cachedBytes;
     const findEvicted = (): readonly Holder[] => evictedFor({ kind: 'rawImage', project, bytes }, holders());
     const evictedBytes = sumOf(findEvicted(), ({ rawImageBytes }) => rawImageBytes);
-    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // only reports usage
     if (missingBytes <= keptBytes - protectedBytes + evictedBytes) {
       await deps.cache.evict(Math.max(0, keptBytes - missingBytes));
       missingBytes = await missingForRawImage(space);
     }
     missingBytes -= evictedBytes;
-    // Another conversion of the operator will free its temporary files, which may be enough.
+    // Do not evict images while another operator conversion is running, because releasing its temporary files may free
+    // enough space.
     const isAlone = !reservers().some((other) => other.project === undefined && other.reserved);
     if (missingBytes > 0 && project === undefined && isAlone) await evictImages(missingBytes);
     await evict(findEvicted(), () => missingForRawImage(space));
@@ -99,7 +101,8 @@ export function createRawImageSpace(
 }
 
 /**
- * Evicts raw images until nothing is missing, unless all of them free too little. Resolves to the rest's bytes.
+ * Evicts raw images until enough space is free, unless evicting all of them would not be enough. Resolves to the total
+ * size of the remaining raw images.
  */
 async function evict(holders: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
   let leftBytes = sumOf(holders, ({ rawImageBytes }) => rawImageBytes);

@@ -1,4 +1,6 @@
-/** The raw image of one image: its attempts, their retries, and the references that keep it from eviction. */
+/**
+ * Manages the raw image of a single image: build attempts, retries, and the references that protect it from eviction.
+ */
 import { countChunks, rawImageRef, limits } from '@quarry/content';
 import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
 import { isAllPresent, rangeOf } from '@quarry/image';
@@ -11,14 +13,14 @@ import type { Attempt, ProvideRawImageDeps, Queues } from './provide-raw-image.t
 import type { RawImageObstacle } from './raw-image-port.ts';
 import type { Holder } from './raw-image-space.ts';
 
-/** Without the extents, which can take megabytes for each image. */
+/** A manifest without its extents, which can take megabytes per image. */
 type Outline = Pick<Manifest, 'id' | 'imageBytes' | 'dedupScope' | 'packs'>;
 
 export interface TaskOwner {
   readonly queues: Queues;
   /** `ended` never rejects. */
   onAttempt(task: RawImageTask, ended: Promise<void>): void;
-  /** No attempt can succeed. */
+  /** Called when no further attempt can succeed. */
   onRefused(task: RawImageTask): void;
   onEnd(task: RawImageTask): void;
 }
@@ -29,27 +31,29 @@ interface Making {
   readonly ended: Promise<void>;
 }
 
-/** The delay is four times as long after each setback. */
+/** Initial retry delay, which quadruples after each failure or loss of the raw image. */
 const FIRST_RETRY_MS = 1000;
 const MAX_RETRY_MS = 6 * 3_600_000;
 /**
- * After this many retries, a raw image that is not kept waits for the next request of a host. That is about 20 minutes.
+ * After this many retries (about 20 minutes), a raw image that is not retained is attempted again only when a host next
+ * requests it.
  */
 const MAX_UNKEPT_RETRIES = 6;
 /**
- * Maximum size of the new chunks in a raw image that only reorders its image. Deleting such a raw image gains nothing.
+ * Maximum size of the new chunks in a raw image that merely reorders the chunks of its source. Evicting such a raw
+ * image would free no useful space.
  */
 const NEGLIGIBLE_BYTES = 2 * limits.fixedChunkBytes;
 
-/** A task ends when no caller keeps the raw image, and none wants it made. */
+/** A task lasts as long as a caller retains the raw image or has a pending request to build it. */
 export class RawImageTask {
   readonly ref: ImageRef;
   readonly source: Outline;
   /** Undefined while the raw image is missing or incomplete. */
   rawImage: Outline | undefined;
-  /** The attempt that is queued or runs. */
+  /** The attempt that is currently queued or running. */
   making: Making | undefined;
-  /** Why the last attempt has failed. */
+  /** Why the last attempt failed. */
   obstacle: RawImageObstacle | undefined;
   readonly #deps: ProvideRawImageDeps;
   readonly #owner: TaskOwner;
@@ -57,11 +61,11 @@ export class RawImageTask {
   readonly #wasComplete: boolean;
   #image: OriginImage | undefined;
   #keepers = 0;
-  /** Set from `make` until an attempt needs no retry. */
+  /** Set by `build`, and cleared once an attempt finishes without scheduling a retry. */
   #wanted: { readonly mayFetch: boolean } | undefined;
-  /** Stays after a loss of chunks, so that the remaining chunks are not evicted. */
+  /** Held even after some chunks are lost, so that the remaining ones are not evicted. */
   #rawImageReference: PackReference | undefined;
-  /** Number of failures and losses. */
+  /** Number of failed attempts and losses of the raw image, which determines the retry delay. */
   #setbacks = 0;
   #cancelRetry: (() => void) | undefined;
 
@@ -88,7 +92,7 @@ export class RawImageTask {
     };
   }
 
-  /** See `RawImageMaker.make`. */
+  /** See `RawImageMaker.build`. */
   make(image: OriginImage, mayFetch: boolean): void {
     const attempt = this.making?.attempt;
     this.#image = image;
@@ -102,7 +106,9 @@ export class RawImageTask {
     return this.making !== undefined && this.#setbacks === 0 && !this.#wasComplete;
   }
 
-  /** Makes the raw image again after a pause. `isDeleted`: its remaining chunks need not stay. */
+  /**
+   * Schedules a rebuild of the raw image after a backoff delay. With `isDeleted`, its remaining chunks are released.
+   */
   retry({ isDeleted = false }: { readonly isDeleted?: boolean } = {}): void {
     if (isDeleted) this.#retain(undefined);
     this.rawImage = undefined;
@@ -112,7 +118,7 @@ export class RawImageTask {
     this.#setbacks += 1;
   }
 
-  /** Ends the work that `make` has begun. */
+  /** Cancels the request made by `build`. */
   withdraw(): void {
     this.#wanted = undefined;
     this.#endIfUnused();
@@ -125,7 +131,7 @@ export class RawImageTask {
     this.#owner.onEnd(this);
   }
 
-  /** A raw image counts with the plain size of the packs that it does not share with its image. */
+  /** A raw image is accounted at the uncompressed size of the packs that it does not share with its source image. */
   holder(): Holder {
     const { source, rawImage, making } = this;
     const { cache } = this.#deps;
@@ -169,7 +175,7 @@ export class RawImageTask {
 
   async #run(attempt: Attempt): Promise<void> {
     const reference = this.#deps.cache.reference(this.source.packs);
-    // The chunks of an image that is deleted must go at once.
+    // Release on abort, so that the chunks of a deleted image are removed immediately.
     const release = (): void => reference.release();
     attempt.signal.addEventListener('abort', release);
     try {

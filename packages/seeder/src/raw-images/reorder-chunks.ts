@@ -1,5 +1,6 @@
 /**
- * The raw image of an uncompressed qcow2 file is the same chunks in another order. The file's tables give that order.
+ * Builds the raw image of an uncompressed qcow2 file by reordering the file's own chunks according to its L1 and L2
+ * tables.
  */
 import { createManifestBuilder, createPackDescriptor, digestOf, fixed64k, isZero } from '@quarry/content';
 import { limits, packSalt, publicScope, hashedPiece } from '@quarry/content';
@@ -13,11 +14,11 @@ import { refusal } from './inspect-image.ts';
 export interface ReorderedChunks {
   readonly manifest: Manifest;
   /**
-   * Packs of one chunk that the cache still needs. There is none unless the file or the disk ends inside a chunk of the
-   * guest's data, and at most one for each of these ends.
+   * Single-chunk packs that must be added to the cache. They are needed only if the file or the virtual disk ends in
+   * the middle of a chunk of guest data, and there is at most one for each of those two ends.
    */
   readonly newPacks: readonly { readonly descriptor: PackDescriptor; readonly piece: VerifiedPiece }[];
-  /** The first 64 KiB of the disk, padded with zeros. */
+  /** The first 64 KiB of the virtual disk, padded with zeros. */
   readonly head: Buffer;
 }
 
@@ -25,8 +26,8 @@ const CHUNK_BYTES = limits.fixedChunkBytes;
 const SALT_CONTEXT = Buffer.from('quarry raw image salt v1\0', 'latin1');
 
 /**
- * Describes the disk in a qcow2 file that is cut every 64 KiB. `read` reads the file. The result depends only on the
- * image's `secret` and on `file`, so all seeders get the same manifest.
+ * Builds the manifest of the virtual disk inside a qcow2 file that has fixed 64 KiB chunks. `read` reads from that
+ * file. The result depends only on the image's `secret` and on `file`, so all seeders produce the same manifest.
  * @throws Qcow2Error QCOW2_UNSUPPORTED; SeederError SEEDER_IMAGE_REFUSED; CONTENT_TOO_LARGE; the errors of `read`
  */
 export async function reorderChunks(secret: Uint8Array, file: Manifest, read: ReadRange): Promise<ReorderedChunks> {
@@ -61,13 +62,15 @@ export async function reorderChunks(secret: Uint8Array, file: Manifest, read: Re
   return { manifest: builder.build(), newPacks, head };
 }
 
-/** How much of a run consists of chunks that have the same length in the file and on the disk. */
+/**
+ * Returns how many bytes of a run are covered by chunks that have the same length in the file and on the virtual disk.
+ */
 function commonBytesOf({ guestOffset, fileOffset, length }: GuestRun, fileBytes: number, virtualBytes: number): number {
   if (fileOffset + length === fileBytes && guestOffset + length === virtualBytes) return length;
   return Math.floor(Math.min(length, fileBytes - fileOffset) / CHUNK_BYTES) * CHUNK_BYTES;
 }
 
-/** Adds the chunks that the file has in its bytes [from, to). */
+/** Appends the file's chunks in the byte range [from, to). */
 function addChunksOf(builder: ManifestBuilder, file: Manifest, from: number, to: number): void {
   const { offsets, packs, firstChunks } = file.extents;
   let extent = extentAtOffset(file, from);
@@ -81,7 +84,8 @@ function addChunksOf(builder: ManifestBuilder, file: Manifest, from: number, to:
 }
 
 /**
- * The salt of a private pack comes from the secret of the image. A host that knows it may read the raw image anyway.
+ * The salt of a private pack is derived from the image's secret. This is safe because a host that knows the secret is
+ * allowed to read the raw image anyway.
  */
 function describeChunk(secret: Uint8Array, { dedupScope }: Manifest, bytes: Uint8Array): PackDescriptor {
   const digests = digestOf(bytes);

@@ -1,4 +1,4 @@
-/** Runs qemu-img in a sandbox and with limits, because the image of a user may take control of it. */
+/** Runs qemu-img in a sandbox with resource limits, because a malicious image could compromise it. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { access, constants, stat } from 'node:fs/promises';
@@ -10,17 +10,17 @@ import { SeederError } from '../seeder-error.ts';
 import { refusal } from './inspect-image.ts';
 
 export interface RunOptions extends Abortable {
-  /** Whether the process leaves the processor to others. */
+  /** Whether to run the process at a lower CPU priority. */
   readonly isNice: boolean;
 }
 
-/** What one run of qemu-img may use. The paths are absolute. */
+/** Resource limits and file access for one qemu-img run. Paths are absolute. */
 export interface Limits {
   readonly cpuSeconds: number;
   readonly addressBytes: number;
-  /** The only file that qemu-img can read, apart from the programs and libraries of the system. */
+  /** The only file that qemu-img can read, apart from system programs and libraries. */
   readonly input?: string;
-  /** The only file that qemu-img can write. It must exist. */
+  /** The only file that qemu-img can write. It must already exist. */
   readonly output?: string;
 }
 
@@ -33,7 +33,7 @@ const ADDRESS_UNIT_BYTES = 1024;
 const FILE_UNIT_BYTES = 512;
 
 /**
- * Resolves to stdout. Settles only after the process has ended, so that it writes no file afterwards.
+ * Resolves to qemu-img's stdout. Settles only after the process has exited, so it cannot write to any file afterward.
  * @throws SeederError SEEDER_NO_QEMU_IMG, SEEDER_IMAGE_REFUSED, SEEDER_NO_SPACE; the signal's reason
  */
 export async function runQemuImg(words: readonly string[], limits: Limits, options: RunOptions): Promise<string> {
@@ -46,7 +46,7 @@ export async function runQemuImg(words: readonly string[], limits: Limits, optio
     environment: { LC_ALL: 'C', MALLOC_ARENA_MAX: '1' },
     niceness: isNice ? NICENESS : 0,
   });
-  // The environment of the daemon can contain the password of Keystone.
+  // Pass an empty environment, because the daemon's can contain the Keystone password.
   const child = spawn(process.execPath, command, { cwd: '/', env: {}, stdio: ['ignore', 'pipe', 'pipe'] });
   const kill = (): void => void child.kill('SIGKILL');
   const output = { stdout: '', stderr: '' };
@@ -60,14 +60,17 @@ export async function runQemuImg(words: readonly string[], limits: Limits, optio
   signal.throwIfAborted();
   if (code === 0) return output.stdout;
   const detail = output.stderr.trim().slice(-MAX_REASON_CHARACTERS) || `it was ended by ${endedBy}`;
-  // An image that has taken control of qemu-img can end it with any code.
+  // A compromised qemu-img can exit with any code, so trust this exit code only if there was no input image.
   if (code === NO_SANDBOX_EXIT_CODE && limits.input === undefined) throw noSandbox(detail);
   const reason = `qemu-img ${words[0]} failed: ${detail}`;
   if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new SeederError('SEEDER_NO_SPACE', reason);
   throw refusal(reason);
 }
 
-/** A shell sets the limits, because the launcher of the sandbox is Node, which needs more addresses than qemu-img. */
+/**
+ * The limits are set by a shell inside the sandbox, because the sandbox launcher is Node.js, which needs more address
+ * space than qemu-img.
+ */
 function limitingScript({ cpuSeconds, addressBytes }: Limits): string {
   return [
     'ulimit -c 0',
@@ -92,12 +95,12 @@ async function isProgram(path: string): Promise<boolean> {
     await access(path, constants.X_OK);
     return (await stat(path)).isFile();
   } catch {
-    // A shell also goes on with the next directory after any error.
+    // Like a shell, continue with the next PATH directory after any error.
     return false;
   }
 }
 
-/** `advice` is the end of the message. */
+/** `advice` is appended to the error message. */
 export function noQemuImg(advice: string): SeederError {
   const problem = 'this seeder cannot run qemu-img, so it cannot make raw images from compressed ones';
   return new SeederError('SEEDER_NO_QEMU_IMG', `${problem}. ${advice}`);

@@ -1,4 +1,6 @@
-/** Publishes the raw images that have the chunks of their image. They need no qemu-img and no room. */
+/**
+ * Publishes raw images that reuse the chunks of their source image, and so need neither qemu-img nor extra cache space.
+ */
 import { deriveImageSecret, findFormats, fixed64k, SIGNATURE_BYTES } from '@quarry/content';
 import type { ImageKey, Manifest } from '@quarry/content';
 import { createRangeReader, publishRawImage } from '@quarry/image';
@@ -8,20 +10,22 @@ import type { Abortable } from '@quarry/runtime';
 import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
 import { reorderChunks } from './reorder-chunks.ts';
 
-/** An image that this seeder has signed. The caller keeps its packs from eviction. */
+/** An image signed by this seeder. The caller protects its packs from eviction. */
 export interface RawImageSource {
   readonly key: ImageKey;
   readonly manifest: Manifest;
-  /** Reads its chunks: the cache alone, or the cache with the hosts behind it. */
+  /**
+   * The source of the image's chunks: either the cache itself, or a view of it that fetches missing chunks from hosts.
+   */
   readonly cache: CachedImageDeps['cache'];
 }
 
-/** The published raw image, or the format of an image that has passed the inspection and must be converted. */
+/** Either the published raw image, or the format of an image that passed inspection but requires conversion. */
 export type Shared = { readonly rawImage: Manifest } | { readonly rawImage?: undefined; readonly format: string };
 
 /**
- * Inspects an image, and publishes its raw image if that can have the same chunks.
- * Reads only headers, tables, and the start and the end of the disk. `declared` is the format that the origin states.
+ * Inspects an image and, if its raw image can reuse the same chunks, publishes the raw image. Reads only the headers,
+ * the tables, and the start and end of the virtual disk. `declared` is the format reported by the origin.
  * @throws SeederError SEEDER_IMAGE_REFUSED; ImageError; the signal's reason
  */
 export async function shareChunks(
@@ -45,7 +49,7 @@ export async function shareChunks(
   }
 }
 
-/** Only the inspection of VMDK and VHDX looks at more than the signatures. */
+/** Reads the bytes needed for inspection. Only VMDK and VHDX require more than the format signatures. */
 async function readHead(read: ReadRange, imageBytes: number): Promise<Buffer> {
   const start = await read(0, Math.min(SIGNATURE_BYTES, imageBytes));
   const needsMore = findFormats(start).some((format) => format === 'vmdk' || format === 'vhdx');

@@ -1,4 +1,6 @@
-/** Finds the manifests that seeders have signed for an image, and makes one of them this seeder's own. */
+/**
+ * Finds manifests that any seeder has already signed for an image, and adopts one by signing it with this seeder's key.
+ */
 import { chunkNeeds, isOfImage, minus, plainBytesOf, signImageRecord } from '@quarry/content';
 import type { DedupScope, ImageKey, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { addPacks, fillFromSwarm, fits, getDescriptors, usableRecords, type DescribedManifest } from '@quarry/download';
@@ -8,16 +10,16 @@ import { manifestParts } from './manifest-parts.ts';
 import type { AdoptDeps } from './signing-port.ts';
 import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
 
-/** An image or a raw image as its record must describe it. */
+/** The fields that the record of an image or raw image must match. */
 export type WantedImage = Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash' | 'dedupScope'>;
 
-/** Maximum number of manifests of one image that are tried. */
+/** Maximum number of manifests tried per image. */
 const MAX_MANIFESTS = 3;
 
 /**
- * Yields the signed manifests of an image: first those on this seeder, then those in the cluster. A host can have one
- * that this seeder has signed before it lost its cache. The descriptors of each are cached, and its packs stay until
- * the next one is requested.
+ * Yields the signed manifests of an image, first from this seeder's catalog and then from the cluster. A host can still
+ * have a manifest that this seeder signed before losing its cache. Each manifest's descriptors are cached, and its
+ * packs are protected from eviction until the next manifest is requested.
  */
 export async function* signedManifests(
   deps: AdoptDeps,
@@ -56,7 +58,10 @@ export async function* signedManifests(
   }
 }
 
-/** See `manifestParts`. @throws ImageError IMAGE_UNKNOWN_LAYOUT */
+/**
+ * Yields each of the `manifestParts` with its descriptors.
+ * @throws ImageError IMAGE_UNKNOWN_LAYOUT
+ */
 export async function* describedParts(
   deps: AdoptDeps,
   whole: Manifest,
@@ -66,7 +71,7 @@ export async function* describedParts(
     yield { manifest, descriptors: await getDescriptors(deps, manifest, { searchMs: 0, signal }) };
 }
 
-/** The size of the chunks of a manifest that this seeder lacks. */
+/** Returns the total size of the manifest's chunks that are missing from this seeder's cache. */
 export async function countMissingBytes(deps: AdoptDeps, whole: Manifest, options: Abortable): Promise<number> {
   let bytes = 0;
   for await (const { manifest, descriptors } of describedParts(deps, whole, options)) {
@@ -79,7 +84,10 @@ export async function countMissingBytes(deps: AdoptDeps, whole: Manifest, option
   return bytes;
 }
 
-/** Takes the chunks of a signed manifest from other hosts. Resolves to false if they lack some, or are too slow. */
+/**
+ * Fetches the chunks of a signed manifest from other hosts. Resolves to false if the hosts are missing some chunks or
+ * are too slow.
+ */
 export async function takeFromHosts(
   deps: AdoptDeps,
   { ref }: WantedImage,
@@ -105,8 +113,8 @@ export function isComplete({ cache }: Pick<AdoptDeps, 'cache'>, manifest: Manife
 }
 
 /**
- * Signs a manifest whose descriptors are cached. Its chunks, as far as the cache has them, are on the disk before the
- * record is.
+ * Signs a manifest whose descriptors are already cached. Any cached chunks are synced to disk before the record is
+ * written.
  */
 export async function signManifest(
   { cache, catalog, signer, clock }: AdoptDeps,
@@ -125,7 +133,10 @@ export async function signManifest(
   await keepShared(cache, manifest);
 }
 
-/** Takes over a raw image that a seeder has signed. Undefined if the cluster lacks it, or chunks that are needed. */
+/**
+ * Adopts a raw image that a seeder has already signed. Resolves to undefined if the cluster does not have the raw
+ * image, or is missing required chunks.
+ */
 export async function adoptRawImage(
   deps: AdoptDeps,
   rawImage: ImageKey & { readonly dedupScope: DedupScope },

@@ -1,6 +1,7 @@
 /**
- * Gets an offered manifest from its host, and checks all that can be checked without the chunks. A digest is not a
- * right: a signed manifest names only public packs that the seeder knows, and packs that were made for this image alone.
+ * Fetches an offered manifest from its host, and validates everything that can be checked without the chunks. Knowing a
+ * digest does not grant access to the data, so a signed manifest can reference only public packs that the seeder
+ * already knows, and packs created exclusively for this image.
  */
 import {
   asImage,
@@ -31,7 +32,8 @@ function badOffer(reason: string): SeederError {
 }
 
 /**
- * `image` is what the origin states. If its format is raw, its raw image has the same bytes, and is an offer too.
+ * Fetches the offered manifest and checks it against `image`, the metadata from the origin. A raw-format image has the
+ * same bytes as its raw image, so the raw image's record is also accepted as an offer.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT; the signal's reason
  */
 export async function requestOffered(
@@ -52,8 +54,9 @@ export async function requestOffered(
 }
 
 /**
- * Checks the packs of an offered manifest, and caches their descriptors. Resolves to false if it names public packs of
- * other images that the seeder does not know. Some descriptors may be cached then, and after an error.
+ * Validates the packs of an offered manifest and caches their descriptors. Resolves to false if the manifest references
+ * other images' public packs that the seeder does not know. In that case, and after an error, some descriptors may
+ * already be cached.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(
@@ -91,17 +94,21 @@ export async function addOfferedPacks(
 }
 
 /**
- * An image with another chunker would share no chunks with its snapshots. `head` has its first bytes.
+ * Rejects an offer that uses an unexpected chunker, because the image would then share no chunks with its snapshots.
+ * `head` contains the first bytes of the image.
  * @throws SeederError SEEDER_BAD_OFFER
  */
 export function checkChunker({ record }: Offer, { chunker, imageBytes }: Manifest, head: Uint8Array): void {
-  // A host may have cut an upload before it knew the size.
+  // The host may have chosen the chunker for an upload before the image size was known.
   const ofImage = [imageBytes, limits.maxImageBytes].map((size) => chooseChunker(head, size));
   const possible = isRawImage(record.ref) ? [fixed64k] : ofImage;
   if (!possible.some(({ name }) => name === chunker.name)) throw badOffer(`Quarry never cuts it with ${chunker.name}`);
 }
 
-/** The readers of the image can read all of each new pack, so it must contain nothing else. */
+/**
+ * Finds a new pack that contains chunks outside the image. Anyone who can read the image can read its packs in full, so
+ * they must contain nothing else.
+ */
 function findOversizedPack(
   { manifest, descriptors }: DescribedManifest,
   ownPacks: ReadonlySet<PackId>,
@@ -120,7 +127,7 @@ function isOfKey({ imageBytes, hash }: Manifest, key: ImageKey): boolean {
   return imageBytes === key.imageBytes && hash?.algorithm === key.hash.algorithm && hash.value === key.hash.value;
 }
 
-/** An ingest fills each pack before it begins the next one. */
+/** Upper bound on an image's new packs, given that ingestion fills each pack before starting the next. */
 function maxOwnPacks({ imageBytes, chunker }: Manifest): number {
   return Math.ceil(imageBytes / chunker.minBytes / limits.maxChunksPerPack) + 1;
 }

@@ -1,4 +1,7 @@
-/** Computes the hash of an image from its manifest. The main thread passes ranges, and no bytes. */
+/**
+ * Computes the hash of an image from its manifest. The main thread passes ranges to the hashing thread instead of
+ * copying the data.
+ */
 import { read } from 'node:fs';
 import { promisify } from 'node:util';
 import { addChunk, chunkDigest, chunkLength, createChunkSet, digestEquals, digestOf } from '@quarry/content';
@@ -13,37 +16,45 @@ interface HashDeps {
   readonly cache: Pick<PackCache, 'findPack' | 'dropChunks'>;
   readonly logger: Logger;
   readonly locator: ChunkLocator;
-  /** The hasher is finished or discarded afterwards. */
+  /** `hashManifest` always finishes or discards the hasher. */
   readonly hasher: ImageHasher;
 }
 
 interface HashOptions extends Abortable {
-  /** Packs whose chunks were all compared with their digests a moment ago, when they arrived. */
+  /** Packs whose chunks all just arrived and were verified against their digests on receipt. */
   readonly freshPacks: ReadonlySet<PackId>;
-  /** Called with the number of further bytes of the image. */
+  /** Reports progress as the number of additional image bytes hashed. */
   readonly onBytes: (bytes: number) => void;
-  /** A buffer of zeros. It gets the first bytes of the image. */
+  /** A zero-filled buffer that receives the first bytes of the image. */
   readonly head?: Uint8Array;
 }
 
-/** Maximum bytes in one task of the thread. Other images wait for the thread meanwhile. */
+/** Maximum bytes per task on the hashing thread. Other images have to wait for the thread while a task runs. */
 const BATCH_BYTES = 8 * 2 ** 20;
-/** Maximum bytes of a batch that are not in files. The transfer reuses only buffers of up to this size. */
+/**
+ * Maximum bytes per batch that are held in memory rather than in files. The transfer layer only reuses buffers up to
+ * this size.
+ */
 const BATCH_MEMORY_BYTES = 2 * 2 ** 20;
-/** The thread has this many batches while the next one arrives, so that it need not wait for a message. */
+/**
+ * Number of batches queued on the hashing thread while the next one is prepared, so that the thread never idles waiting
+ * for a message.
+ */
 const BATCHES_UNDER_WAY = 2;
 
-/** A part for the thread, and the chunk that it is. */
+/** A unit of input for the hashing thread, and the location of the chunk that it represents. */
 interface Entry {
   readonly part: HashPart;
   readonly location?: { readonly descriptor: PackDescriptor; readonly chunk: number };
 }
 
 /**
- * The caller references the packs. The result covers only chunks that match their digests.
- * @throws SeederError SEEDER_BAD_OFFER if a pack has a chunk of zeros;
- * ImageError IMAGE_CHUNK_BAD if chunks in the cache were damaged, which are absent afterwards;
- * IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_LAYOUT, IMAGE_CACHE_FAILED, IMAGE_THREAD_FAILED; as the locator and the signal
+ * Hashes the image described by a manifest. The caller must hold references to its packs. A hash is returned only if
+ * every chunk matches its digest.
+ * @throws SeederError SEEDER_BAD_OFFER if a pack contains an all-zero chunk
+ * @throws ImageError IMAGE_CHUNK_BAD if cached chunks were corrupt, in which case they are removed from the cache;
+ *   IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_LAYOUT, IMAGE_CACHE_FAILED, IMAGE_THREAD_FAILED; the locator's errors; the
+ *   signal's reason
  */
 export async function hashManifest(deps: HashDeps, manifest: Manifest, options: HashOptions): Promise<ImageHash> {
   const { locator, hasher } = deps;
@@ -74,12 +85,12 @@ export async function hashManifest(deps: HashDeps, manifest: Manifest, options: 
     for (const finishBatch of underWay) await finishBatch();
     return await hasher.finish();
   } finally {
-    await hasher.discard(); // the thread must have stopped reading before its files close
+    await hasher.discard(); // the thread must stop reading before the files are closed
     for (const use of uses) use.resolve();
   }
 }
 
-/** Combines steps, and divides long runs of zeros. */
+/** Groups steps into batches, splitting long runs of zeros. */
 async function* batchesOf(
   steps: AsyncIterable<ImageStep>,
   needsMemory: (part: StepPart) => boolean,
@@ -89,7 +100,7 @@ async function* batchesOf(
   let memoryBytes = 0;
   for await (const step of steps) {
     const stepMemoryBytes = step.parts.filter(needsMemory).reduce((sum, { length }) => sum + length, 0);
-    // Only a step of zeros is longer than a batch.
+    // Only a run of zeros can be longer than a batch.
     for (let at = 0; at < step.length; at += BATCH_BYTES) {
       const length = Math.min(BATCH_BYTES, step.length - at);
       if (totalBytes + length > BATCH_BYTES || memoryBytes + stepMemoryBytes > BATCH_MEMORY_BYTES) {
@@ -119,7 +130,7 @@ function entriesOf(batch: readonly ImageStep[], located: LocatedChunks, freshPac
   });
 }
 
-/** Copies as much of the entries as fits into a buffer of zeros. */
+/** Copies as much of the entries' data as fits into the zero-filled `target`. */
 async function copyStart(entries: readonly Entry[], target: Uint8Array): Promise<void> {
   let rest = target;
   for (const { part } of entries) {
@@ -140,7 +151,7 @@ async function readUnlessDamaged({ fd, position }: FileRange, target: Uint8Array
   try {
     await promisify(read)(fd, target, 0, target.length, position);
   } catch {
-    // The hashing thread reads the same range next. It reports a bad sector, so that the cache drops that chunk.
+    // The hashing thread reads the same range next and reports the bad sector, which removes the chunk from the cache.
   }
 }
 
@@ -148,7 +159,7 @@ function hasDigestOfZeros({ descriptor, chunk }: NonNullable<Entry['location']>)
   return digestEquals(chunkDigest(descriptor, chunk), digestOf(new Uint8Array(chunkLength(descriptor, chunk))));
 }
 
-/** Deletes the entries with these indexes from the cache, and throws if there are any. */
+/** Removes the corrupt chunks at these entry indexes from the cache, and throws if there are any. */
 async function rejectDamaged(
   { cache, logger }: HashDeps,
   entries: readonly Entry[],
@@ -157,7 +168,8 @@ async function rejectDamaged(
 ): Promise<void> {
   if (indexes.length === 0) return;
   const locations = indexes.flatMap((index) => entries[index]?.location ?? []);
-  // A manifest names zeros without a chunk. Each later check of such a chunk would call it damaged.
+  // Manifests represent zeros without a chunk, so an all-zero chunk in a pack would be reported as corrupt by every
+  // later verification.
   if (locations.some(hasDigestOfZeros)) throw new SeederError('SEEDER_BAD_OFFER', 'it has a chunk of zeros in a pack');
   for (const [descriptor, group] of Map.groupBy(locations, (location) => location.descriptor)) {
     const chunks = group.map(({ chunk }) => chunk);

@@ -1,4 +1,4 @@
-/** Reads chunks from hosts into memory, so that a seeder needs no room for an image that it hashes or inspects. */
+/** Reads chunks from hosts into memory, so that a seeder can hash or inspect an image without using cache space. */
 import { addRun, chunkOffset, createChunkSet, fullChunkSet } from '@quarry/content';
 import type { DedupScope, PackId, PackCache, PackWant, ReadChunks, VerifiedPiece } from '@quarry/content';
 import { chunksOfPiece } from '@quarry/download';
@@ -13,19 +13,19 @@ interface HostReadDeps extends Pick<AdoptDeps, 'swarm' | 'clock'> {
 
 interface HostReadOptions extends Pick<PacedOptions, 'signal' | 'onBytes'> {
   readonly slack: Slack;
-  /** Whether a read waits, within the slack, for a host that the tracker does not know yet. */
+  /** Whether a read keeps waiting, within the wait budget, when the tracker does not know of a source yet. */
   readonly awaitsSource: boolean;
 }
 
 interface ChunkReceiver {
-  /** Gets each wanted chunk, and maybe others. The bytes are verified, and in shared memory. */
+  /** Called for each requested chunk, and possibly for others. The bytes are verified and reside in shared memory. */
   readonly onChunk: (pack: PackId, chunk: number, bytes: Uint8Array) => void;
-  /** The bytes are valid until this promise resolves. Default: until `onChunk` returns. */
+  /** The bytes remain valid until this promise resolves. Default: until `onChunk` returns. */
   readonly returned?: Promise<void>;
 }
 
 /**
- * Caches nothing. Each want must have its descriptor.
+ * Fetches chunks from hosts without caching them. Each entry of `wants` must include its pack descriptor.
  * @throws SeederError SEEDER_OFFER_TIMEOUT if the hosts are too slow; SWARM_NO_SOURCE; the signal's reason
  */
 export type FetchFromHosts = (wants: readonly PackWant[], receiver: ChunkReceiver) => Promise<void>;
@@ -40,7 +40,8 @@ export function createHostFetch(
       for (const [chunk, bytes] of chunksOfPiece(piece)) onChunk(piece.descriptor.id, chunk, bytes);
       return returned;
     };
-    // The reads of one block overlap. Each has its own copy of the slack, so that their common wait counts once.
+    // Reads for the same block run concurrently. Each works on its own copy of the wait budget, so that time spent
+    // waiting in parallel is charged only once.
     const own = { ...slack };
     await withinSlack(clock, own, options, (paced) => {
       const fetch = (more: Abortable) => swarm.fetch(wants, { ...paced, ...more, priority: 'urgent', onUncached });
@@ -49,7 +50,7 @@ export function createHostFetch(
   };
 }
 
-/** The result returns a copy of verified bytes. It rejects as `FetchFromHosts` does. */
+/** The returned reader yields a copy of the verified bytes, and rejects with the same errors as `FetchFromHosts`. */
 export function createHostReader(deps: HostReadDeps, options: HostReadOptions): ReadChunks {
   const fetchFromHosts = createHostFetch(deps, options);
   return async (pack, first, count, { into } = {}) => {
@@ -67,7 +68,9 @@ export function createHostReader(deps: HostReadDeps, options: HostReadOptions): 
   };
 }
 
-/** The cache as if it had all chunks of its packs. */
+/**
+ * Returns a view of the cache in which every known pack appears complete. Missing chunks are read with `readAbsent`.
+ */
 export function readThrough(cache: PackCache, readAbsent: ReadChunks): CachedImageDeps['cache'] {
   return {
     findPack: (...args) => cache.findPack(...args),

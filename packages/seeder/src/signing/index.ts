@@ -1,16 +1,17 @@
 /**
- * Gives each image one manifest, and signs it. Start at `sign-image.ts`.
+ * Establishes and signs a single manifest for each image. Start at `sign-image.ts`.
  *
- * A seeder signs the first of these that it finds: a manifest that a seeder has signed already, the offer of the host
- * that has uploaded the image, or its own cut of the bytes in Glance. For the last two it compares the whole image with
- * Glance's hash, once for the cluster.
+ * The seeder signs the first of these that is available: a manifest that a seeder has already signed, the manifest
+ * offered by the host that uploaded the image, or the result of chunking the data from Glance itself. In the last two
+ * cases it verifies the entire image against Glance's hash, once for the whole cluster.
  *
- * The offer of a snapshot needs no room in the cache. If its chunks do not fit, the seeder reads them from hosts into
+ * Signing an offered snapshot requires no cache space. If its chunks do not fit, the seeder reads them from hosts into
  * memory (`host-reads.ts`).
  *
- * After a new cluster key, each old record on a host is an offer. If it names public packs that this seeder has not
- * made, the seeder cuts the offered bytes itself (`rechunk-offer.ts`). If a host still reads the manifest of a lost seeder,
- * the seeder copies its chunks into those packs (`restore-manifest.ts`).
+ * After the cluster key is replaced, each old record on a host becomes an offer. If such an offer references public
+ * packs that this seeder did not create, the seeder rechunks the offered data (`rechunk-offer.ts`). If a host is still
+ * reading a manifest signed by a seeder that was lost, this seeder copies its own chunks into that manifest's packs
+ * (`restore-manifest.ts`).
  */
 export { adoptRawImage } from './adopt-manifest.ts';
 export { withHosts } from './host-reads.ts';

@@ -1,4 +1,4 @@
-/** Makes chunks readable for another thread: as ranges of the cache's files, or in shared memory. */
+/** Makes chunks accessible to another thread, either as ranges of cache files or in shared memory. */
 import { addRun, chunkLength, chunkOffset, createChunkSet, pieceChunks } from '@quarry/content';
 import type { ChunkFile, PackDescriptor, PackId, PackCache, PackWant, PieceRun } from '@quarry/content';
 import { hasRun, cacheFailure } from '@quarry/image';
@@ -7,25 +7,25 @@ import type { Abortable, BufferPool } from '@quarry/runtime';
 import type { FetchFromHosts } from './host-reads.ts';
 
 interface LocatedChunk extends Pick<DataPart, 'source'> {
-  /** Whether the chunk has just arrived, and was compared with its digest then. */
+  /** Whether the chunk just arrived from a host and was verified against its digest on receipt. */
   readonly isVerified: boolean;
 }
 
 export interface ChunkLocator {
-  /** Whether `locate` would put this part into memory. */
+  /** Whether `locate` would load this part into memory. */
   readonly needsMemory: (part: StepPart) => boolean;
   /**
-   * The files stay open, and the memory is not reused, until `returned` resolves. That holds after an error too.
-   * @throws ImageError IMAGE_CACHE_FAILED; as `FetchFromHosts` and the signal
+   * Files stay open and memory is not reused until `returned` resolves, even after an error.
+   * @throws ImageError IMAGE_CACHE_FAILED; the errors of `FetchFromHosts`; the signal's reason
    */
   locate(parts: readonly StepPart[], returned: Promise<void>): Promise<LocatedChunks>;
 }
 
 interface LocatorDeps {
   readonly cache: Pick<PackCache, 'readable' | 'readChunks'>;
-  /** Undefined: all chunks of the cache are read into memory. */
+  /** If undefined, all cached chunks are read into memory. */
   readonly chunkFiles: PackCache['chunkFiles'];
-  /** Shared memory. A buffer has room for any part. */
+  /** Shared-memory buffers, each large enough for any part. */
   readonly pool: BufferPool;
   readonly fetchAbsent: FetchFromHosts;
 }
@@ -61,7 +61,7 @@ export function createChunkLocator(deps: LocatorDeps, { signal }: Abortable): Ch
     async locate(parts, returned) {
       const use = { located: new LocatedChunks(), returned, signal };
       const { hosts = [], read = [], file = [] } = Object.groupBy(parts, wayOf);
-      // Hosts can take long. So the files come last: the cache cannot close while they are in use.
+      // Fetching from hosts can be slow, and the cache cannot close while its files are in use, so open the files last.
       await takeFromHosts(deps, hosts, use);
       await readIntoMemory(deps, read, use);
       for (const [descriptor, ofPack] of Map.groupBy(file, (part) => part.descriptor))
@@ -71,7 +71,7 @@ export function createChunkLocator(deps: LocatorDeps, { signal }: Abortable): Ch
   };
 }
 
-/** The numbers of the chunks within their pack. */
+/** Returns the indexes of a part's chunks within their pack. */
 export function chunksOfPart({ firstChunk, count }: StepPart): number[] {
   return Array.from({ length: count }, (_, i) => firstChunk + i);
 }
@@ -113,12 +113,12 @@ async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use
     for (const chunk of chunksOfPart(part))
       located.add(pack, chunk, { source: into.subarray(offsetOf(chunk), offsetOf(chunk + 1)), isVerified: false });
   };
-  // All reads end before an error is passed on, so that none writes into memory that is used again.
+  // Wait for all reads before throwing, so that none of them writes into a buffer that has been reused.
   for (const result of await Promise.allSettled(parts.map(readPart)))
     if (result.status === 'rejected') throw cacheFailure('an image was read', result.reason, signal);
 }
 
-/** Resolves to false if the cache has no file with all these chunks. */
+/** Resolves to false if no cache file contains all of these chunks. */
 function locateInFile(
   { chunkFiles }: LocatorDeps,
   descriptor: PackDescriptor,
@@ -139,7 +139,7 @@ function locateInFile(
     resolve(true);
     await returned;
   };
-  // After an error the caller reads the chunks, and that reports what is wrong with them.
+  // On error the caller falls back to reading the chunks into memory, which reports the actual problem.
   const giveUp = (): void => resolve(false);
   Promise.resolve(chunkFiles?.read(descriptor.id, run, use)).then(giveUp, giveUp);
   return promise;

@@ -4,13 +4,13 @@ import type { SparseSource, VerifiedStep } from '@quarry/image';
 import type { Abortable, BufferPool } from '@quarry/runtime';
 
 interface MapOptions extends Abortable {
-  /** Gets the buffers of `source` back. */
+  /** The pool to which the buffers from `source` are returned. */
   readonly pool: BufferPool;
 }
 
 /**
- * Compares each chunk and each run of zeros of a manifest with the origin's bytes, and caches the missing chunks.
- * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of the origin and of the cache
+ * Verifies every chunk and zero run of a manifest against the origin's data, and caches the missing chunks.
+ * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of the origin and the cache
  */
 export async function mapManifest(
   { cache }: { readonly cache: PackCache },
@@ -27,7 +27,7 @@ export async function mapManifest(
   await fillFromBlocks({ cache }, image, recycled(), { signal });
 }
 
-/** The stream with its holes put back, as blocks without bytes. */
+/** Yields the stream's blocks, reinserting its holes as blocks without data. */
 async function* blocksOf({ bytes, skipped }: SparseSource): AsyncGenerator<VerifiedStep, void, undefined> {
   const holes = [...skipped];
   let offset = 0;

@@ -1,4 +1,4 @@
-/** Reads an image from the origin, once: to cut it, or to get the chunks of a signed manifest. */
+/** Reads an image from the origin once, either to chunk it or to fill in the chunks of a signed manifest. */
 import type { Manifest, Origin } from '@quarry/content';
 import { getDescriptors } from '@quarry/download';
 import { ingestImage, openSparse, type IngestProgress, type SparseSource } from '@quarry/image';
@@ -8,10 +8,10 @@ import { mapManifest } from './map-manifest.ts';
 import { reserveForChunking, type FollowChunking } from './reserve-space.ts';
 import type { Job, SignedImage, SigningDeps } from './signing-port.ts';
 
-/** Maximum number of requests in a row that bring no byte. Before the n-th, the seeder pauses n times as long. */
+/** Limits consecutive requests that return no data. The delay before the nth retry is n times `pauseMs`. */
 const RESUME = { maxTries: 8, pauseMs: 500 };
 
-/** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_SPACE; as `ingestImage` */
+/** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_SPACE; the errors of `ingestImage` */
 export async function chunkFromOrigin(deps: SigningDeps, job: Job): Promise<SignedImage> {
   const { image, signal, confirm, discardOnFailure, progress } = job;
   const { ref, dedupScope, imageBytes, hash: expectedHash } = image;
@@ -28,13 +28,13 @@ export async function chunkFromOrigin(deps: SigningDeps, job: Job): Promise<Sign
     followChunking = await reserveForChunking(job, progress.leftBytes);
     return await ingestImage(deps, { ...source, ref, dedupScope, imageBytes, expectedHash, pool }, options);
   }).catch((error: unknown) => {
-    // The ingest reports the errors of `pace` as failures of its source.
+    // `ingestImage` wraps errors from `pace` as source failures, so unwrap them.
     throw error instanceof Error && error.cause instanceof SeederError ? error.cause : error;
   });
   return { manifest, method: 'chunked', newBytes: report.newBytes };
 }
 
-/** @throws as `mapManifest` */
+/** @throws the errors of `mapManifest` */
 export async function mapOntoOrigin(deps: SigningDeps, job: Job, manifest: Manifest): Promise<void> {
   const { signal } = job;
   const image = { manifest, descriptors: await getDescriptors(deps, manifest, { searchMs: 0, signal }) };
@@ -48,14 +48,16 @@ function checkDemand({ demand }: Pick<Job, 'demand'>): void {
 type UseSource<T> = (source: SparseSource, pool: BufferPool) => Promise<T>;
 
 async function readOrigin<T>(deps: SigningDeps, job: Job, use: UseSource<T>): Promise<T> {
-  job.progress.leftBytes = 0; // an image that waits for its turn delays no download
+  job.progress.leftBytes = 0; // an image waiting in the read queue does not delay any download
   return await job.inTurn(async () => {
     checkDemand(job);
     return await readNow(deps, job, use);
   });
 }
 
-/** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
+/**
+ * Streams the entire image to `use`, throttled by the job's `pace`. The read appears in `quarry status` while it runs.
+ */
 async function readNow<T>(
   { originReads, compute, clock }: SigningDeps,
   { origin, image, signal, pace, onProgress, onBytes, isAwaited, demand, progress }: Job,
@@ -63,7 +65,8 @@ async function readNow<T>(
 ): Promise<T> {
   const pool = compute.blocks.openPool();
   progress.leftBytes = image.imageBytes;
-  // A caller has one read in the queue of the limit. So an awaited image waits behind one other image at most.
+  // The origin limit queues one read per caller. Background reads share a caller, so an image that a host is waiting
+  // for queues behind at most one other image.
   const caller = isAwaited?.() ? undefined : 'background';
   const onQueued = (isQueued: boolean): void => {
     progress.isQueued = isQueued;
@@ -102,7 +105,10 @@ async function readNow<T>(
   }
 }
 
-/** An origin whose streams go on after a break, where it has ranges. `onSkip`: see `Origin.open`. */
+/**
+ * Wraps an origin so that interrupted streams resume, provided that it supports range requests. For `onSkip`, see
+ * `Origin.open`.
+ */
 function resuming(origin: Origin, clock: Clock, onSkip: (bytes: number) => Promise<void>): Origin {
   return {
     ...origin,

@@ -1,9 +1,10 @@
 import { createKeyedSemaphore, type Abortable, type Clock } from '@quarry/runtime';
 
 /**
- * A read holds one of Glance's few workers until it ends. So the reads for which no download waits take turns. Laws:
- * - For each kind of origin, at most one read runs that has begun without a waiting download.
- * - A read for a download takes no turn, also if that download arrives while the read waits for one.
+ * Serializes reads that no download is waiting for, because each read occupies one of Glance's few workers until it
+ * finishes. Guarantees:
+ * - For each kind of origin, at most one running read was started without a waiting download.
+ * - A read that a download is waiting for bypasses the queue, even if the download arrives while the read is queued.
  */
 export type ReadTurns = <T>(read: () => Promise<T>, options: TurnOptions) => Promise<T>;
 
@@ -12,7 +13,7 @@ interface TurnOptions extends Abortable {
   readonly hasDownload: () => boolean;
 }
 
-/** Interval at which a waiting read looks for a download. */
+/** How often a queued read checks whether a download has started waiting for it. */
 const CHECK_MS = 200;
 const DOWNLOAD_WAITS = new Error('a download waits for the image');
 

@@ -1,6 +1,7 @@
 /**
- * An offer from before a new cluster key can name public packs that this seeder has not made. It must not take those
- * over: they could contain guesses about later private images. So it takes only the bytes, and cuts them itself.
+ * An offer that predates a new cluster key can reference public packs that this seeder did not create. The seeder must
+ * not adopt those packs, because they could contain guesses at the content of future private images. Instead it reads
+ * only the image data and rechunks it.
  */
 import { chunkOffset, fullChunkSet, limits, publicScope } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId, PackCache, ReadChunks } from '@quarry/content';
@@ -11,12 +12,13 @@ import { createHostReader, readThrough } from './host-reads.ts';
 import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
 import { createSlack, withinSlack, type PacedOptions } from './slack.ts';
 
-/** Maximum size of one buffer of zeros. */
+/** Maximum size of each buffer yielded for a run of zeros. */
 const ZERO_BYTES = 2 ** 20;
 
 /**
- * Cuts the bytes of an offered manifest, and signs the result if they have the origin's hash. Caches no offered pack.
- * @throws SeederError SEEDER_OFFER_TIMEOUT, SEEDER_NO_SPACE; as `ingestImage`
+ * Rechunks the data of an offered manifest, and signs the result if the data matches the origin's hash. None of the
+ * offered packs are cached.
+ * @throws SeederError SEEDER_OFFER_TIMEOUT, SEEDER_NO_SPACE; the errors of `ingestImage`
  */
 export async function rechunkOffer(deps: SigningDeps, job: Job, offer: Offer, offered: Manifest): Promise<SignedImage> {
   const { ref, dedupScope, imageBytes, hash: expectedHash } = job.image;
@@ -31,7 +33,7 @@ export async function rechunkOffer(deps: SigningDeps, job: Job, offer: Offer, of
   return { manifest, method: 'offered', newBytes: report.newBytes };
 }
 
-/** Yields the whole image, in buffers that the caller owns. */
+/** Yields the entire image in buffers that the caller owns. */
 async function* readBytes(deps: CachedImageDeps, manifest: Manifest, { signal, onBytes }: PacedOptions) {
   for await (const { length, bytes } of readCachedImage(deps, manifest, { signal })) {
     for (let leftBytes = length; leftBytes > 0; ) {
@@ -43,7 +45,7 @@ async function* readBytes(deps: CachedImageDeps, manifest: Manifest, { signal, o
   }
 }
 
-/** The cache as if it had all offered packs. */
+/** Returns a view of the cache in which all offered packs appear to be present. */
 function openOfferedPacks(deps: SigningDeps, job: Job, { peer }: Offer, offered: Manifest): CachedImageDeps['cache'] {
   const { cache, swarm, clock } = deps;
   const { signal } = job;
@@ -77,7 +79,10 @@ interface DigestSources {
   readonly fromHosts: ReadChunks;
 }
 
-/** The result reads an unknown public pack. Perhaps no host has its chunks, so the seeder's public packs come first. */
+/**
+ * Creates a reader for public packs that the seeder does not know. Possibly no host has their chunks, so it first looks
+ * them up by digest in the seeder's own public packs.
+ */
 function createDigestReader({ cache, findPack, fromCache, fromHosts }: DigestSources): ReadChunks {
   return async (pack, first, count, { into, signal } = {}) => {
     const descriptor = await findPack(pack);

@@ -1,15 +1,17 @@
-/** Reserves the room for the chunks that a job caches. */
+/** Reserves cache space for the chunks of a signing job. */
 import { limits } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import type { Job, Reservation } from './signing-port.ts';
 
-/** The cache counts the new chunks of a cut only when their pack is full. */
+/** During chunking, new chunks count toward cache usage only once their pack is full. */
 const PACK_BYTES = limits.maxChunksPerPack * limits.fixedChunkBytes;
-/** A reservation that follows the data grows by this size, or by this part of the data. */
+/** An incremental reservation grows by `minBytes` or by this fraction of the new data, whichever is larger. */
 const GROWTH = { minBytes: 4 * 2 ** 20, part: 1 / 8 };
 
-/** Evicts chunks for this many bytes. Resolves to false, and evicts nothing, if they cannot fit. */
+/**
+ * Reserves space, evicting chunks if necessary. Resolves to false, without evicting anything, if `bytes` cannot fit.
+ */
 export async function tryReserve(space: Reservation | undefined, bytes: number): Promise<boolean> {
   try {
     await space?.reserve(bytes, { mayEvict: true });
@@ -20,7 +22,7 @@ export async function tryReserve(space: Reservation | undefined, bytes: number):
   }
 }
 
-/** The job, whose reservation of `bytes` now shrinks with each byte that arrives. */
+/** Wraps a job so that its reservation of `bytes` shrinks as data arrives. */
 export function usingSpace(job: Job, bytes: number): Job {
   let leftBytes = bytes;
   const onBytes = (count: number): void => {
@@ -31,13 +33,14 @@ export function usingSpace(job: Job, bytes: number): Job {
   return { ...job, onBytes };
 }
 
-/** Adapts the reservation to a cut that has read these bytes, and has found these new. */
+/** Adjusts the reservation as chunking progresses, given the bytes read so far and how many of them were new. */
 export type FollowChunking = (cut: { readonly readBytes: number; readonly newBytes: number }) => Promise<void>;
 
 /**
- * Reserves room for a cut that reads `dataBytes`. A read that runs out of room is wasted, so all of them must fit.
- * The exception is a raw image of the operator: it is mostly zeros, which need no room, and many hosts will use it.
- * @throws SeederError SEEDER_NO_SPACE, and so does the result
+ * Reserves space for chunking `dataBytes` of an image. A read that runs out of space is wasted, so the full amount must
+ * fit up front. The exception is a raw-format operator image, because it consists mostly of zeros, which take no space,
+ * and many hosts will use it.
+ * @throws SeederError SEEDER_NO_SPACE, which the returned callback can also throw
  */
 export async function reserveForChunking(job: Job, dataBytes: number): Promise<FollowChunking> {
   const { space, image, minSpaceBytes = 0 } = job;
@@ -59,7 +62,7 @@ export async function reserveForChunking(job: Job, dataBytes: number): Promise<F
     reservedUntil = newBytes + moreBytes;
     await space.reserve((newBytes % PACK_BYTES) + moreBytes, { mayEvict: true }).catch((error: unknown) => {
       if (!isCodedError(error) || error.code !== 'SEEDER_NO_SPACE') throw error;
-      // The next read begins only with twice the room, so the same full cache never causes it.
+      // Require twice as much space before the next read starts, so that it is not retried against the same full cache.
       const details = { ...error.details, minSpaceBytes: 2 * reservedUntil };
       throw new SeederError('SEEDER_NO_SPACE', error.message, { details });
     });

@@ -1,6 +1,7 @@
 /**
- * An image can have two signed manifests, after a split of the cluster or the loss of a seeder. A host that reads the
- * other one finds no source, and reports that. This seeder then copies its chunks into the packs of that manifest.
+ * An image can have two signed manifests after a cluster partition or the loss of a seeder. A host that reads the other
+ * manifest finds no source for it and reports this, and the seeder then copies its own chunks into that manifest's
+ * packs.
  */
 import { isOfImage, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId, PackDescriptor, PackId, PeerId } from '@quarry/content';
@@ -11,25 +12,28 @@ import { isComplete } from './adopt-manifest.ts';
 import { withOnlyPacks } from './manifest-parts.ts';
 import type { AdoptDeps } from './signing-port.ts';
 
-/** Time for which the copy cannot be evicted. A host that needs it later reports again. */
+/** How long the copied chunks are protected from eviction. A host that needs them later sends another report. */
 const KEEP_MS = 3_600_000;
-/** Pause before the report of one host about one manifest is handled again. */
+/** Minimum delay before handling another report from the same host about the same manifest. */
 const RETRY_MS = 5000;
 /** Timeout for each request to the host. */
 const REQUEST_MS = 20_000;
-/** Maximum number of requests to the host at once. It may take seconds to answer for a pack that it does not know. */
+/** Maximum concurrent requests to the host, which can take seconds to respond for a pack that it does not know. */
 const MAX_REQUESTS = 8;
 const MAX_REMEMBERED = 4096;
-/** Maximum number of reports of one host that wait or run. A host can have 256 lazy files. */
+/** Maximum number of queued or running reports per host. A host can have 256 lazy files. */
 const MAX_PENDING = 512;
 
 export interface Restorer {
   /**
-   * Handles the reports of each host one after another, in the order of their arrival. Takes only records that a seeder
-   * has signed, and never throws.
+   * Handles a host's report that a manifest has no source. Each host's reports are processed sequentially, in arrival
+   * order. Accepts only records signed by a seeder, and never throws.
    */
   readonly onNoSource: (record: ImageRecord, peer: PeerId) => void;
-  /** The other manifests that this seeder serves now. Packs that no host has asked for may be absent. */
+  /**
+   * Returns the alternate manifests that this seeder is currently serving. Packs that no host has requested may be
+   * missing.
+   */
   restored(): FoundManifest[];
 }
 
@@ -67,7 +71,8 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
     const source = await findOwnCopy(deps, record);
     const manifest = source && (await requestManifest(deps, record, peer, { signal }));
     if (!source || !manifest) return;
-    // Its packs can be here for other images. Hosts still need the seeder to know the manifest, and to keep them.
+    // The packs can already be cached for other images, but hosts still need the seeder to know the manifest and retain
+    // them.
     if (isComplete(deps, manifest)) return keep(record, manifest);
     const descriptors = await requestDescriptors(deps, manifest, peer, { signal });
     if (descriptors.size === 0) return;
@@ -76,7 +81,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
     try {
       const fill = () => fillFromManifest(deps, { manifest: known, descriptors }, source, { signal });
       await lock(manifest.id, fill, { signal });
-      // An earlier version of a file has the same name, and other bytes.
+      // The manifest can belong to an earlier version of the file, with the same name but different content.
       if (!isComplete(deps, known)) return;
       keep(record, manifest);
       logger.info('this seeder also serves another manifest of an image', { image: record.ref, manifest: manifest.id });
@@ -103,7 +108,10 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   return { onNoSource, restored: () => [...kept.values()] };
 }
 
-/** This seeder's own, different manifest under the same name. Private chunks are copied only within one image. */
+/**
+ * Finds this seeder's own manifest for the same image name, if it differs from the record's. For a private image the
+ * content must also match, because private chunks are never copied between images.
+ */
 async function findOwnCopy({ catalog, signer }: AdoptDeps, record: ImageRecord): Promise<Manifest | undefined> {
   const records = await catalog.findRecords(record.ref);
   const own = records.find((one) => isOwnRecord(signer, one));
@@ -123,7 +131,10 @@ async function requestManifest(
   return manifest && fits(record, manifest) ? manifest : undefined;
 }
 
-/** A host that reads a range of the image knows only the packs of that range. */
+/**
+ * Collects the descriptors that are available. A host that reads only a range of the image knows only the packs in that
+ * range.
+ */
 async function requestDescriptors(
   { cache, swarm, clock }: AdoptDeps,
   manifest: Manifest,

@@ -5,7 +5,7 @@ import type { AbortOptions } from '@quarry/runtime';
 import { SeederError, type SeederErrorCode } from '../seeder-error.ts';
 import type { Signing, SigningDeps } from './signing-port.ts';
 
-/** Where one image is read from when it is seeded. */
+/** The location from which an image is read for seeding. */
 export interface SeedSource {
   readonly origin: Origin;
   readonly ref: string;
@@ -41,14 +41,14 @@ interface SeedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'metrics' | '
 }
 
 export interface Seeding {
-  /** An image that fails is in the report. Rejects only with the signal's reason. */
+  /** Images that fail are listed in the report. Rejects only with the signal's reason. */
   seed(sources: readonly SeedSource[], options: SeedOptions): Promise<SeedReport>;
 }
 
 const SAME_NAME: SeederErrorCode = 'SEEDER_DUPLICATE_NAME';
-/** Nodes notice lost chunks one after another. */
+/** Delay before rereading an image, because nodes detect lost chunks one at a time. */
 const READ_AGAIN_AFTER_MS = 1000;
-/** Doubles with each time that the image is read again. */
+/** Upper limit for the delay, which doubles each time the image is reread. */
 const MAX_READ_AGAIN_MS = 3_600_000;
 
 interface Seeded {
@@ -56,15 +56,16 @@ interface Seeded {
   readonly manifest: ManifestId;
   readonly reference: PackReference;
   readonly packs: ReadonlySet<PackId>;
-  /** How often it was read again, or could not be. */
+  /** Number of attempts to reread the image, successful or not. */
   losses: number;
-  /** Chunks were lost since it was last read, and a timer is set. */
+  /** Whether chunks were lost since the last read, in which case a reread is scheduled. */
   isLost: boolean;
 }
 
 /**
- * Signs the images that an operator names, one after another. A seeded image is not evicted while this process runs. One that is deleted or
- * purged is let go. An image whose chunks are lost, because a disk damaged them, is read again.
+ * Signs the images that an operator specifies, one at a time. A seeded image is protected from eviction while this
+ * process runs, unless it is deleted or purged. If disk corruption destroys some of its chunks, the image is read
+ * again.
  */
 export function createSeeding(deps: SeedDeps): Seeding {
   const { cache, catalog, metrics, logger, clock, signing } = deps;
@@ -118,14 +119,14 @@ export function createSeeding(deps: SeedDeps): Seeding {
 
   const readAgain = async (image: Seeded): Promise<void> => {
     const { ref } = image.source;
-    if (seeded.get(ref) !== image) return; // purged, or seeded again
+    if (seeded.get(ref) !== image) return; // purged or reseeded
     logger.warn('chunks of an image are lost, so it is read again', { image: ref });
     image.isLost = false;
     image.losses += 1;
     try {
       await seedOne(image.source, {}, image);
       const latest = seeded.get(ref);
-      if (image.isLost && latest) readLater(latest); // more was lost meanwhile
+      if (image.isLost && latest) readLater(latest); // more chunks were lost during the read
     } catch (error) {
       if (seeded.get(ref) !== image) return;
       logger.error('chunks of an image are lost, and it cannot be read again', { image: ref, error });

@@ -17,7 +17,7 @@ export function createSigning(deps: SigningDeps): Signing {
   const { cache, rawImageMaker, metrics } = deps;
   const lock = createKeyedSemaphore(1);
   const turns = createReadTurns(deps.clock);
-  /** Includes the calls that wait for the lock, because their downloads wait for its holder. */
+  /** Includes calls that are waiting for the lock, because their downloads depend on the call that holds it. */
   const jobs = new Set<Job>();
   const hasDownload = (ref: ImageRef): boolean =>
     jobs.values().some((job) => job.image.ref === ref && job.hasDownload?.());
@@ -93,7 +93,10 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
   return await chunkFromOrigin(deps, job);
 }
 
-/** Undefined if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */
+/**
+ * Adopts a signed manifest, or resolves to undefined if the origin's data differs from it. An image without a hash can
+ * be matched only by comparing its data.
+ */
 async function adopt(deps: SigningDeps, job: Job, manifest: Manifest): Promise<SignedImage | undefined> {
   const needsChunks = job.demand() === 'kept' || !job.image.hash;
   const newBytes = needsChunks ? await countMissingBytes(deps, manifest, job) : 0;
@@ -116,7 +119,7 @@ async function getChunks(deps: SigningDeps, job: Job, manifest: Manifest): Promi
   await mapOntoOrigin(deps, job, manifest);
 }
 
-/** Passes on the errors after which no other way can succeed. */
+/** Logs a rejected offer, but rethrows errors after which no other signing method can succeed. */
 function rejectOffer({ logger }: SigningDeps, job: Job, { peer }: Offer, error: unknown): void {
   job.signal.throwIfAborted();
   const code = errorCode(error);

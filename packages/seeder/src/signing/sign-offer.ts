@@ -1,4 +1,4 @@
-/** Checks the offer of a host. Its chunks come from hosts and from the cache, and never from the image in Glance. */
+/** Verifies a host's offer. The chunks come from hosts and the cache, so the image is never read from Glance. */
 import { imageKeyOf, isEmpty, limits } from '@quarry/content';
 import type { ImageHash, Manifest, PackId } from '@quarry/content';
 import { fillFromSwarm } from '@quarry/download';
@@ -14,9 +14,10 @@ import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
 import { withinSlack } from './slack.ts';
 
 /**
- * Computes the origin's hash over the offered chunks, and signs the manifest if it is equal. After an error, the packs
- * that the offer has brought are deleted. Undefined if the image has no hash. See also `rechunkOffer`.
- * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT, SEEDER_NO_SPACE; ImageError; as `confirm` and the signal
+ * Hashes the offered chunks, and signs the manifest if the result matches the origin's hash. On error, any packs added
+ * by the offer are deleted. Resolves to undefined if the image has no hash. See also `rechunkOffer`.
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT, SEEDER_NO_SPACE; ImageError; the errors of `confirm`; the
+ *   signal's reason
  */
 export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
   const { cache, catalog, clock } = deps;
@@ -54,7 +55,10 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
   }
 }
 
-/** A transfer into the cache is faster than one into memory, and leaves a further source. */
+/**
+ * Caches the offered chunks if they fit. Transferring into the cache is faster than transferring into memory, and makes
+ * the seeder an additional source.
+ */
 async function cacheIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, newBytes: number): Promise<void> {
   if (job.demand() === 'kept') await job.space?.reserve(newBytes, { mayEvict: true });
   else if (!(await tryReserve(job.space, newBytes))) return;
@@ -79,7 +83,7 @@ interface Comparison {
   readonly head: Uint8Array;
 }
 
-/** @throws ImageError IMAGE_HASH_MISMATCH, and as `hashManifest` */
+/** @throws ImageError IMAGE_HASH_MISMATCH; the errors of `hashManifest` */
 async function compareHash(
   deps: SigningDeps,
   job: Job,

@@ -8,95 +8,115 @@ import type { RawImageMaker } from '../raw-images/raw-image-port.ts';
 import type { Slack } from './slack.ts';
 
 /**
- * Signs images. Laws:
- * - A signed manifest has the bytes of its image: this seeder has compared it with the origin's hash, or with the
- *   origin's bytes if there is no hash, or a seeder has signed it for this hash.
- * - A manifest that exists is used. The seeder cuts the origin's image only if no seeder has signed it and no offer is true.
- * - When `signImage` resolves, this seeder has the record, the manifest and all descriptors. It has all chunks if the
- *   demand is `kept`, or if it has read the origin.
- * - Unless the demand is `kept`, a true offer or another seeder's signature needs no read of the image. It needs no
- *   room either, except for an offer with unknown public packs.
+ * Signs images. Guarantees:
+ * - A signed manifest matches the content of its image. Either this seeder verified it against the origin's hash (or
+ *   against the origin's data if there is no hash), or a seeder has already signed it for this hash.
+ * - Existing manifests are preferred. The seeder chunks the origin's image only if no seeder has signed it and there is
+ *   no valid offer.
+ * - When `signImage` resolves, this seeder has the record, the manifest and all descriptors. It also has all chunks if
+ *   the demand is `kept` or if it read the image from the origin.
+ * - Unless the demand is `kept`, signing from a valid offer or another seeder's signature does not read the image from
+ *   the origin. It needs no cache space either, except for an offer that references unknown public packs.
  */
 export interface Signing {
-  /** @throws SeederError SEEDER_WITHDRAWN, SEEDER_NO_SPACE, SEEDER_NOT_NEEDED; as `ingestImage` and the origin */
+  /**
+   * @throws SeederError SEEDER_WITHDRAWN, SEEDER_NO_SPACE, SEEDER_NOT_NEEDED; the errors of `ingestImage` and the
+   *   origin
+   */
   signImage(origin: Origin, image: OriginImage, options: SignOptions): Promise<SignedImage>;
-  /** Keeps a signed image and its raw image from eviction. A missing raw image is made only with `image`. */
+  /**
+   * Protects a signed image and its raw image from eviction. A missing raw image is built only if `image` is provided.
+   */
   retain(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
-  /** Bytes that were read, received or hashed since the start. Hosts wait while this number grows. */
+  /**
+   * Total bytes read, received or hashed since startup. Hosts keep waiting for a signature as long as this number
+   * grows.
+   */
   workedBytes(): number;
-  /** The images that are being signed. */
+  /** The images currently being signed. */
   readonly running: ReadonlyMap<ImageRef, Readonly<SignProgress>>;
-  /** The final `SignProgress.storeBytes` of the images that were signed last. */
+  /** The final `SignProgress.storeBytes` of the most recently signed images. */
   readonly lastStoreBytes: ReadonlyMap<ImageRef, number>;
 }
 
 export interface SignProgress {
-  /** By how much this image will still raise `workedBytes`. */
+  /** The remaining work for this image, measured as the amount it will add to `workedBytes`. */
   leftBytes: number;
-  /** Bytes of the image that have come from the origin. */
+  /** Bytes of the image received from the origin. */
   storeBytes: number;
-  /** Since when the origin owes the next bytes, by `Clock.now`. Undefined: the seeder does not wait for it. */
+  /**
+   * The `Clock.now` time at which the seeder started waiting for the next data from the origin. Undefined if it is not
+   * waiting.
+   */
   askedStoreAtMs: number | undefined;
-  /** Whether it waits for the origin's limit or for a raw image. */
+  /** Whether the job is waiting for the origin limit or for a raw image. */
   isQueued: boolean;
 }
 
 /**
- * The demand decides what the read of an image from the origin may cost.
- * - `kept`: the seeder must have all chunks. It evicts others for them.
- * - `awaited`: a host waits for the signature. A read must also deliver the image, so it evicts other chunks.
- * - `speculative`: a host may need the image later. A read takes only free room.
- * - `none`: the origin is not read, and a running read ends.
+ * How much an image is needed, which determines what reading it from the origin is allowed to cost.
+ * - `kept`: the seeder must hold all chunks, and evicts others to make space for them.
+ * - `awaited`: a host is waiting for the signature. The read must also deliver the image, so it evicts other chunks.
+ * - `speculative`: a host may need the image later. The read uses only free space.
+ * - `none`: the origin is not read, and any read in progress is canceled.
  */
 export type Demand = 'kept' | 'awaited' | 'speculative' | 'none';
 
-/** The room in the cache for one image. Its size is that of the chunks which the cache does not count yet. */
+/** Cache space reserved for one image. It covers the chunks that are not yet included in the cache's usage. */
 export interface Reservation {
-  /** Replaces the reservation by one of this size. @throws SeederError SEEDER_NO_SPACE */
+  /**
+   * Replaces the reservation with one of this size.
+   * @throws SeederError SEEDER_NO_SPACE
+   */
   reserve(bytes: number, options: { readonly mayEvict: boolean }): Promise<void>;
-  /** Lowers the reservation to at most this size. */
+  /** Reduces the reservation to at most this size. */
   shrink(bytes: number): void;
 }
 
 export interface SignOptions extends AbortOptions {
   /** The seeder tries the offers in this order. */
   readonly offers?: readonly Offer[] | undefined;
-  /** If an offer is late and no host waits, the call rejects with SEEDER_OFFER_TIMEOUT instead of reading the origin. */
+  /**
+   * Whether to reject with SEEDER_OFFER_TIMEOUT, instead of reading the origin, if an offer times out and no host is
+   * waiting.
+   */
   readonly mayRetryOffers?: boolean | undefined;
-  /** Whether a download or a prefetch waits for the image now. */
+  /** Whether a download or a prefetch is currently waiting for the image. */
   readonly isAwaited?: (() => boolean) | undefined;
-  /** Whether a download waits for it, so that its read takes no turn. See `ReadTurns`. */
+  /** Whether a download is waiting for the image, in which case its read bypasses the `ReadTurns`. */
   readonly hasDownload?: (() => boolean) | undefined;
-  /** The demand can change while the image is signed. Default: `kept`. */
+  /** Returns the current demand, which can change during signing. Default: `kept`. */
   readonly demand?: (() => Demand) | undefined;
-  /** Default: there is room for any image. */
+  /** Default: unlimited space. */
   readonly space?: Reservation | undefined;
-  /** The room that an earlier read has asked for, in the details of its SEEDER_NO_SPACE. */
+  /** The minimum space required, as reported in the SEEDER_NO_SPACE details of an earlier read. */
   readonly minSpaceBytes?: number | undefined;
-  /** Called before a buffer from the origin is used. Delays the read until it resolves. */
+  /** Called before each buffer from the origin is processed. The read is paused until it resolves. */
   readonly pace?: ((bytes: number) => Promise<void>) | undefined;
-  /** Called with the position in the origin's image. */
+  /** Called with the current read offset in the origin's image. */
   readonly onProgress?: ((readBytes: number) => void) | undefined;
   /** Called before the image is signed. If it rejects, the image is not signed. */
   readonly confirm?: (() => Promise<void>) | undefined;
-  /** As in `IngestOptions`. */
+  /** See `IngestOptions`. */
   readonly discardOnFailure?: boolean | undefined;
 }
 
-/** One call of `signImage`. */
+/** The state of one `signImage` call. */
 export interface Job extends Omit<SignOptions, 'signal'>, Abortable {
   readonly origin: Origin;
   readonly image: OriginImage & { readonly dedupScope: DedupScope };
   readonly demand: () => Demand;
   readonly slack: Slack;
   readonly progress: SignProgress;
-  /** Counts further bytes for `workedBytes`. */
+  /** Adds bytes to `workedBytes`. */
   readonly onBytes: (bytes: number) => void;
-  /** Runs a read of the origin. See `ReadTurns`. */
+  /** Runs an origin read through the `ReadTurns`. */
   readonly inTurn: <T>(read: () => Promise<T>) => Promise<T>;
 }
 
-/** A record that a host has signed for an image that it has cut. It proves nothing. */
+/**
+ * A record that a host signed for an image that it chunked itself. It is untrusted until the seeder has verified it.
+ */
 export interface Offer {
   readonly peer: PeerId;
   readonly record: ImageRecord;
@@ -104,16 +124,19 @@ export interface Offer {
 
 export interface SignedImage {
   readonly manifest: Manifest;
-  /** `adopted`: a seeder had signed it. `offered`: it came from hosts. `cut`: it came from the origin. */
+  /**
+   * How the manifest was obtained. `adopted`: a seeder had already signed it. `offered`: the data came from hosts.
+   * `chunked`: the data came from the origin.
+   */
   readonly method: 'adopted' | 'offered' | 'chunked';
-  /** Bytes of the chunks that this seeder did not have before. */
+  /** Total size of the chunks that this seeder did not already have. */
   readonly newBytes: number;
 }
 
-/** The images that are being read from the origin, for `quarry status`. */
+/** The images currently being read from the origin, for `quarry status`. */
 export type RunningOriginReads = Set<{ readonly image: string; doneBytes: number; readonly totalBytes: number }>;
 
-/** The parts with which a seeder takes over a manifest from another host. */
+/** The components that a seeder needs to adopt a manifest from another host. */
 export interface AdoptDeps extends IngestDeps {
   readonly downloads: Downloads;
   readonly compute: Compute;
@@ -121,7 +144,7 @@ export interface AdoptDeps extends IngestDeps {
   readonly trust: Trust;
   readonly swarm: Pick<Swarm, 'findRecords' | 'findManifest' | 'findDescriptor' | 'fetch'> &
     Pick<SeederCalls, 'requestManifest' | 'requestDescriptor'>;
-  /** Resolves to whether another host is connected. After a start it waits a moment for the other seeders. */
+  /** Resolves to whether any other host is connected. Right after startup, it waits briefly for the other seeders. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
 }
 

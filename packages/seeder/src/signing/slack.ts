@@ -1,27 +1,33 @@
-/** Bounds the time that a seeder waits for other hosts. After that it reads the origin. */
+/** Limits how long a seeder waits for other hosts before it falls back to reading the origin. */
 import { publicScope, type DedupScope } from '@quarry/content';
 import { CodedError, type Abortable, type Clock } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 
-/** Time that hosts may still be late. All attempts for one image share it, so more offers gain an attacker no time. */
+/**
+ * The remaining time that the seeder will wait for slow hosts. All attempts for an image share one budget, so an
+ * attacker cannot extend the delay by sending more offers.
+ */
 export interface Slack {
   leftMs: number;
-  /** Hosts that send more slowly use up the slack. */
+  /** Hosts that send below this rate use up the budget. */
   readonly minBytesPerSecond: () => number;
 }
 
 export interface PacedOptions extends Abortable {
-  /** Reports further bytes that have arrived. */
+  /** Reports the number of additional bytes received. */
   readonly onBytes: (bytes: number) => void;
-  /** Reports that the transfer waits behind others of this seeder. That time does not count. */
+  /**
+   * Reports that the transfer is queued behind this seeder's other transfers. That time is not charged to the budget.
+   */
   readonly onQueued: () => void;
 }
 
-/** Less than the time for which a host waits for a seeder without progress. */
+/** Must be shorter than the time that a host waits for a seeder that is making no progress. */
 export const MAX_SLACK_MS = 20_000;
 /**
- * Any host can offer a public image, and all hosts wait for it. A private one is worth more patience: the seeder would
- * read it back from the cache, and a waiting host can leave.
+ * Public images require a higher rate, because any host can offer one and all hosts wait for it. A private image is
+ * worth waiting longer for: the seeder would otherwise have to read it back from the Glance store, and a waiting host
+ * is free to stop waiting.
  */
 const MIN_BYTES_PER_SECOND = {
   private: 2 ** 17,
@@ -38,12 +44,12 @@ export function createSlack(dedupScope: DedupScope, isAwaited: () => boolean = (
   return { leftMs: MAX_SLACK_MS, minBytesPerSecond };
 }
 
-/** The slack that is left after a time in which `bytes` have arrived. */
+/** Returns the budget that remains after `bytes` arrived over `passedMs`. */
 function slackAfter({ leftMs, minBytesPerSecond }: Slack, passedMs: number, bytes: number): number {
   return Math.min(MAX_SLACK_MS, leftMs - passedMs + (1000 * bytes) / minBytesPerSecond());
 }
 
-/** Runs `work`, and aborts it with SEEDER_OFFER_TIMEOUT when the slack is used up. */
+/** Runs `work`, and aborts it with SEEDER_OFFER_TIMEOUT when the wait budget is exhausted. */
 export async function withinSlack<T>(
   clock: Clock,
   slack: Slack,
@@ -80,7 +86,7 @@ export async function withinSlack<T>(
   }
 }
 
-/** Runs a fetch, and aborts it with SWARM_NO_SOURCE as soon as the tracker knows no host for a part of it. */
+/** Runs a fetch, and aborts it with SWARM_NO_SOURCE as soon as the tracker has no source for some part of it. */
 export function unlessNoSource<T>(
   { signal }: Abortable,
   fetch: (options: Abortable & { readonly onNoSource: () => void }) => Promise<T>,

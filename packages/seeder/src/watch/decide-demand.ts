@@ -5,20 +5,24 @@ import type { Wait } from './waiters.ts';
 export interface DemandFacts {
   readonly image: Pick<WatchedImage, 'dedupScope' | 'isRequested' | 'isAwaited'>;
   readonly wait: Wait;
-  /** Whether the store has sent a part of the image. */
+  /** Whether the Glance store has already sent part of the image. */
   readonly hasBegun: boolean;
-  /** Whether `watch.hours` allows a read now, and no seeder has read the image unasked before. */
+  /** Whether `watch.hours` allows a read now, and no seeder has already read the image in the background. */
   readonly mayRead: boolean;
-  /** Whether the image has offers, and the running attempt tries all of them before it reads the store. */
+  /** Whether the image has offers, and the current attempt will try all of them before reading the Glance store. */
   readonly triesAllOffers: boolean;
-  /** Whether the image is read unasked only when a host has room for it. */
+  /** Whether the image is read in the background only once a host has capacity for a replica. */
   readonly needsPlace: boolean;
 }
 
-/** Decides what a read of the store may cost now. A private image is read for a waiting host, or once unasked. */
+/**
+ * Decides how much a read from the Glance store is currently allowed to cost. A private image is read either for a
+ * waiting host, or once in the background.
+ */
 export function decideDemand({ image, wait, hasBegun, mayRead, triesAllOffers, needsPlace }: DemandFacts): Demand {
   if (!isPrivate(image) || wait === 'chunks') return 'kept';
-  // A host that has gone without a word does not read the store either, and its user will try again.
+  // Finish a started read even if the waiting host has disappeared without sending `leave`. That host is not reading
+  // the store itself, and its user will retry.
   if (wait === 'signature' || (hasBegun && image.isAwaited)) return 'awaited';
   if (wait === 'ended' || !(mayRead || hasBegun)) return 'none';
   if (wait === 'replica') return 'kept';

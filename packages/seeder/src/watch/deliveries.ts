@@ -1,6 +1,6 @@
 /**
- * A private image that the seeder has read for a host stays in the cache until a host has it. Otherwise it would
- * leave the store twice.
+ * When the seeder reads a private image for a host, the image stays in the cache until a host has received it.
+ * Otherwise it would have to be read from the Glance store twice.
  */
 import { possibleRawImageRef } from '@quarry/content';
 import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
@@ -14,17 +14,23 @@ export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | '
 }
 
 export interface Deliveries {
-  /** Keeps the image and its raw image from eviction. A download needs one of the two, and a copy needs both. */
+  /**
+   * Protects the image and its raw image from eviction until they are delivered. A download needs only one of the two,
+   * whereas a replica needs both.
+   */
   begin(image: OriginImage, manifest: Manifest, options: { readonly isReplica: boolean }): void;
   end(ref: ImageRef): void;
-  /** Asks the tracker which images have arrived, and lets these go. Never rejects. */
+  /** Asks the tracker which images have reached the hosts, and releases those. Never rejects. */
   endFinished(): Promise<void>;
   endAll(): void;
-  /** The sizes in Glance of the images that are kept. */
+  /** Total size, as reported by Glance, of the images awaiting delivery. */
   bytes(): number;
 }
 
-/** A host can die, or keep none of the chunks. So a delivery ends after this time, plus that of its bytes. */
+/**
+ * A host can fail, or store none of the chunks, so a delivery expires after `ms` plus the time to transfer the image at
+ * this rate.
+ */
 const LONGEST = { ms: 600_000, bytesPerSecond: 2 ** 20 };
 const TRACKER_TIMEOUT_MS = 5000;
 

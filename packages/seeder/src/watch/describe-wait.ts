@@ -6,14 +6,17 @@ import type { WatchedImage } from '../watch-state.ts';
 interface QueueFacts {
   readonly queued: ReadonlyMap<ImageRef, WatchedImage>;
   readonly running: ReadonlyMap<ImageRef, Readonly<SignProgress>>;
-  /** By `Clock.now`. */
+  /** The current `Clock.now` time. */
   readonly nowMs: number;
 }
 
-/** A store that has sent nothing for this time makes the seeder wait. */
+/** The seeder reports that it is waiting for the Glance store after receiving no data for this long. */
 const STORE_SILENCE_MS = 2000;
 
-/** What is ahead of a queued image. The images that are being signed share the seeder evenly. */
+/**
+ * Estimates the work remaining before a queued image is signed, assuming that the images in progress share the seeder's
+ * throughput equally.
+ */
 export function describeWait(
   image: WatchedImage,
   { queued, running, nowMs }: QueueFacts,

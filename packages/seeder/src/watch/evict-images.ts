@@ -11,11 +11,11 @@ interface EvictDeps {
 const REASON = 'the cache is full, and the raw image of a public image needs the room. Raise cache.maxBytes';
 
 /**
- * Frees `missingBytes` for a raw image of the operator: first from data that nothing keeps, then from community
- * images. Does nothing if both free too little.
+ * Frees `missingBytes` for an operator's raw image by evicting unprotected data first, and then community images. Does
+ * nothing if the two together would not free enough.
  */
 export async function evictImages({ cache, table, seedService }: EvictDeps, missingBytes: number): Promise<void> {
-  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing
+  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // only reports usage
   const ofUsersBytes = missingBytes - (keptBytes - protectedBytes);
   const evicted = table.evict(ofUsersBytes, REASON);
   if (ofUsersBytes > 0 && evicted.length === 0) return;

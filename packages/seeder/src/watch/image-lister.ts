@@ -1,24 +1,24 @@
-/** Lists the images of a watched store with the properties that policies use. */
+/** Lists the images of a watched origin, with the attributes that watch policies match on. */
 import type { ImageRef, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import { imageRef } from '@quarry/content';
 import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
 import type { ListedImage } from '../watch-state.ts';
 
-/** Collects the items that a list has skipped, for `quarry status`. */
+/** Collects the items skipped during a listing, for `quarry status`. */
 export interface SkippedItems {
   during<T>(place: string, list: (onSkipped: (item: SkippedItem) => void) => AsyncIterable<T>): AsyncIterable<T>;
 }
 
 export interface ListedEntry {
   readonly listed: ListedImage;
-  /** The image to read. Undefined: it cannot be read. */
+  /** The image to read, or undefined if it is unreadable. */
   readonly image: OriginImage | undefined;
 }
 
 export interface ImageLister {
-  /** Whether `changedSinceMs` has an effect. If not, everything is listed each time. */
+  /** Whether the lister supports `changedSinceMs`. If not, every listing is a full one. */
   readonly knowsChanges: boolean;
-  /** Throws if the list is incomplete. */
+  /** Throws if the listing is incomplete. */
   list(options: {
     readonly signal: AbortSignal;
     readonly changedSinceMs: number | undefined;
@@ -30,7 +30,7 @@ export function entryOf({ record, image }: GlanceListing): ListedEntry {
 }
 
 export function listGlance(glance: Pick<GlanceOrigin, 'listRecords'>, skipped: SkippedItems): ImageLister {
-  // A list of changes says nothing of the images that were skipped before.
+  // Remember unusable images between listings, because an incremental listing omits those that have not changed.
   const unusable = new Map<ImageRef, SkippedItem>();
   return {
     knowsChanges: true,
@@ -49,7 +49,7 @@ export function listGlance(glance: Pick<GlanceOrigin, 'listRecords'>, skipped: S
   };
 }
 
-/** A directory only has names, sizes and times. */
+/** Lists a directory origin, which provides only names, sizes and timestamps. */
 export function listOrigin(origin: Origin, skipped: SkippedItems): ImageLister {
   const visibility = 'public';
   const unknown = { visibility, owner: undefined, properties: {}, createdAtMs: undefined, updatedAtMs: undefined };
@@ -79,11 +79,11 @@ export function listOrigin(origin: Origin, skipped: SkippedItems): ImageLister {
   };
 }
 
-/** Undefined for a name that no image can have: nothing of that name was ever seeded. */
+/** Returns undefined for an invalid image name, under which nothing can ever have been seeded. */
 function refOf(name: string): ImageRef | undefined {
   try {
     return imageRef(name);
   } catch {
-    return undefined; // not a valid name
+    return undefined; // invalid image name
   }
 }

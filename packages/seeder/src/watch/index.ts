@@ -1,12 +1,15 @@
 /**
- * Follows Glance's list of images, and answers the hosts that wait for an image or offer one. Start at `watcher.ts`.
+ * Polls Glance's image list, and handles requests from hosts that are waiting for an image or offering one. Start at
+ * `watcher.ts`.
  *
- * A seeder keeps all chunks of a public image. Of a private one it keeps only the record, the manifests and the
- * descriptors, and its chunks can be evicted (`served-images.ts`). `decide-demand.ts` decides whether it may read the
- * store. What it reads there for a waiting host stays until a host has it (`deliveries.ts`).
+ * A seeder retains all chunks of a public image. For a private image it retains only the record, the manifests and the
+ * descriptors, so the chunks can be evicted (`served-images.ts`). `decide-demand.ts` decides whether the seeder is
+ * allowed to read an image from the Glance store. Data read for a waiting host is retained until a host has received it
+ * (`deliveries.ts`).
  *
- * Hosts keep a private image only while a seeder renews its lease. The seeder refuses only what Glance confirms as
- * deleted (`lease-answers.ts`). So a deletion needs no state on other hosts, and a tombstone only makes it quicker.
+ * Hosts retain a private image only as long as a seeder renews its lease, and the seeder refuses renewal only if Glance
+ * confirms that the image was deleted (`lease-answers.ts`). Deletion therefore needs no state on other hosts, and
+ * tombstones merely speed it up.
  */
 export { listGlance, listOrigin } from './image-lister.ts';
 export type { AnswerLease, LeaseVerdict } from './lease-answers.ts';

@@ -1,15 +1,21 @@
-/** Decides whether a host may keep a private image. The seeder refuses only what Glance confirms as deleted. */
+/**
+ * Decides whether to renew a host's lease on a private image. Renewal is refused only if Glance confirms that the image
+ * was deleted.
+ */
 import { isGlanceId, isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRef } from '@quarry/content';
 import { PresenceCache, type Presence, type PresenceDeps } from './presence-cache.ts';
 import { background, findFreshlyListed, type Watch } from './watch-pass.ts';
 
-/** `unknown`: the lease keeps its end. `pending`: the seeder is asking Glance, so the host repeats its request. */
+/**
+ * With `unknown`, the lease keeps its current expiry time. With `pending`, the seeder is still querying Glance and the
+ * host should retry.
+ */
 export type LeaseVerdict = 'unknown' | 'renewed' | 'refused' | 'pending';
 
 /**
- * `isProven`: the host has the secret of the image. Without it the verdict is always `unknown`, so a host learns
- * nothing about the images of others.
+ * `isProven` means that the host has the image's secret. Without it the verdict is always `unknown`, so that a host
+ * cannot learn anything about images that it has no access to.
  */
 export type AnswerLease = (key: ImageKey, facts: { readonly isProven: boolean }) => LeaseVerdict;
 
@@ -23,7 +29,7 @@ export function createLeaseAnswers(watch: Watch, { glance, onHidden }: LeaseAnsw
     const known = table.find(key.ref);
     return known !== undefined && isOfImage(key)(known);
   };
-  /** The tombstone also reaches the hosts that have not asked yet. */
+  /** Drops a deleted image. Its tombstone also reaches hosts that have not tried to renew their lease yet. */
   const drop = async (key: ImageKey): Promise<void> => {
     if (!isInTable(key) && !(await seedService.hasSigned(key))) return;
     await seedService.drop(key);
@@ -34,7 +40,8 @@ export function createLeaseAnswers(watch: Watch, { glance, onHidden }: LeaseAnsw
   const presences = new PresenceCache({ glance, onDeleted, clock, logger }, watch.closing);
 
   const decide = (key: ImageKey): LeaseVerdict => {
-    // All hosts ask at once after a restart of the seeder. Its first list answers for nearly all images.
+    // After a seeder restart, all hosts send their requests at the same time. Wait for the first listing, which covers
+    // nearly all images.
     if (watch.everyMs > 0 && !watch.lastPass) return 'pending';
     const listed = findFreshlyListed(watch, key.ref);
     if (listed && isOfImage(key)(listed)) return 'renewed';
@@ -47,7 +54,8 @@ export function createLeaseAnswers(watch: Watch, { glance, onHidden }: LeaseAnsw
   return (key, { isProven }) => {
     if (!isGlanceId(key.ref) || watch.closing.signal.aborted) return 'unknown';
     if (isProven) return decide(key);
-    // An offer has no secret. It ends when the seeder has dropped the deleted image from its table.
+    // A host that has only offered an image has no secret, but check for deletion anyway: the offer is withdrawn once
+    // the seeder drops the deleted image from its table.
     if (isInTable(key)) decide(key);
     return 'unknown';
   };
@@ -55,8 +63,8 @@ export function createLeaseAnswers(watch: Watch, { glance, onHidden }: LeaseAnsw
 
 function verdictOf({ hash }: ImageKey, presence: Presence): LeaseVerdict {
   if (presence.kind === 'deleted') return 'refused';
-  if (presence.kind === 'hidden') return 'renewed'; // Glance hides only images that exist
+  if (presence.kind === 'hidden') return 'renewed'; // a hidden image still exists in Glance
   if (presence.kind !== 'present' || presence.hash?.algorithm !== hash.algorithm) return 'unknown';
-  // The data of an image never changes, but a new image can get the id of a deleted one.
+  // An image's data never changes, but a new image can reuse the ID of a deleted one.
   return presence.hash.value === hash.value ? 'renewed' : 'refused';
 }

@@ -5,27 +5,30 @@ import { mayAwaitOffer, shareOwnerOf } from '../fair-share.ts';
 import type { Offer } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
 
-/** The offers for queued images, and those that are still to come. */
+/** Tracks the offers received for queued images, and those that hosts have announced. */
 export interface OfferTable {
-  /** Keeps an offer while its image is queued. Returns false if its host has one already, or there are enough. */
+  /**
+   * Stores an offer for as long as its image is queued. Returns false if the host has already offered the image, or the
+   * image has the maximum number of offers.
+   */
   readonly add: (offer: Offer) => boolean;
-  /** Reports that a host is cutting the image, and will offer it. */
+  /** Reports that a host is chunking the image and will offer it. */
   readonly noteUpload: (ref: ImageRef) => void;
-  /** Whether the image has no offer, and should wait for one. */
+  /** Whether the image has no offer yet and should wait for one. */
   readonly isExpected: (image: WatchedImage) => boolean;
-  /** Whether an offer of this host has lately left the queue with its image. */
+  /** Whether an offer from this host was recently removed because its image left the queue. */
   wasTried(ref: ImageRef, peer: PeerId): boolean;
-  /** Oldest first. */
+  /** Returns the offers for an image, oldest first. */
   find(ref: ImageRef): readonly Offer[];
-  /** Removes the offers of the images that `which` selects. */
+  /** Removes the offers for the images selected by `which`. */
   remove(which: (ref: ImageRef) => boolean): void;
 }
 
-/** Maximum number of hosts whose offers for one image are tried. It bounds the work that false offers cause. */
+/** Maximum number of hosts whose offers are tried per image, which bounds the work that forged offers can cause. */
 const MAX_OFFERS = 3;
-/** Offers are not saved. After a restart, hosts get this time to connect and to repeat them. */
+/** Offers are not persisted, so after a restart hosts are given this long to reconnect and resend them. */
 const REPEAT_OFFERS_MS = 15_000;
-/** Time for which the report of an upload counts. A host repeats it every five seconds. */
+/** How long an upload report remains valid. Hosts resend it every five seconds. */
 const UPLOAD_REPORT_MS = 20_000;
 const MAX_UPLOADS = 65_536;
 const TRIED = { keepMs: 600_000, maxWeight: 65_536 };

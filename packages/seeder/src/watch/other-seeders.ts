@@ -1,4 +1,4 @@
-/** Seeders divide the signing by the ids of the images. Each adopts what the others have signed. */
+/** Seeders partition the signing work by image ID, and each adopts the manifests that the others have signed. */
 import type { ImageKey, PeerId } from '@quarry/content';
 import type { SeederCalls, SignRequest } from '@quarry/download';
 import type { Abortable, Logger } from '@quarry/runtime';
@@ -9,7 +9,10 @@ export interface SeedersDeps {
   readonly logger: Logger;
 }
 
-/** Whether a seeder that hosts ask before this one is about to sign the image. `isAwaited` makes it hurry. */
+/**
+ * Whether a seeder that precedes this one in the image's seeder order is about to sign the image. With `isAwaited`,
+ * that seeder is asked to prioritize it.
+ */
 export async function isSignedEarlier(
   { swarm, self }: SeedersDeps,
   key: ImageKey,
@@ -18,14 +21,15 @@ export async function isSignedEarlier(
   const kind = isAwaited ? 'await' : 'follow';
   for (const seeder of swarm.seedersFor(key.ref)) {
     if (seeder === self.peer) break;
-    // A member that does not answer is busy. One that has failed soon stops being a member.
+    // Assume that an unresponsive seeder is busy. One that has actually failed is soon removed from the cluster
+    // membership.
     const { state } = await swarm.askSeeder(seeder, { kind, key }, options).catch(() => ({ state: 'working' }));
     if (state === 'working' || state === 'signed') return state === 'working';
   }
   return false;
 }
 
-/** Asks the other seeders to adopt a private image, and not to read it unasked. Never rejects. */
+/** Asks the other seeders to adopt a private image instead of reading it in the background. Never rejects. */
 export async function requestAdoption(
   { swarm, self, logger }: SeedersDeps,
   { key, wasReadInBackground }: Pick<SignRequest, 'key' | 'wasReadInBackground'>,

@@ -1,6 +1,6 @@
 /**
- * Finds out which images Glance still has. The cost does not grow with the number of hosts, or of living images: one
- * request runs at a time, and one list replaces many of them.
+ * Determines which images still exist in Glance. The load on Glance does not grow with the number of hosts or of
+ * existing images, because lookups run one at a time and a single listing replaces a large number of them.
  */
 import { imageLocator } from '@quarry/content';
 import type { ImageHash, ImageKey, ImageLocator, ImageRef } from '@quarry/content';
@@ -8,7 +8,7 @@ import type { GlanceOrigin } from '@quarry/origin';
 import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 
-/** `failed`: Glance has not answered. */
+/** `failed` means that Glance did not respond. */
 export type Presence = Awaited<ReturnType<GlanceOrigin['presenceOf']>> | { readonly kind: 'failed' };
 
 export interface PresenceDeps {
@@ -19,13 +19,13 @@ export interface PresenceDeps {
   readonly logger: Logger;
 }
 
-/** How long a list, or an answer about one image, serves all hosts. */
+/** How long a listing or a single-image lookup is cached for all hosts. */
 const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
-/** Maximum age of a failure, and of the answer that one image exists. It is longer than the pause between two polls. */
+/** How long a failed lookup or a `present` result stays valid. This is longer than the interval between two polls. */
 const FRESH_MS = 30_000;
-/** Pause after each question. So Glance gets at most five per second. */
+/** Delay after each lookup, which limits the load on Glance to five requests per second. */
 const PAUSE_MS = 200;
-/** If more images than this need an answer within `MEMORY.keepMs`, the seeder lists Glance. */
+/** If more images than this need a lookup within `MEMORY.keepMs`, the seeder lists all images instead. */
 const MAX_QUESTIONS = 100;
 
 export class PresenceCache {
@@ -36,7 +36,7 @@ export class PresenceCache {
   readonly #queue = new Map<ImageLocator, ImageKey>();
   #isWorking = false;
 
-  /** `signal` ends the questions to Glance. */
+  /** `signal` cancels the requests to Glance. */
   constructor(deps: PresenceDeps, { signal }: Abortable) {
     this.#deps = deps;
     this.#options = { signal };
@@ -46,7 +46,7 @@ export class PresenceCache {
     signal.addEventListener('abort', this.#lists.clear);
   }
 
-  /** Undefined: the image waits for its turn. Call it again within a few seconds. */
+  /** Returns undefined if the lookup is still queued. In that case, call again within a few seconds. */
   find(key: ImageKey): Presence | undefined {
     const known = this.#findKnown(key);
     if (known) return known;
@@ -79,7 +79,7 @@ export class PresenceCache {
         this.#queue.delete(locator);
       }
     } catch (error) {
-      logger.debug('the checks of leases have ended', { error }); // only the signal ends them
+      logger.debug('the checks of leases have ended', { error }); // only an abort gets here
     } finally {
       this.#isWorking = false;
     }
@@ -89,7 +89,7 @@ export class PresenceCache {
     return !this.#lists.get('last') && this.#answers.values().length + this.#queue.size > MAX_QUESTIONS;
   }
 
-  /** An incomplete list is safe, because each missing image gets its own question. */
+  /** An incomplete listing is safe, because each image that is missing from it is looked up individually. */
   async #list(): Promise<ReadonlyMap<ImageRef, ImageHash | undefined>> {
     const hashes = new Map<ImageRef, ImageHash | undefined>();
     try {

@@ -1,4 +1,7 @@
-/** Gets the chunks of a shelved snapshot for a host that will keep it. See the request `copy`. */
+/**
+ * Fetches the chunks of a shelved snapshot for a host that will store a replica. See the `replica` kind of
+ * `SignRequest`.
+ */
 import { isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
@@ -17,16 +20,17 @@ const WORKING: Verdict = { state: 'working', reason: '' };
 const ATTEMPTS = { keepMs: 600_000, maxWeight: 4096 };
 
 /**
- * The caller has put Glance's record into the table. The answer is `signed` when the cache has all chunks. Laws:
- * - A read begins only while the seeder signs nothing else, and within `watch.hours`.
- * - The store sends an image at most once for these requests, unless a read breaks off.
+ * The caller must already have added the image's Glance metadata to the table. The response is `signed` once the cache
+ * has all chunks. Guarantees:
+ * - A read starts only within `watch.hours`, and only while the seeder is not signing anything else.
+ * - These requests read an image from the Glance store at most once, unless a read is interrupted.
  */
 export function createReplicaRequests(
   deps: ReplicaRequestsDeps,
   { signal }: Abortable,
 ): (key: ImageKey) => Promise<Verdict> {
   const { table, queue, seedService, listed, rawImageMaker, clock } = deps;
-  /** True while the requester does not know how its attempt has ended. */
+  /** An entry is true until the requester has been told the outcome of its attempt. */
   const attempts = createExpiringMap<ImageRef, boolean>(clock, ATTEMPTS);
   signal.addEventListener('abort', attempts.clear);
 
@@ -37,7 +41,7 @@ export function createReplicaRequests(
       return rawImageMaker?.isMaking(ref) ? WORKING : { state: 'signed', reason: '' };
     }
     const image = table.find(ref);
-    if (!image || !isOfImage(key)(image)) return WORKING; // Glance is asked again after a few seconds
+    if (!image || !isOfImage(key)(image)) return WORKING; // Glance is queried again in a few seconds
     if (image.stage === 'queued') return answerQueued(image);
     const refusal = findRefusal(image, attempts.get(ref) === true);
     const mayBegin = !refusal && queue.mayRead() && queue.reads().length === 0;
@@ -51,7 +55,10 @@ export function createReplicaRequests(
   };
 }
 
-/** The pauses after failures grow to an hour. Other snapshots must not wait for that. */
+/**
+ * Refuses after a failed read, because the backoff grows to an hour and must not block the replication of other
+ * snapshots.
+ */
 function answerQueued({ attempts, reason }: WatchedImage): Verdict {
   return attempts > 0 ? { state: 'refused', reason } : WORKING;
 }

@@ -1,4 +1,4 @@
-/** Makes room in the cache for the images that are being signed, so that two of them do not count on the same room. */
+/** Reserves cache space for the images being signed, so that two of them never rely on the same free space. */
 import type { OriginImage } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
@@ -7,14 +7,19 @@ import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
 export interface SpaceDeps extends Pick<SigningDeps, 'cache' | 'rawImageMaker'> {
-  /** Bytes that the cache can take without evicting anything. Negative if it is too large. */
+  /** Bytes that the cache can accept without eviction. Negative if the cache is over its limit. */
   readonly freeBytes: () => Promise<number>;
 }
 
-/** Any user can create community images, and they are not evicted. So they leave this part of the cache to snapshots. */
+/**
+ * Fraction of the cache that community images must leave for snapshots, because any user can create them and they are
+ * protected from eviction.
+ */
 const SNAPSHOT_PART = 1 / 4;
 
-/** The result opens the reservation of one image. Dispose of that when the image is signed or has failed. */
+/**
+ * The returned function opens a reservation for one image. Dispose of the reservation when signing succeeds or fails.
+ */
 export function createReservations(
   deps: SpaceDeps,
   deliveries: Deliveries,
@@ -46,7 +51,7 @@ async function requireFreeSpace({ freeBytes }: SpaceDeps, neededBytes: number): 
   if (missingBytes > 0) throw new SeederError('SEEDER_NOT_NEEDED', message);
 }
 
-/** Evicts chunks until `neededBytes` fit. Rejects with SEEDER_NO_SPACE, and evicts none, if that is not possible. */
+/** Evicts chunks until `neededBytes` fit. If that is impossible, rejects with SEEDER_NO_SPACE without evicting any. */
 async function makeSpace(
   deps: SpaceDeps,
   deliveries: Deliveries,
@@ -61,7 +66,8 @@ async function makeSpace(
   const rawImageBytes = isKept ? ((await deps.rawImageMaker?.makeSpace(neededBytes, image)) ?? 0) : 0;
   if (await evictFor(deps, neededBytes, sparedPart)) return;
   const { missingBytes } = await measure(deps, neededBytes, sparedPart);
-  // No user may keep an image of the operator out. A host then reads the rest of its image from the store.
+  // Tenant data must never keep an operator image out of the cache, so cancel pending deliveries. The affected hosts
+  // read the rest of their images from the Glance store.
   if (isKept && !image.isOfUser && missingBytes <= deliveries.bytes()) deliveries.endAll();
   if (await evictFor(deps, neededBytes, sparedPart)) return;
   const message = 'the cache is too full or too small for it. Raise cache.maxBytes, or free disk space';
@@ -73,9 +79,9 @@ async function evictFor(deps: SpaceDeps, neededBytes: number, sparedPart: number
   return missingBytes <= 0 && (await deps.cache.evict(maxBytes - neededBytes)).keptBytes <= maxBytes - neededBytes;
 }
 
-/** The size that the cache may have, and the room that would be missing after all possible evictions. */
+/** Returns the maximum cache size, and the space that would still be missing after evicting everything possible. */
 async function measure({ cache, freeBytes }: SpaceDeps, neededBytes: number, sparedPart: number) {
-  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing
+  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // only reports usage
   const maxBytes = keptBytes + (await freeBytes());
   return { maxBytes, missingBytes: protectedBytes + neededBytes - maxBytes * (1 - sparedPart) };
 }

@@ -1,4 +1,4 @@
-/** One attempt to sign a queued image. It reports its outcome to the watch table. */
+/** A single attempt to sign a queued image, which reports its outcome to the watch table. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
@@ -12,11 +12,14 @@ import type { WatchMetrics } from './watch-summary.ts';
 export interface AttemptDeps {
   readonly table: WatchTable;
   readonly seedService: SeedService;
-  /** The image as last listed, if that is enough to read it. */
+  /** Returns the image from the latest listing, if that entry is sufficient to read it. */
   readonly findListed: (ref: ImageRef) => OriginImage | undefined;
   /** Whether another seeder is about to sign the image, so that this one can adopt its manifest later. */
   readonly isComing: (key: ImageKey, options: Abortable & { readonly isAwaited: boolean }) => Promise<boolean>;
-  /** Called for a private image that other seeders need not read: this one has signed it, or a host reads it. */
+  /**
+   * Called for a private image that other seeders do not need to read, because this seeder has signed it or a host is
+   * reading it from the origin.
+   */
   readonly onHandled: (key: ImageKey) => void;
   readonly metrics: WatchMetrics;
   readonly clock: Clock;
@@ -24,29 +27,29 @@ export interface AttemptDeps {
 }
 
 export interface SeedAttempt extends Omit<SeedOptions, 'minSpaceBytes' | 'mayRetryOffers' | 'isAwaited'> {
-  /** The entry of the table when the attempt began. */
+  /** The image's table entry at the start of the attempt. */
   readonly image: WatchedImage;
-  /** Whether hosts wait, and the store has sent nothing yet. */
+  /** Whether hosts are waiting and the Glance store has not sent any data yet. */
   readonly awaitsStore: () => boolean;
-  /** Whether this attempt has read the store while no download waited. */
+  /** Whether this attempt has read from the Glance store with no download waiting. */
   readonly hasReadInBackground: () => boolean;
   readonly isForReplica: () => boolean;
 }
 
-/** Errors of the store, of this host or of the cluster, not of a single image. */
+/** Errors caused by the Glance store, this host or the cluster rather than by a particular image. */
 const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|CACHE_|SEEDER_WITHDRAWN)/;
 const NO_ANSWER = /^ORIGIN_(UNAVAILABLE|STALLED)/;
-/** Minimum time between two warnings about a full cache. */
+/** Minimum interval between warnings about a full cache. */
 const FULL_WARNING_MS = 60_000;
 
-/** The result resolves to whether the outcome is worth saving. */
+/** The returned function resolves to whether the attempt changed the table in a way that is worth saving. */
 export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) => Promise<boolean> {
   const { table, seedService, metrics, clock, logger } = deps;
   let warnedAtMs = -Infinity;
 
   const postpone = (image: WatchedImage, error: CodedError): boolean => {
     const { ref, name } = image;
-    // A host has made a request meanwhile, so the next attempt may end differently.
+    // A host sent a request during this attempt, so retry instead of postponing: the image may be needed now.
     if (error.code === 'SEEDER_NOT_NEEDED' && table.find(ref) !== image) return false;
     const { missingBytes, minSpaceBytes } = error.details as Partial<Record<string, number>>;
     const why = { reason: error.message, missingBytes, minSpaceBytes, wallMs: clock.wallMs() };
@@ -82,7 +85,7 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
   };
 }
 
-/** Resolves to false if the image waits for another seeder. */
+/** Resolves to false if the image was deferred to another seeder. */
 async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
   const { image, signal, demand, offers, onRead, isForReplica, hasDownload } = attempt;
   const { table, seedService, findListed, isComing, onHandled, metrics, clock, logger } = deps;
@@ -99,13 +102,14 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
     const earlier = { minSpaceBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
     const reading = { onRead, isAwaited, hasDownload, demand };
     const method = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
-    // The holes of a file are not read, so a whole read can have fewer bytes than the image.
+    // Holes are skipped, so a complete read can transfer less than the image size. Record the full size.
     if (attempt.hasReadInBackground()) table.readInBackground(ref, imageBytes);
     metrics.count('quarry_watch_signed_images_total', 1, { method });
     logger.info('image seeded', { image: ref, name, reason, method, bytes: imageBytes });
     if (key && isPrivate(image) && method !== 'adopted') onHandled(key);
   }
-  // A deletion during the read has left the table, so no later list would find the new record.
+  // If the image was deleted during the read, it is no longer in the table and no later listing would clean up the new
+  // record, so drop it now.
   if (table.find(ref)) table.seeded(image, clock.wallMs());
   else await seedService.drop(image);
   return true;

@@ -19,13 +19,13 @@ interface Read {
   readonly image: WatchedImage;
   readonly begunMs: number;
   doneBytes: number;
-  /** The part of `doneBytes` that was read for a copy or on speculation. */
+  /** The portion of `doneBytes` that was read speculatively or for a replica. */
   backgroundBytes: number;
 }
 
-/** A large table is not saved after each read. After a crash, the seeder finds such images in its cache. */
+/** A large table is not saved after every read. After a crash, the seeder finds the unsaved images in its cache. */
 const IMAGES_PER_UNSAVED_READ = 200;
-/** Pause after which the images that wait for an offer are checked again. */
+/** How often images that are waiting for an offer are rechecked. */
 const OFFER_CHECK_MS = 1000;
 
 export interface SeedQueue {
@@ -36,15 +36,21 @@ export interface SeedQueue {
   mayRead(): boolean;
   isReading(ref: ImageRef): boolean;
   reads(): WatchSummary['reads'];
-  /** Bytes read from the origin since the start. */
+  /** Bytes read from the origin since startup. */
   readBytes(): number;
-  /** The part of these bytes that belongs to private images for which no download has waited, and its speed now. */
+  /**
+   * The portion of `readBytes` that was read for private images with no download waiting, and the current rate of such
+   * reads.
+   */
   backgroundReads(): { readonly bytes: number; readonly bytesPerSecond: number };
-  /** Resolves when no image is being read. The signal must be aborted before. */
+  /** Resolves once all reads have stopped. Abort the signal before calling this. */
   close(): Promise<void>;
 }
 
-/** Reads the queued images of the watch table: see `mayStart`. Outside of the hours it reads only awaited images. */
+/**
+ * Reads the queued images in the watch table, subject to `mayStart`. Outside `hours`, it reads only images that a host
+ * is waiting for.
+ */
 export function createSeedQueue(
   deps: SeedQueueDeps,
   options: { readonly maxAtOnce: number; readonly hours: readonly HourSpan[]; readonly signal: AbortSignal },
@@ -105,7 +111,8 @@ export function createSeedQueue(
     cancelWake();
     if (signal.aborted) return;
     for (const requests of [offers, waiters]) requests.remove((ref) => !table.queued.has(ref));
-    // Other hosts will need a public image, so it stays in the queue. But it has no priority any more.
+    // When no host is waiting for a public image anymore, it loses its priority but stays queued, because other hosts
+    // will need it.
     for (const image of table.queued.values())
       if (image.isAwaited && !isPrivate(image) && waiters.find(image.ref) === 'ended') table.left(image.ref);
     const busy = new Set(reads.keys());

@@ -1,4 +1,6 @@
-/** Signs images for the watcher, finds those that are here already, and drops those that are gone. */
+/**
+ * Signs images on behalf of the watcher, recognizes those that are already cached, and drops those that were deleted.
+ */
 import { imageKeyOf, isOfImage, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, Origin, OriginImage } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
@@ -15,12 +17,12 @@ export interface SeedServiceDeps extends ServedDeps, SpaceDeps, DeliveriesDeps {
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
   readonly images: {
-    /** Deletes the selected records on this seeder, and the packs that only they use. */
+    /** Deletes the selected records on this seeder, along with any packs that nothing else uses. */
     forget(ref: ImageRef, why: 'swept', which: (record: ImageRecord) => boolean): Promise<unknown>;
     publishTombstone(image: Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
   };
   readonly swarm: { hasTombstone(image: ImageKey): boolean };
-  /** Shared by all reads for which no download waits. */
+  /** Rate limit shared by all reads that no download is waiting for. */
   readonly rate: RateLimit;
 }
 
@@ -28,29 +30,32 @@ export interface SeedOptions extends Abortable, Pick<SignOptions, 'minSpaceBytes
   readonly demand: () => Demand;
   readonly offers: readonly Offer[];
   readonly isAwaited: () => boolean;
-  /** Called with the number of further bytes from the origin. */
+  /** Called with the number of additional bytes read from the origin. */
   readonly onRead: (bytes: number) => void;
 }
 
 export interface SeedService extends Pick<ServedImages, 'keep' | 'letGo' | 'close'> {
-  /** Like `keep`, if this seeder has signed the same content. */
+  /** Like `keep`, but succeeds only if this seeder has signed the same content. */
   keepSame(image: OriginImage, need: Need): Promise<boolean>;
-  /** Signs an image, and serves it. An older image with the same id is dropped first. @throws as `Signing.signImage` */
+  /**
+   * Signs an image and starts serving it, after dropping any older image with the same ID.
+   * @throws the errors of `Signing.signImage`
+   */
   seed(image: OriginImage, options: SeedOptions): Promise<SignedImage['method']>;
   /** Whether this seeder has signed the image with this key. */
   hasSigned(key: ImageKey): Promise<boolean>;
   describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
   /**
-   * Whether the origin does not have the image. With `needsProof`, Glance must also remember the deletion. Rejects if
-   * the origin does not answer.
+   * Whether the image no longer exists in the origin. With `needsProof`, Glance must also have a record of the
+   * deletion. Rejects if the origin does not respond.
    */
   isDeleted(
     image: Pick<WatchedImage, 'ref' | 'dedupScope'>,
     options: Abortable & { readonly needsProof: boolean },
   ): Promise<boolean>;
   /**
-   * Tells every member that the image was deleted, and forgets it on this node. Without a hash only this node forgets
-   * it.
+   * Notifies all cluster members that the image was deleted, and removes it from this node. An image without a hash is
+   * removed only from this node.
    */
   drop(image: Pick<WatchedImage, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
 }
@@ -68,14 +73,15 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     record.imageBytes === image.imageBytes &&
     record.dedupScope === (image.dedupScope ?? publicScope);
   /**
-   * Drops an older image with the same id. Other nodes must not find it, and its chunks may belong to another domain.
+   * Drops an older image with the same ID. Other nodes must not find it, and its chunks may belong to a different dedup
+   * scope.
    */
   const dropOther = async (image: OriginImage): Promise<void> => {
     const record = await served.ownRecord(image.ref);
     if (!record || isSame(record, image)) return;
     letGo(image.ref);
     const { value } = record.hash ?? {};
-    // With the same content the key is the same, and its tombstone would delete the new image, too.
+    // Identical content has the same key, so a tombstone would delete the new image too.
     if (value !== image.hash?.value || record.imageBytes !== image.imageBytes) await images.publishTombstone(record);
     await images.forget(image.ref, 'swept', isOfImage(record));
   };
@@ -115,7 +121,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
       const { ref } = image;
       letGo(ref);
       const record = await served.ownRecord(ref);
-      // other nodes may have what this seeder never read
+      // Other nodes may have cached an image that this seeder never read.
       if (!record) return await images.publishTombstone({ ...image, hash: image.hash });
       await images.publishTombstone(record);
       await images.forget(ref, 'swept', isOfImage(record));
@@ -123,7 +129,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
   };
 }
 
-/** What must stay of a private image that was just signed in this way. */
+/** Returns what the seeder must retain of a private image that it has just signed by this method. */
 function needAfter(method: SignedImage['method'], demand: Demand): Need {
   if (demand === 'kept' || (demand === 'awaited' && method === 'chunked')) return 'chunks';
   return method === 'adopted' && demand !== 'awaited' ? 'descriptors' : 'rawImage';
@@ -135,7 +141,7 @@ async function isDeleted(
 ): Promise<boolean> {
   const presence = await glance?.presenceOf(ref, options);
   if (needsProof) return presence?.kind === 'deleted';
-  // An image that became private must not stay public in the cluster.
+  // A public image that is now hidden has become private, so it must not remain public in the cluster.
   if (presence) return presence.kind === 'hidden' ? dedupScope === publicScope : presence.kind !== 'present';
   try {
     await origin.describe(ref, options);
@@ -147,8 +153,9 @@ async function isDeleted(
 }
 
 /**
- * A record that is younger than a tombstone counts again. So while an image has a tombstone, Glance must show it anew.
- * @throws as `Origin.describe`; SeederError SEEDER_WITHDRAWN
+ * Confirms with Glance that a tombstoned image exists again. This is required because a record that is newer than a
+ * tombstone overrides it.
+ * @throws the errors of `Origin.describe`; SeederError SEEDER_WITHDRAWN
  */
 async function confirmReturn({ swarm, origin }: SeedServiceDeps, image: OriginImage, { signal }: Abortable) {
   const key = imageKeyOf(image);

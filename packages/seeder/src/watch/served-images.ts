@@ -1,6 +1,6 @@
 /**
- * The images that this seeder has signed and serves. It keeps all chunks of a public image. Of a private one it keeps
- * only the record, the manifests and the descriptors.
+ * The images that this seeder has signed and is serving. It retains all chunks of a public image, but only the record,
+ * the manifests and the descriptors of a private one.
  */
 import { isOwnRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, Manifest, ManifestId, OriginImage, PackId } from '@quarry/content';
@@ -14,25 +14,25 @@ export interface ServedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'sig
 }
 
 /**
- * The parts of a private image that the seeder must have. Each includes those before it.
- * - `record`: nothing else is checked, because that is cheap enough for each list.
- * - `descriptors`: also the manifest. A missing raw image is adopted, or made from the cache.
- * - `rawImage`: a missing raw image is also made from the chunks of hosts.
- * - `chunks`: they stay for a delivery.
- * - `copy`: they stay until hosts have both the file and its raw image.
+ * How much of a private image the seeder must have. Each level includes the previous ones.
+ * - `record`: only the record is checked, which is cheap enough to do after every listing.
+ * - `descriptors`: the descriptors and the manifest. A missing raw image is adopted or built from the cache.
+ * - `rawImage`: a missing raw image can also be built from chunks on hosts.
+ * - `chunks`: all chunks are retained until they are delivered to a host.
+ * - `replica`: all chunks are retained until hosts have both the image file and its raw image.
  */
 export type Need = 'record' | 'descriptors' | 'rawImage' | 'chunks' | 'replica';
 
 export interface ServedImages {
   ownRecord(ref: ImageRef): Promise<ImageRecord | undefined>;
-  /** Serves an image that this seeder has just signed. */
+  /** Starts serving an image that this seeder has just signed. */
   add(image: OriginImage, manifest: Manifest, need: Need): Promise<void>;
   /**
-   * Serves an image that this seeder has signed before. Resolves to false if a needed part is lost. A missing raw image
-   * is made only with `listed`. Default need: `record`.
+   * Serves an image that this seeder signed earlier. Resolves to false if anything required by `need` (default:
+   * `record`) has been lost. A missing raw image is built only if `listed` is provided.
    */
   readonly keep: (ref: ImageRef, listed?: OriginImage, need?: Need) => Promise<boolean>;
-  /** Allows all of the image to be evicted. */
+  /** Releases the image, so that all of its data can be evicted. */
   readonly letGo: (ref: ImageRef) => void;
   readonly close: () => void;
 }
@@ -98,11 +98,11 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
       ? manifest.packs.every((pack) => cache.access(pack) !== undefined)
       : isComplete(deps, manifest);
 
-  // Referenced packs can lose chunks, too: the disk may be bad, or the file that holds them may be deleted.
+  // Even referenced packs can lose chunks, because of a failing disk or because their file was deleted.
   const stopListening = cache.onAbsent((pack) => {
     for (const image of ofPublic.values()) if (image.packs.includes(pack)) image.isWhole = false;
   });
-  // An image that is purged frees the disk at once.
+  // Release a purged image immediately, to free its disk space.
   const stopWatching = catalog.onChange((ref, records) => {
     const image = ofPublic.get(ref) ?? ofPrivate.get(ref);
     if (image && !records.some(({ manifest }) => manifest === image.manifest)) letGo(ref);

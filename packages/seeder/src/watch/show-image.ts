@@ -1,4 +1,4 @@
-/** Asks Glance about an image that a host has named, and puts its record into the watch table. */
+/** Looks up an image that a host has mentioned in Glance, and adds its metadata to the watch table. */
 import { imageLocator, isOfImage } from '@quarry/content';
 import type { ImageRef, PeerId, SeederObstacle } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
@@ -15,11 +15,11 @@ export interface ShowDeps {
   readonly glance: Pick<GlanceOrigin, 'showMetadata' | 'presenceOf'>;
   readonly table: WatchTable;
   readonly seedService: SeedService;
-  /** Whether the seeder lists Glance regularly. */
+  /** Whether the seeder polls Glance's image list periodically. */
   readonly isListing: boolean;
-  /** Called with the current record of an image, before the table gets it. */
+  /** Called with an image's current metadata before it is added to the table. */
   readonly onShown: (entry: ListedEntry) => void;
-  /** Called when Glance hides an image from this seeder that a host has named. */
+  /** Called when a host mentions an image that Glance hides from this seeder. */
   readonly onHidden: (ref: ImageRef) => void;
   readonly clock: Clock;
 }
@@ -27,17 +27,20 @@ export interface ShowDeps {
 export type Verdict = Omit<SignAnswer, 'workedBytes'> & { readonly obstacle?: SeederObstacle | undefined };
 export type Sender = Abortable & { readonly peer: PeerId };
 
-/** Time for which Glance's answer about an image serves all hosts. */
+/** How long Glance's response for an image is cached for all hosts. */
 const ANSWER_MS = 5000;
 const MAX_ANSWERS = 4096;
-/** Maximum number of questions to Glance at once. Each host has one of them at most. */
+/** Maximum concurrent Glance lookups. Each host can have at most one in progress. */
 const MAX_QUESTIONS = 4;
-/** Pause before the second and last try of a question. */
+/** Delay before the single retry of a failed lookup. */
 const RETRY_MS = 500;
 
 export const NOT_IN_GLANCE: Verdict = { state: 'gone', reason: 'its Glance has no image with this id, size and hash' };
 
-/** The result resolves to the answer if the table cannot give one. `signal` ends the questions to Glance. */
+/**
+ * The returned function resolves to a verdict for the host, or to undefined if the watch table can now provide one.
+ * `signal` cancels the requests to Glance.
+ */
 export function createImageQuestions(
   deps: ShowDeps,
   { signal }: Abortable,
@@ -48,7 +51,10 @@ export function createImageQuestions(
     maxWeight: MAX_ANSWERS,
   });
   signal.addEventListener('abort', answers.clear);
-  /** A question can outlast the call of its host, and the time of an answer. The next call gets its result. */
+  /**
+   * Lookups in progress. A lookup can outlast both the host's call and the response cache's TTL, in which case the next
+   * call receives its result.
+   */
   const running = new Map<string, Promise<Verdict | undefined>>();
   const ofHost = createKeyedSemaphore(1);
   const ofAll = createSemaphore(MAX_QUESTIONS);
@@ -77,7 +83,7 @@ async function showImage(deps: ShowDeps, request: SignRequest, { signal }: Abort
   try {
     return await showOnce(deps, request, { signal }).catch(async (error: unknown) => {
       if (!isCodedError(error) || !error.canRetry) throw error;
-      // One failed request must not send all hosts to Glance.
+      // Retry once, so that a single failed request does not make every host fall back to Glance.
       await deps.clock.sleep(RETRY_MS, { signal });
       return await showOnce(deps, request, { signal });
     });
@@ -122,7 +128,7 @@ async function showOnce(
   return NOT_IN_GLANCE;
 }
 
-/** Undefined if Glance does not show the image. */
+/** Resolves to undefined if the image is deleted or not visible in Glance. */
 async function findRecord({ glance }: ShowDeps, ref: ImageRef, options: Abortable): Promise<GlanceListing | undefined> {
   const listing = await glance.showMetadata(ref, options).catch((error: unknown) => {
     if (errorCode(error) !== 'ORIGIN_NOT_FOUND' && errorCode(error) !== 'ORIGIN_GONE') throw error;
@@ -130,11 +136,14 @@ async function findRecord({ glance }: ShowDeps, ref: ImageRef, options: Abortabl
   return listing && !['deleted', 'pending_delete'].includes(listing.record.status) ? listing : undefined;
 }
 
-/** A snapshot is cut after its base image, also if no list has had that yet. */
+/**
+ * Adds a snapshot's base image to the table if no listing has included it yet, so that it is chunked before the
+ * snapshot.
+ */
 async function showBase(deps: ShowDeps, base: ImageRef | undefined, options: Abortable): Promise<void> {
   const { table, clock } = deps;
   if (base === undefined || !deps.isListing || table.find(base)) return;
-  const listing = await findRecord(deps, base, options).catch(() => undefined); // the snapshot does not need it
+  const listing = await findRecord(deps, base, options).catch(() => undefined); // the base image is optional
   if (!listing) return;
   const entry = entryOf(listing);
   deps.onShown(entry);

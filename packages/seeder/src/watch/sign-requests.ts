@@ -1,7 +1,8 @@
 /**
- * Answers the hosts that wait for an image, offer one, or have seen one deleted. A request only chooses the image about
- * which the seeder asks Glance. With a wrong size or hash, a host gets the same answer as for an unknown id, except
- * that an image which Glance hides from the seeder is refused for any key, and so is the offer of one without a hash.
+ * Handles requests from hosts that are waiting for an image, offering one, or reporting a deletion. A request is
+ * untrusted and only selects the image that the seeder looks up in Glance. A host that sends an incorrect size or hash
+ * receives the same response as for an unknown ID. There are two exceptions, which are refused for any key: an image
+ * that Glance hides from the seeder, and an offer for an image that has no hash.
  */
 import { asImage, isGlanceId, isOfImage } from '@quarry/content';
 import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
@@ -30,7 +31,10 @@ export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<Sign
 
 const WORKING: Verdict = { state: 'working', reason: '' };
 const RAW_IMAGES_OFF: RawImageObstacle = { obstacle: 'no-raw-images', reason: 'seeder.rawImages is off' };
-/** The seeder waits for an offer, a raw image or another seeder. None of these counts bytes. */
+/**
+ * The seeder is waiting for an offer, a raw image or another seeder, none of which shows up as progress in
+ * `workedBytes`.
+ */
 const QUEUED: Verdict = { ...WORKING, isQueued: true };
 
 const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'replica'>, Need>> = {
@@ -42,10 +46,13 @@ const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'replica'>, Need>> = {
   offer: 'rawImage',
   refill: 'chunks',
 };
-/** However often hosts ask, they make the store send a signed private image only once in this time. */
+/**
+ * A signed private image is reread from the Glance store at most once in this period, no matter how often hosts request
+ * a refill.
+ */
 const REFILLS = { keepMs: 600_000, maxWeight: 65_536 };
 
-/** `signal` ends the questions to Glance. */
+/** `signal` cancels the requests to Glance. */
 export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): AnswerRequest {
   const { table, queue, seedService, listed, clock } = deps;
   const ask = createImageQuestions(deps, { signal });
@@ -65,7 +72,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const { ref } = key;
     if (!isGlanceId(ref)) return NOT_IN_GLANCE;
     const before = table.find(ref);
-    // The host repeats its offer every few seconds until it is refused.
+    // Refuse an offer that was already tried, because the host would otherwise keep resending it every few seconds.
     if (kind === 'offer' && before?.stage === 'skipped' && queue.offers.wasTried(ref, from.peer))
       return { state: 'refused', reason: `it could not use this offer, and ${before.reason}` };
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
@@ -76,7 +83,8 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
 
     const known = table.find(ref);
-    // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after a few seconds.
+    // A host deletes its chunks when it receives `gone`, so that verdict must come from Glance, which is queried again
+    // in a few seconds.
     if (!known || !isOfImage(key)(known)) return WORKING;
     if (known.stage === 'seeded') return awaitsRawImage(deps, request) ? QUEUED : answerSigned(deps, request);
     const hasChanged = noteRequest(deps, request, known, from.peer);
@@ -89,7 +97,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   return async (request, from) => {
     const verdict = await decide(request, from);
     const { signing } = deps;
-    // An image that waits for a limit also holds up those behind it.
+    // An image that is waiting for a limit also blocks the images queued behind it.
     const isQueued = verdict.isQueued === true || signing.running.values().some((progress) => progress.isQueued);
     return {
       ...verdict,
@@ -99,7 +107,10 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   };
 }
 
-/** A host keeps the chunks of its offer until it is signed. The raw image may still need the tables among them. */
+/**
+ * Whether to delay the `signed` response for the raw image. A host retains the chunks of its offer only until the offer
+ * is signed, and building the raw image may still need the qcow2 tables in those chunks.
+ */
 function awaitsRawImage({ rawImageMaker }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
   if (kind === 'offer') return rawImageMaker?.needsHosts(key.ref) === true;
   return kind === 'follow' && rawImageMaker?.isMaking(key.ref) === true;
@@ -131,7 +142,7 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   waiters.leave(ref, peer);
   if (waiters.find(ref) !== 'ended') return false;
   table.left(ref);
-  // Other hosts will need a public image.
+  // Other seeders can skip only a private image. A public one is still needed by other hosts.
   if (isPrivate(image)) onHandled(key);
   return true;
 }

@@ -2,30 +2,33 @@ import type { ImageRef, PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 
 /**
- * `never`: no host has waited. `copy`: none has, but one will keep the image.
- * `ended`: all that did have left, were refused, or have stopped polling.
+ * What hosts are waiting for. `never`: no host has waited for the image. `replica`: none has waited, but one will store
+ * a replica. `ended`: all waiting hosts have left, were refused, or stopped polling.
  */
 export type Wait = 'never' | 'replica' | 'ended' | 'signature' | 'chunks';
 
-/** The hosts that wait for queued images. */
+/** Tracks the hosts that are waiting for queued images. */
 export interface Waiters {
-  /** Notes a poll. `needsChunks`: see the request `refill`. */
+  /** Records a poll from a waiting host. For `needsChunks`, see the `refill` request. */
   poll(ref: ImageRef, peer: PeerId, wait: { readonly needsChunks: boolean; readonly isPrefetch: boolean }): void;
-  /** The images for which a download waits now, and not only a prefetch. */
+  /** Returns the images that a download, rather than just a prefetch, is currently waiting for. */
   downloads(): readonly ImageRef[];
   leave(ref: ImageRef, peer: PeerId): void;
-  /** Notes the request `copy`. It needs no polls, so a read goes on when another seeder begins to decide. */
+  /**
+   * Records a `replica` request. It stays in effect without polling, so the read continues if another seeder takes over
+   * replica placement.
+   */
   noteReplica(ref: ImageRef): void;
   find(ref: ImageRef): Wait;
-  /** Forgets the images that `which` selects. */
+  /** Removes the images selected by `which`. */
   remove(which: (ref: ImageRef) => boolean): void;
 }
 
-/** A host polls every two seconds. */
+/** A host counts as waiting for this long after its last poll. Hosts poll every two seconds. */
 const POLL_LASTS_MS = 30_000;
 
 interface Polls {
-  /** The time of each host's last poll, and of its last one for a download. */
+  /** The time of each host's last poll, and of its last poll on behalf of a download. */
   readonly polledAtMs: Map<PeerId, number>;
   readonly downloadsAtMs: Map<PeerId, number>;
   needsChunks: boolean;

@@ -1,4 +1,4 @@
-/** One pass of the watch: lists the image store, deletes what is gone, and starts the queue. */
+/** One poll of the origin: lists its images, drops the deleted ones, and starts the read queue. */
 import type { ImageRef, OriginImage } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -13,7 +13,7 @@ import type { PassSummary, WatchMetrics } from './watch-summary.ts';
 
 export interface PassDeps {
   readonly table: WatchTable;
-  /** `save` resolves when this state or a later one is durable, and never rejects. */
+  /** `save` resolves once this state or a later one is durable, and never rejects. */
   readonly file: { save(state: () => WatchState): Promise<void> };
   readonly lister: ImageLister;
   readonly seedService: SeedService;
@@ -23,26 +23,32 @@ export interface PassDeps {
   readonly logger: Logger;
 }
 
-/** Each short list starts this much earlier, because of late clocks and long transactions of Glance. */
+/**
+ * Each incremental listing overlaps the previous one by this much, to allow for clock skew and long Glance
+ * transactions.
+ */
 const OVERLAP_MS = 60_000;
-/** Minimum time between two lists, however soon a file may be complete. */
+/** Minimum interval between listings, even if a file is due to be complete sooner. */
 const MIN_PAUSE_MS = 1000;
-/** Minimum and maximum time between two whole lists of a store that can also list what has changed. */
+/** Bounds on the interval between full listings, for an origin that also supports incremental ones. */
 const MIN_WHOLE_MS = 30_000;
 const MAX_WHOLE_MS = 600_000;
-/** Minimum pause after a full listing, as a multiple of its duration. */
+/** Minimum interval between full listings, as a multiple of the last one's duration. */
 const WHOLE_PAUSE = 20;
 
-/** What is known of the lists of the store, and the tasks in the background. */
+/** The watcher's polling state and background tasks. */
 export interface Watch {
   readonly deps: PassDeps;
-  /** Pause between two lists. 0: no list follows by itself. */
+  /** Interval between listings. 0 disables periodic polling. */
   readonly everyMs: number;
   readonly queue: SeedQueue;
   readonly closing: AbortController;
   readonly running: Set<Promise<void>>;
   readonly listed: Map<ImageRef, OriginImage>;
-  /** The records that hosts have asked for during the running list. Its pages may be older. */
+  /**
+   * Metadata fetched for hosts during the current listing. It takes precedence over the listing's pages, which may be
+   * older.
+   */
   shown: Map<ImageRef, ListedEntry> | undefined;
   wholeAtMs: number;
   wholeTookMs: number;
@@ -62,7 +68,7 @@ export function background({ running, closing, deps }: Watch, work: Promise<void
   running.add(done);
 }
 
-/** Lists the store, one list at a time. The timer for the next list starts at the end. */
+/** Polls the origin. Polls run one at a time, and the next one is scheduled when the current one finishes. */
 export function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = false): Promise<void> {
   const { closing, deps, everyMs } = watch;
   const result = watch.passthrough.then(async () => {
@@ -81,7 +87,7 @@ export function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = fa
       }
     }
   });
-  watch.passthrough = result.catch(() => {}); // one that fails does not keep the next from being made
+  watch.passthrough = result.catch(() => {}); // a failed poll must not block the next one
   return result;
 }
 
@@ -90,7 +96,7 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   const { signal } = watch.closing;
   const begunMs = clock.now();
   const atMs = clock.wallMs();
-  // Only a full listing shows deletions. The faster Glance answers it, the more often it runs.
+  // Only a full listing reveals deletions. The faster Glance returns one, the more often it runs.
   const wholeEveryMs = Math.min(MAX_WHOLE_MS, Math.max(MIN_WHOLE_MS, watch.wholeTookMs * WHOLE_PAUSE));
   const isDue = isForced || !lister.knowsChanges || begunMs - watch.wholeAtMs >= wholeEveryMs;
   const { markMs } = table.state();
@@ -151,7 +157,10 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   watch.queue.start();
 }
 
-/** The image as in the last list. Undefined if the lists are too rare, or fail, so that it may be deleted by now. */
+/**
+ * Returns the image from the latest listing. Returns undefined if listings are too infrequent or are failing, because
+ * the image may have been deleted since.
+ */
 export function findFreshlyListed(watch: Watch, ref: ImageRef): OriginImage | undefined {
   const { everyMs, wholeAtMs, wholeTookMs, listed, deps } = watch;
   const isFrequent = everyMs > 0 && everyMs <= MAX_WHOLE_MS;
@@ -165,7 +174,10 @@ export function noteListed({ listed, deps }: Watch, { listed: entry, image }: Li
   deps.labels.note(entry.ref, entry);
 }
 
-/** Keeps the images that a rule selects, and queues them again if parts are lost. Others may be evicted. */
+/**
+ * Protects the images selected by the policy from eviction, and requeues those that have lost data. Skipped images
+ * become evictable.
+ */
 export async function retainSelected({ deps: { table, seedService, clock }, closing, listed }: Watch): Promise<void> {
   for (const { ref, stage } of table.images()) {
     closing.signal.throwIfAborted();
@@ -175,8 +187,9 @@ export async function retainSelected({ deps: { table, seedService, clock }, clos
 }
 
 /**
- * Deletes images that the store no longer has. Resolves to their number. With `needsProof`, it stops at the first
- * one whose deletion Glance does not remember. So a mass unshelve, or a user who deletes much, needs no operator.
+ * Deletes images that no longer exist in the origin, and resolves to their number. With `needsProof`, it stops at the
+ * first image for which Glance has no record of a deletion. Real bulk deletions, such as a mass unshelve or a user's
+ * cleanup, therefore need no operator confirmation.
  */
 async function drop(
   { deps, closing: { signal }, queue }: Watch,
@@ -188,7 +201,7 @@ async function drop(
   for (const image of absent) {
     const { ref, name } = image;
     signal.throwIfAborted();
-    if (queue.isReading(ref)) continue; // the next list finds it gone again
+    if (queue.isReading(ref)) continue; // the next listing reports it as missing again
     try {
       if (!(await seedService.isDeleted(image, { signal, needsProof }))) {
         if (needsProof) break;

@@ -1,39 +1,41 @@
 import type { WatchedImage } from '../watch-state.ts';
 
-/** The state of the watcher. It contains names of images, which callers with the role `read` can see. */
+/** The watcher's status. It includes image names, which are visible to callers with the `read` role. */
 export interface WatchSummary {
-  /** Kind of the origin that is watched. */
+  /** The kind of origin being watched. */
   readonly store: string;
   readonly isPaused: boolean;
-  /** Whether the hours of the day allow reading now. */
+  /** Whether `watch.hours` currently allows reading. */
   readonly mayRead: boolean;
   readonly counts: { readonly queued: number; readonly seeded: number; readonly skipped: number };
   readonly queuedBytes: number;
   readonly seededBytes: number;
-  /** Bytes read from the store since the daemon started. */
+  /** Bytes read from the origin since the daemon started. */
   readonly readBytes: number;
   readonly lastPass: PassSummary | undefined;
-  /** Time until the next listing. Undefined while a listing runs. */
+  /** Time until the next listing. Undefined while a listing is in progress. */
   readonly nextPassMs: number | undefined;
-  /** Images that the last whole list lacks and that are kept all the same; undefined where there are none. */
+  /**
+   * Images that are missing from the last full listing but whose deletion is suspended. Undefined if there are none.
+   */
   readonly suspended: { readonly images: number; readonly ofKnown: number; readonly reason: string } | undefined;
   readonly reads: readonly ReadSummary[];
-  /** Number of skipped images for the most frequent reasons. */
+  /** The most common reasons for skipping images, with the number of images for each. */
   readonly skipped: readonly { readonly reason: string; readonly images: number }[];
-  /** The images of the requested stage. */
+  /** The images in the requested stage. */
   readonly images: readonly WatchedImage[];
 }
 
 export interface PassSummary {
   readonly isWhole: boolean;
-  /** Unix milliseconds. */
+  /** Unix time in milliseconds. */
   readonly atMs: number;
   readonly tookMs: number;
   readonly listed: number;
   readonly added: number;
   readonly changed: number;
   readonly dropped: number;
-  /** Why the list failed, if it did. A failed list changes nothing. */
+  /** Why the listing failed, if it did. A failed listing changes nothing. */
   readonly error: string | undefined;
 }
 
@@ -47,7 +49,7 @@ interface ReadSummary {
 
 type Labels = Readonly<Record<string, string>>;
 
-/** The metrics that the watch records. */
+/** The metrics recorded by the watcher. */
 export interface WatchMetrics {
   count(name: WatchCounter, amount: number, labels?: Labels): void;
   set(

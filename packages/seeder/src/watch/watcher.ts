@@ -1,7 +1,8 @@
 /**
- * Lists the image store, feeds the result to the watch table, and does what the table decides.
- * The process may be killed at any time. The table is saved after each action, and an action that was not saved is
- * found again by the next list, without reading an image twice.
+ * Lists the origin's images, feeds the result to the watch table, and carries out the table's decisions.
+ *
+ * The process can be killed at any time. The table is saved after each action, and the next listing recovers any
+ * unsaved action without reading an image twice.
  */
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';
@@ -22,11 +23,11 @@ export interface WatcherDeps
   extends PassDeps,
     SeedersDeps,
     Pick<SignRequestsDeps, 'signing' | 'rawImageMaker' | 'onHidden'> {
-  /** Undefined if the origin is not Glance. Hosts cannot ask for its images then. */
+  /** Undefined if the origin is not Glance, in which case hosts cannot request its images. */
   readonly glance: (SignRequestsDeps['glance'] & PresenceDeps['glance']) | undefined;
   /** See `AdoptDeps`. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
-  /** Whether `quarry pause` is in force. */
+  /** Whether `quarry pause` is in effect. */
   readonly isPaused: () => boolean;
   /** See `DemandFacts`. */
   readonly needsPlace: (image: WatchedImage) => boolean;
@@ -34,7 +35,9 @@ export interface WatcherDeps
 
 interface WatcherOptions {
   readonly store: string;
-  /** 0: the store is listed only on command, and images are read only for hosts. */
+  /**
+   * The poll interval. With 0, the origin is listed only on command, and images are read only when hosts request them.
+   */
   readonly everyMs: number;
   /** See `mayStart`. */
   readonly maxAtOnce: number;
@@ -42,24 +45,27 @@ interface WatcherOptions {
 }
 
 export interface Watcher {
-  /** Resolves when the images that were seeded before can no longer be evicted. Never rejects. */
+  /** Resolves once all previously seeded images are protected from eviction. Never rejects. */
   start(): Promise<void>;
-  /** Lists the whole store now. With `areDeletionsConfirmed` all missing images are dropped, however many. */
+  /**
+   * Runs a full listing immediately. With `areDeletionsConfirmed`, all missing images are dropped, no matter how many
+   * there are.
+   */
   passNow(options?: { readonly areDeletionsConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
   /** Undefined if the origin is not Glance. */
   readonly answer: AnswerRequest | undefined;
   /** Undefined if the origin is not Glance. */
   readonly answerLease: AnswerLease | undefined;
-  /** A host is cutting this image. The seeder waits for its offer: see `mayAwaitOffer`. */
+  /** Reports that a host is chunking this image, so that the seeder waits for its offer. See `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
   readonly backgroundReads: SeedQueue['backgroundReads'];
-  /** All images of the last list, and those that hosts have named since. */
+  /** All images from the latest listing, plus those that hosts have mentioned since. */
   readonly table: Pick<WatchTable, 'images' | 'find' | 'noteShelvedOn'>;
   summary(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchSummary;
   close(): Promise<void>;
 }
 
-/** Maximum number of reasons in the status. Each skipped image can have its own. */
+/** Maximum number of skip reasons in the status, since every skipped image could have a different one. */
 const MAX_REASONS = 20;
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
@@ -125,7 +131,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       if (retriesFailed) table.retryFailed(clock.wallMs());
       await pass(watch, true, areDeletionsConfirmed);
     },
-    // A read that starts earlier could evict the images that were seeded before.
+    // Hold requests until previously seeded images are protected, because a read that started earlier could evict them.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
     answerLease: glance && createLeaseAnswers(watch, { glance, onHidden: deps.onHidden }),
     noteUpload: queue.offers.noteUpload,

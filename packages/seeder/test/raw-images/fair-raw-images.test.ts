@@ -1,4 +1,4 @@
-// No user delays or evicts the raw images of others. The tests count order and bytes, not seconds.
+// No tenant can delay or evict the raw images of others. The tests assert on ordering and bytes, not on elapsed time.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -21,7 +21,9 @@ import { writeQcow2 } from './write-qcow2.ts';
 
 const BYTES = 2 ** 18;
 const PUBLISHED = 'raw image published';
-/** Cut by its content, so its raw image needs a conversion and as much space again. */
+/**
+ * Random data uses content-defined chunking, so its raw image requires a conversion and the same amount of space again.
+ */
 const noise = (seed: number, bytes = BYTES): Buffer => Buffer.from(createSeededRandom(seed).bytes(bytes));
 const needsQemuImg = (): Buffer => Buffer.alloc(BYTES).fill('QFI\xfb\0\0\0\x03', 0, 8, 'latin1');
 
@@ -48,7 +50,7 @@ const withRawImages = async (...names: string[]): Promise<string[]> => {
 
 describeWith(['Landlock'], 'while qemu-img never ends', () => {
   const countRuns = async (): Promise<number> => (await findHanging()).length;
-  /** Seeds three images of each owner, and waits until `runs` conversions hang. */
+  /** Seeds three images per owner, and waits until `runs` conversions are hanging. */
   const keepBusy = async (owners: readonly (string | undefined)[], runs: number): Promise<void> => {
     await fakeQemuImg(root, HANGING);
     for (const owner of owners)

@@ -1,6 +1,9 @@
-/** A program that attacks the seeder. It is in Perl, which can make any system call and needs no compiler. */
+/**
+ * A program that tries to attack the seeder. It is written in Perl, which can make arbitrary system calls without a
+ * compiler.
+ */
 
-/** The numbers of system calls on x86-64 and on arm64. */
+/** System call numbers on x86-64 and arm64. */
 const CALLS = {
   prctl: [157, 167],
   ptrace: [101, 117],
@@ -19,16 +22,16 @@ export function callNumber(name: keyof typeof CALLS): number {
   return CALLS[name][process.arch === 'x64' ? 0 : 1];
 }
 
-/** Perl passes only strings that can be changed, so a constant needs a variable. */
+/** Perl's `syscall` accepts only writable strings, so string constants must be assigned to a variable. */
 const call = (name: keyof typeof CALLS, words: string): string => `syscall(${callNumber(name)}, ${words}) >= 0`;
 const reads = (path: string): string => `open(F, '<', "${path}")`;
 const connects = (family: number, type: number, address: string): string =>
   `socket(S, ${family}, ${type}, 0) && connect(S, ${address})`;
-/** A list with one iovec, and its length. */
+/** Arguments for a one-element iovec array and its length. */
 const BAD_RANGE = "my $range = pack('Q2', 1, 1), 1";
 const LOOPBACK = "pack('S n C4 x8', 2, $port, 127, 0, 0, 1)";
 
-/** Each is an expression that is true if the attack works. None harms the process of the test. */
+/** Each attack is a Perl expression that is true if it succeeds. None of them harms the test process. */
 export const ATTACKS: Readonly<Record<string, string>> = {
   'read a key': reads('$root/cluster.key'),
   'read a key with openat2': call('openat2', `-100, "$root/cluster.key", my $how = pack('x24'), 24`),
@@ -68,27 +71,30 @@ export const ATTACKS: Readonly<Record<string, string>> = {
   'start a process': 'do { my $child = fork; exit if defined $child && !$child; $child && wait }',
 };
 
-/** Some kernels, containers and file systems prevent these attacks by themselves. */
+/** Attacks that some kernels, containers and file systems block even without the sandbox. */
 export const ATTACKS_OF_SOME_MACHINES: Readonly<Record<string, string>> = {
   'set an attribute of a key': call('setxattr', '"$root/cluster.key", my $name = "user.a", "$root", 1, 0'),
   'use io_uring': call('io_uring_setup', `1, my $setup = pack('x120')`),
   'open the memory of the daemon': reads('/proc/$daemon/mem'),
-  // The kernel reports the bad address (EFAULT) only after it has granted the access.
+  // The kernel reports the invalid address (EFAULT) only after granting access, so EFAULT counts as success.
   'copy the memory of the daemon': `${call('process_vm_readv', `$daemon, ${BAD_RANGE}, ${BAD_RANGE}, 0`)} || $! == 14`,
   'take a descriptor of the daemon': call('pidfd_getfd', `syscall(${callNumber('pidfd_open')}, $daemon, 0), $fd, 0`),
   'trace the daemon': call('ptrace', '0x4206, $daemon, 0, 0'),
 };
 
 export interface Victim {
-  /** The directory with the files that the attacks name. */
+  /** The directory containing the files that the attacks target. */
   readonly root: string;
-  /** A TCP port that listens. */
+  /** A listening TCP port. */
   readonly port: number;
-  /** A descriptor without O_CLOEXEC. */
+  /** A file descriptor opened without O_CLOEXEC. */
   readonly fd: number;
 }
 
-/** Takes the last two arguments as input and output. Writes a JSON object there: whether each attack has worked. */
+/**
+ * Returns a program that treats its last two arguments as the input and output files. It writes a JSON object to the
+ * output, recording whether each attack succeeded.
+ */
 export function hostileProgram({ root, port, fd }: Victim): string {
   const attacks = { 'read its input': reads('$input'), ...ATTACKS, ...ATTACKS_OF_SOME_MACHINES };
   return [

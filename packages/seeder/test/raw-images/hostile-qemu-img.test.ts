@@ -1,4 +1,4 @@
-// An image can take control of qemu-img. These tests put hostile programs in its place.
+// A malicious image can compromise qemu-img. These tests simulate that by replacing qemu-img with hostile programs.
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync } from 'node:fs';
@@ -18,7 +18,7 @@ import { ATTACKS, ATTACKS_OF_SOME_MACHINES, callNumber, hostileProgram } from '.
 
 const MIB = 2 ** 20;
 const F_DUPFD = 0;
-/** Node protects only the first descriptors that it inherits. */
+/** Node.js sets close-on-exec only on the first few file descriptors that it inherits. */
 const HIGH_DESCRIPTOR = 200;
 const run = promisify(execFile);
 const clock = createVirtualClock();
@@ -31,7 +31,7 @@ beforeAll(async () => {
 afterEach(() => void vi.unstubAllEnvs());
 afterAll(() => rm(parent, { recursive: true }));
 
-/** The input and the output lie beside the other files. */
+/** Creates the input file in the same directory as the output and the files that the attacks target. */
 async function makeFiles() {
   const root = await mkdtemp(join(parent, 'seeder-'));
   for (const name of ['cluster.key', 'image', 'other-image', 'to-rename', 'to-delete'])
@@ -110,7 +110,7 @@ describeWith(['Landlock', 'perl-base'], 'a hostile qemu-img', () => {
 });
 
 describeWith(['perl-base'], 'without Landlock', () => {
-  /** Runs Node with a seccomp filter that answers landlock_create_ruleset (444) with ENOSYS (38). */
+  /** Runs Node.js under a seccomp filter that fails landlock_create_ruleset (444) with ENOSYS (38). */
   const nodeOfOldKernel = [
     '#!/usr/bin/perl',
     `my $filter = pack('(S C C L)4', 0x20, 0, 0, 0, 0x15, 0, 1, 444, 6, 0, 0, 0x50000 + 38, 6, 0, 0, 0x7fff0000);`,

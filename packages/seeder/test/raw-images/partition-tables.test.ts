@@ -1,5 +1,5 @@
-// Nova inspects a raw image like any file of the format raw. The seeder must refuse the tables that Nova would refuse,
-// and no others.
+// Nova inspects a raw image like any other raw-format file. The seeder must reject exactly the partition tables that
+// Nova would reject.
 import { expect, test } from 'vitest';
 import { inspectConverted } from '../../src/raw-images/inspect-image.ts';
 

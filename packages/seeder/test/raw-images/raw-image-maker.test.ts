@@ -1,5 +1,5 @@
-// Images of the format raw need no qemu-img. test/integration/raw-image-oracle.test.ts compares the other formats with
-// Nova.
+// These tests use raw-format images, which do not need qemu-img. test/integration/raw-image-oracle.test.ts compares the
+// other formats against Nova.
 import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -18,7 +18,7 @@ import type { SeederWithRawImages } from './seeder-with-raw-images.ts';
 const BYTES = 2 ** 18;
 const DAY_MS = 86_400_000;
 const PUBLISHED = 'raw image published';
-/** Without a partition table, the image is cut by its content. Its raw image then needs chunks of its own. */
+/** An image without a partition table uses content-defined chunking, so its raw image needs its own chunks. */
 const noise = (seed: number): Buffer => Buffer.from(createSeededRandom(seed).bytes(BYTES));
 const disk = (seed: number): Buffer => noise(seed).fill(Uint8Array.of(0x55, 0xaa), 510, 512);
 const qcow2 = (): Buffer => Buffer.alloc(BYTES).fill('QFI\xfb\0\0\0\x03', 0, 8, 'latin1');

@@ -1,4 +1,4 @@
-// test/integration/raw-image-oracle.test.ts compares raw images from tables with qemu-img.
+// test/integration/raw-image-oracle.test.ts compares raw images built from qcow2 tables against qemu-img's output.
 import { dedupScope, imageRef, publicScope } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import { readGuestRuns } from '@quarry/qcow2';

@@ -17,11 +17,14 @@ interface SeedOptions {
   readonly format?: string | undefined;
   readonly dedupScope?: DedupScope;
   readonly hasHash?: boolean;
-  /** The project of a community image. */
+  /** The project that owns the image, which makes it a community image. */
   readonly owner?: string;
 }
 
-/** A cache in memory with a raw image maker. Its clock is virtual, so no attempt is repeated or ended by itself. */
+/**
+ * An in-memory cache with a raw image builder. The clock is virtual, so attempts are retried or time out only when a
+ * test advances it.
+ */
 export interface SeederWithRawImages {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
@@ -35,7 +38,7 @@ export interface SeederWithRawImages {
     bytes: Uint8Array,
     options?: SeedOptions,
   ): Promise<PackReference & { readonly manifest: Manifest }>;
-  /** Resolves to the next line of the log about the raw image of this image, with its reason. */
+  /** Resolves to the next log message about this image's raw image, including its reason. */
   outcome(name: string): Promise<string>;
   rawImageOf(name: string): Promise<Manifest | undefined>;
   restart(): Promise<void>;
@@ -123,7 +126,7 @@ export function createSeederWithRawImages(
         if (!line) await logged.promise;
         else {
           seen.add(line);
-          await new Promise(setImmediate); // the raw image maker logs before it notes the outcome
+          await new Promise(setImmediate); // the builder logs before it records the outcome
           const reason = line[1]?.reason;
           return typeof reason === 'string' ? `${line[0]}: ${reason}` : line[0];
         }

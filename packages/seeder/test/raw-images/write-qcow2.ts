@@ -1,9 +1,11 @@
-/** Writes qcow2 files with layouts that qemu-img does not make. QEMU reads them, but they have no reference counts. */
+/**
+ * Writes qcow2 files with layouts that qemu-img does not produce. QEMU can read them, although they have no refcounts.
+ */
 export interface Qcow2Layout {
   readonly virtualBytes: number;
-  /** The data of guest clusters, by their numbers. The file has them in this order. */
+  /** Guest cluster data by cluster number, written to the file in map order. */
   readonly clusters: ReadonlyMap<number, Uint8Array>;
-  /** Guest clusters that read as zeros, also if they have data. */
+  /** Guest clusters that read as zeros even if they have data. */
   readonly zeroed?: readonly number[];
   readonly clusterBytes?: number;
   /** Number of data clusters before the L2 tables. */
@@ -12,7 +14,7 @@ export interface Qcow2Layout {
 
 const ENTRY_BYTES = 8;
 const USED_ONCE = 1n << 63n;
-/** After the header, the table of reference counts and the L1 table. */
+/** The first cluster after the header, the refcount table and the L1 table. */
 const FIRST_FREE_CLUSTER = 3;
 
 export function writeQcow2(layout: Qcow2Layout): Buffer {

@@ -1,4 +1,5 @@
-// Whatever hosts offer, the signed manifest has the bytes of the image, nothing else stays, and the effort is bounded.
+// Whatever hosts offer, the signed manifest matches the image's content, no other data stays cached, and the work is
+// bounded.
 import { countChunks, publicScope, type PackDescriptor } from '@quarry/content';
 import { imageDefaults } from '@quarry/image';
 import fc from 'fast-check';
@@ -14,7 +15,7 @@ interface Scene {
   readonly host: Host;
   readonly image: HashedImage;
   readonly chunks: readonly Buffer[];
-  /** The chunk that is forged. It is not the last one. */
+  /** Index of the forged chunk, which is never the last one. */
   readonly at: number;
 }
 
@@ -28,7 +29,7 @@ function slowly(traits: Pick<Host, 'stallsAt' | 'bytesPerSecond'>) {
   return ({ host, image, chunks }: Scene) => trueOffer(Object.assign(host, traits), image, Buffer.concat(chunks));
 }
 
-/** The offers that no seeder may sign. */
+/** Offers that a seeder must never sign. */
 const lies = {
   'a wrong chunk': (scene) => offerOf(scene, scene.chunks.with(scene.at, FOREIGN)),
   'zeros for data': async ({ host, image, chunks, at }) =>
@@ -65,7 +66,7 @@ const lies = {
   'no descriptor': slowly({ stallsAt: 'descriptor' }),
 } satisfies Record<string, (scene: Scene) => Promise<Offer>>;
 
-/** True manifests whose chunks do not arrive. */
+/** Valid manifests whose chunks do not arrive in time. */
 const delays = {
   'no chunks': slowly({ stallsAt: 'chunks' }),
   'a trickle': slowly({ bytesPerSecond: 4096 }),
@@ -75,7 +76,7 @@ const offerKinds = { ...lies, ...delays };
 type Kind = keyof typeof offerKinds;
 const kinds = Object.keys(offerKinds) as Kind[];
 
-/** Signs an image with these offers, and checks all promises. */
+/** Signs an image with these offers, and checks all the guarantees listed at the top of this file. */
 async function signWith(offered: readonly Kind[], chunkCount: number, at: number): Promise<void> {
   const seeder = await openDiskSeeder({});
   try {
@@ -156,7 +157,7 @@ test.for([
 ])('a true offer with $what is refused, because no host would make it', async ({ chunk, at, reason }) => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
-  // The larger image is hashed on a thread.
+  // The larger image is hashed on a separate thread.
   for (const whose of [RED, publicScope])
     for (const length of [5, imageDefaults.threadsFromBytes / CHUNK_BYTES + 1]) {
       const chunks = diskChunks(length, whose.length + length).with(at, chunk);
@@ -169,7 +170,7 @@ test.for([
   expect(await strayPacks(seeder)).toEqual([]);
 });
 
-// A host that knows only digests must not get their chunks, nor learn whether the seeder has them.
+// A host that knows only the digests must not obtain the chunks, or learn whether the seeder has them.
 test.for([BLUE, RED])('offered chunks are never taken from another private image of %s', async (owner) => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);

@@ -29,7 +29,7 @@ beforeEach(async () => {
 });
 afterEach(() => seeder.close());
 
-/** Cuts an image on the seeder and on its host. */
+/** Chunks an image on both the seeder and its host. */
 async function cut(bytes: Uint8Array): Promise<Manifest> {
   images += 1;
   const source = { ref: imageRef(`image-${images}`), dedupScope: publicScope };

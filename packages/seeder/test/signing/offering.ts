@@ -15,7 +15,7 @@ export const CHUNK_BYTES = 65_536;
 export const RED = dedupScope('project:red');
 export const BLUE = dedupScope('project:blue');
 
-/** The options of a seeder whose cache has no room at all. */
+/** Signing options that simulate a completely full cache. */
 export const FULL: SignOptions = {
   demand: () => 'awaited',
   space: {
@@ -24,18 +24,21 @@ export const FULL: SignOptions = {
   },
 };
 
-/** An image as Glance describes it. */
+/** An image with the metadata that Glance provides. */
 export type HashedImage = OriginImage & ImageKey & { readonly dedupScope: DedupScope };
-/** A chunk of a pack, or a chunk of zeros. */
+/** The location of a chunk in a pack, or an all-zero chunk. */
 export type Place = { readonly pack: PackDescriptor; readonly chunk: number } | 'zeros';
 
-/** The chunks of a disk. They differ from each other, and from those of other seeds, except for the first sector. */
+/**
+ * Returns the chunks of a disk image. Apart from the first sector, their content differs between chunks and between
+ * seeds.
+ */
 export function diskChunks(length: number, seed: number): Buffer[] {
   const bytes = diskImage(length, seed);
   return Array.from({ length }, (_, i) => bytes.subarray(i * CHUNK_BYTES, (i + 1) * CHUNK_BYTES));
 }
 
-/** Describes the file of an image in the seeder's origin, with the hash of `bytes`. */
+/** Returns the metadata of a file in the seeder's origin, with the hash of `bytes`. */
 export async function describeFile(
   { origin }: DiskSeeder,
   name: string,
@@ -51,7 +54,7 @@ export async function putImage(seeder: DiskSeeder, name: string, bytes: Uint8Arr
   return await describeFile(seeder, name, bytes, whose);
 }
 
-/** Cuts an image on a host, as its gateway does. */
+/** Chunks an image on a host, as its gateway would, and returns the resulting offer. */
 export async function trueOffer(
   host: Host,
   { ref, hash, dedupScope: whose }: Pick<HashedImage, 'ref' | 'hash' | 'dedupScope'>,
@@ -61,7 +64,7 @@ export async function trueOffer(
   return { peer: host.peer, record: (await ingestImage(host, source)).record };
 }
 
-/** Writes a pack of these chunks into the cache of a host. Returns their places. */
+/** Writes these chunks as a pack into a host's cache, and returns their locations. */
 export async function writePack(
   { cache }: Host,
   whose: DedupScope,
@@ -74,7 +77,7 @@ export async function writePack(
   return chunks.map((_, chunk) => ({ pack: pack.descriptor, chunk }));
 }
 
-/** An offer which states that the image consists of these chunks. */
+/** Creates an offer that claims that the image consists of these chunks. */
 export async function forgeOffer(
   host: Host,
   { ref, imageBytes, hash, dedupScope: whose }: HashedImage,
@@ -95,7 +98,7 @@ export async function forgeOffer(
   return { peer: host.peer, record: await signImageRecord(fields, host.signer) };
 }
 
-/** The packs in the cache that belong to no image. */
+/** Returns the cached packs that no image references. */
 export async function strayPacks({ cache, catalog }: Pick<TestSeeder, 'cache' | 'catalog'>): Promise<PackId[]> {
   const packs = new Set(Array.from(cache.inventory(), ({ pack }) => pack));
   for await (const { manifest } of catalog.listRecords())

@@ -1,4 +1,5 @@
-// Hosts that wait for an image see progress while the seeder must wait, and their image does not wait behind others.
+// Hosts that are waiting for an image can tell that the seeder is queued rather than stalled, and their image does not
+// wait behind others.
 import { imageRef } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { limitedOrigin } from '@quarry/download';

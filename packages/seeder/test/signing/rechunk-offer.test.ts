@@ -1,4 +1,5 @@
-// Offers with public packs that the seeder has not made, as hosts have them after a new cluster key.
+// Tests offers that reference public packs the seeder did not create, which hosts have after the cluster key is
+// replaced.
 import { publicScope } from '@quarry/content';
 import { expect, onTestFinished, test } from 'vitest';
 import { openDiskSeeder } from '../test-seeder.ts';

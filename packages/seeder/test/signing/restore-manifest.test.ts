@@ -1,4 +1,4 @@
-// A host reads a signed manifest that has lost its seeder. This seeder has the image under another manifest.
+// A host reads a signed manifest whose seeder was lost, and this seeder has the same image under a different manifest.
 import { imageRef, type DedupScope, type ImageRecord } from '@quarry/content';
 import { ingestImage, removeImage, removeUnnamedPacks, type IngestDeps } from '@quarry/image';
 import { createLifecycle } from '@quarry/runtime';
@@ -34,7 +34,7 @@ async function start() {
   return { seeder, own, host, report, requests };
 }
 
-/** Reports the other manifest, and waits until the seeder serves it. */
+/** Reports the alternate manifest, and waits until the seeder serves it. */
 async function startServing() {
   const started = await start();
   const other = await cut(started.host, bytes, RED);
@@ -83,7 +83,7 @@ test.for([
 ] as const)('no private chunk is copied for an image %s', async ([, content, dedupScope, name]) => {
   const { seeder, host, report, requests } = await start();
   report((await cut(host, content, dedupScope, name)).record);
-  // The seeder takes the next report of this host only after it has finished the first one.
+  // Reports from one host are processed in order, so once this one is handled, the first one has finished.
   const same = await cut(seeder.addHost(), bytes, RED);
   report(same.record);
   await expect.poll(() => requests, { interval: 1 }).not.toEqual([]);

@@ -15,7 +15,7 @@ function seeder() {
   const { clock, cache, catalog } = deps;
   const origin = createMemoryOrigin();
   const seeding = createSeeding({ ...deps, labels: { note() {} } });
-  /** As a bad disk does. */
+  /** Drops a chunk, as a failing disk would. */
   const loseChunk = async (): Promise<void> => {
     const [record] = await catalog.findRecords(a);
     const manifest = record && (await catalog.findManifest(record.manifest));
@@ -78,7 +78,7 @@ test('a seeded image survives eviction, and its packs leave the cache as soon as
   await cache.evict(0);
   expect(presentBytes()).toBe(2 * 2 ** 20);
   const { packs } = await removeImage({ cache, catalog }, imageRef('purged'));
-  // The cache still finds a purged pack while a reference keeps its file on the disk.
+  // `findPack` would still return a purged pack if a reference were keeping its file on disk.
   for (const pack of packs) expect(await cache.findPack(pack)).toBeUndefined();
   expect(packs.length).toBeGreaterThan(0);
   expect(presentBytes()).toBe(2 ** 20);

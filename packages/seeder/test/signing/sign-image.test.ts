@@ -1,4 +1,4 @@
-// A manifest that exists is signed as it is: the true offer of a host, or what another seeder has signed.
+// An existing manifest is signed unchanged, whether it is a host's valid offer or was signed by another seeder.
 import { open, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import { publicScope, signImageRecord } from '@quarry/content';
@@ -15,7 +15,7 @@ import type { HashedImage } from './offering.ts';
 const MIB = 2 ** 20;
 const disk = Buffer.concat(diskChunks(6, 1));
 
-/** Signs `bytes` on a host under the hash of `image`, without comparing the two. */
+/** Signs `bytes` on a host with the hash of `image`, without verifying that the two match. */
 async function signOn(host: Host, { ref, hash, dedupScope }: HashedImage, bytes: Uint8Array) {
   const { record, manifest } = await ingestImage(host, { ref, dedupScope, bytes: streamOf(new Uint8Array(bytes)) });
   await host.catalog.putRecord(await signImageRecord({ ...record, hash, publishedAtMs: 2 ** 42 }, host.signer));
@@ -130,7 +130,7 @@ describe('a seeder', () => {
     ['sends no chunks', { stallsAt: 'chunks' }],
   ] as const)('adopts the manifest of a seeder that %s, and neither hashes nor cuts', async ([, traits]) => {
     const seeder = await start();
-    // The hash is not that of the bytes, so a seeder that computes it fails.
+    // The hash does not match the data, so the seeder would fail if it computed the hash.
     const image = {
       ...(await putImage(seeder, 'image', disk)),
       hash: { algorithm: 'sha256', value: 'ab'.repeat(32) },

@@ -7,7 +7,10 @@ import { createSlack, MAX_SLACK_MS, withinSlack } from '../../src/signing/slack.
 const MIB = 2 ** 20;
 const SECOND_MS = 1000;
 
-/** Each host sends these bytes, second by second. `queued`: the transfer waits behind others of the seeder. */
+/**
+ * Simulates hosts that send the given number of bytes in each second. `queued` means that the transfer is queued behind
+ * the seeder's other transfers.
+ */
 async function receive(hosts: readonly (readonly (number | 'queued')[])[], isAwaited: boolean) {
   const clock = createVirtualClock();
   const slack = createSlack(publicScope, () => isAwaited);

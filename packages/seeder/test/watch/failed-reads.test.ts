@@ -1,4 +1,4 @@
-// What waiting hosts and their offers experience when a read of the seeder fails, or its cache is full.
+// Tests what happens to waiting hosts and their offers when the seeder's read fails or its cache is full.
 import { publicScope } from '@quarry/content';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';

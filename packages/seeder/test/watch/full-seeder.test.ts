@@ -1,4 +1,5 @@
-// The store sends an image at most once, and only if a host will use it, however full the seeder's cache is.
+// However full the seeder's cache is, an image is read from the Glance store at most once, and only if a host will use
+// it.
 import type { ImageKey } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
@@ -28,7 +29,7 @@ async function start(cacheMaxBytes: number) {
         await clock.advance(DAY_MS / 24);
       }
     },
-    /** Polls as a host does. The virtual clock runs while the seeder pauses. */
+    /** Polls for a signature as a host would, advancing the virtual clock while the seeder is waiting. */
     wait: async (key: ImageKey): Promise<string> => {
       for (;;) {
         const { state } = await ask({ kind: 'await', key });
@@ -113,7 +114,7 @@ test.for([1, 2])('of two waiting hosts %i leave, and the image is read only for 
   const { glance, watcher, ask, shelved, list } = await start(Infinity);
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
-  await ask({ kind: 'await', key: glance.add(diskOf(1)) }); // this read has the only place
+  await ask({ kind: 'await', key: glance.add(diskOf(1)) }); // occupies the only read slot
   await expect.poll(() => glance.use.opened).toHaveLength(1);
   const key = glance.add(diskOf(2), shelved());
   for (const host of ['a', 'b'])

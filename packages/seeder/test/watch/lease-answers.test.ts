@@ -1,4 +1,4 @@
-// What the leases of many hosts cost Glance.
+// Tests the load that lease renewals from many hosts put on Glance.
 import { expect, test } from 'vitest';
 import { parsePolicy } from '../../src/index.ts';
 import { startGlanceSeeder } from './watching-seeder.ts';

@@ -1,4 +1,5 @@
-// The store sends a shelved snapshot unasked only for a host that will keep it, and only once in its life.
+// A shelved snapshot is read from the Glance store in the background only for a host that will store a replica, and
+// only once in its lifetime.
 import type { ImageKey } from '@quarry/content';
 import { expect, onTestFinished, test } from 'vitest';
 import { anyImage } from '../../src/watch-policy.ts';
@@ -16,14 +17,14 @@ async function start(settingsOf: Parameters<typeof startGlanceSeeder>[0] = () =>
   const { glance, watcher, ask, clock } = seeder;
   return {
     ...seeder,
-    /** Adds a snapshot to Glance, and lets the seeder list it. */
+    /** Adds a snapshot to Glance and has the seeder list it. */
     shelve: async (seed: number): Promise<ImageKey> => {
       const key = glance.add(diskOf(seed), { name: 'vm-shelved' });
       await watcher.passNow();
       await idle(watcher);
       return key;
     },
-    /** Polls as the seeder that decides does, for a limited time. */
+    /** Polls for a limited time, as the seeder responsible for replica placement would. */
     copy: async (key: ImageKey) => {
       for (let polls = 1; ; polls += 1) {
         const answer = await ask({ kind: 'replica', key });

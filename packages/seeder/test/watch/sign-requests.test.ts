@@ -1,4 +1,4 @@
-// A seeder answers the hosts that wait for an image, offer one, or report its deletion.
+// Tests how a seeder responds to hosts that wait for an image, offer one, or report its deletion.
 import { imageRef, type ImageKey } from '@quarry/content';
 import type { SignRequest } from '@quarry/download';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
@@ -146,7 +146,7 @@ test('of many false offers for an image, three are tried', async () => {
   const { glance, watcher, ask, addHost, logged, read } = await startGlanceSeeder();
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
-  await ask(awaiting(glance.add(bytesOf(1)))); // this read has the only place
+  await ask(awaiting(glance.add(bytesOf(1)))); // occupies the only read slot
   const key = glance.add(bytesOf(2));
   for (let i = 0; i < 10; i += 1) {
     const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(3));
@@ -298,7 +298,7 @@ test('a list with an older record of a snapshot does not undo its offer', async 
   const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
-  await ask(awaiting(glance.add(bytesOf(1)))); // this read has the only place
+  await ask(awaiting(glance.add(bytesOf(1)))); // occupies the only read slot
   const key = glance.add(bytesOf(2), SNAPSHOT);
   const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
   const offer = () => ask({ kind: 'offer', key, offer: record }, peer);
@@ -337,7 +337,7 @@ test.for(LAGGING)('a queued offer is signed without the store if a later list sh
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
   const other = glance.add(bytesOf(1));
-  await ask(awaiting(other)); // this read has the only place
+  await ask(awaiting(other)); // occupies the only read slot
   const key = glance.add(bytesOf(2), SNAPSHOT);
   const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
   await ask({ kind: 'offer', key, offer: record }, peer);

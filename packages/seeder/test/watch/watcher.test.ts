@@ -1,4 +1,5 @@
-// How a watching seeder updates its cache when the list or the policy changes. Runs in memory with a virtual clock.
+// Tests how a watching seeder updates its cache when the image list or the policy's selection changes. Runs in memory
+// with a virtual clock.
 import { imageRef, publicScope } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { createSeededRandom } from '@quarry/runtime';
@@ -13,7 +14,10 @@ const IMAGE_BYTES = 256 * 1024;
 const DAY_MS = 86_400_000;
 const MONTH = parsePolicy({ rule: [{ name: 'young', maxAge: '30d' }] }, 'policy.toml');
 
-/** A store with images of several days, and a seeder that watches it and has room for `spaceForImages`. */
+/**
+ * Creates an origin for images of different ages, and a seeder that watches it and has cache space for `spaceForImages`
+ * images.
+ */
 function seeder(spaceForImages: number, hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => []) {
   const deps = createTestSeeder();
   const { clock, cache } = deps;
@@ -63,7 +67,7 @@ function seeder(spaceForImages: number, hoursOf: (minuteOfDay: number) => readon
   };
 }
 
-/** Lists, and reads what is to be read. */
+/** Polls the origin, waits for the resulting reads, and returns the stage of each image. */
 async function pass(watcher: Watcher): Promise<Record<string, string>> {
   await watcher.passNow();
   await idle(watcher);

@@ -16,7 +16,7 @@ import { createTestSeeder, type TestSeeder } from '../test-seeder.ts';
 interface WatchSettings {
   readonly policy?: WatchPolicy;
   readonly hours?: readonly HourSpan[];
-  /** The state that an earlier process has saved. */
+  /** The state saved by a previous process. */
   readonly saved?: WatchState;
   readonly cacheMaxBytes?: number;
   readonly everyMs?: number;
@@ -47,7 +47,10 @@ export function seedServiceOf(
   return { seedService, tombstoned, delivered };
 }
 
-/** The only seeder of its cluster. It has one read, and by default lists its origin only on command. */
+/**
+ * Creates the watcher of a cluster's only seeder. It has a single read slot, and by default lists its origin only on
+ * command.
+ */
 export function watcherOf(
   deps: TestSeeder & Pick<WatcherDeps, 'lister' | 'seedService' | 'glance'> & Partial<Pick<WatcherDeps, 'onHidden'>>,
   {
@@ -85,13 +88,13 @@ export async function idle(watcher: Watcher): Promise<void> {
   while (watcher.summary().reads.length > 0) await new Promise(setImmediate);
 }
 
-/** Glance in memory. It remembers deletions, and counts what it is asked. */
+/** Creates an in-memory Glance that remembers deletions and counts requests. */
 function createGlance() {
   const files = createMemoryOrigin();
   const records = new Map<ImageRef, Record<string, unknown>>();
   const hidden = new Set<ImageRef>();
   const use = { questions: 0, presences: 0, lists: 0, opened: [] as ImageRef[] };
-  /** Each entry of `breaksAfter` ends one answer after this many bytes. */
+  /** Each entry of `breaksAfter` truncates one response after that many bytes. */
   const link = { sentBytes: 0, breaksAfter: [] as number[], hasRanges: true };
   const faults: { question?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
     {};
@@ -151,7 +154,7 @@ function createGlance() {
     link,
     faults,
     hidden,
-    /** Adds a private image of the project `red`, unless `fields` differ. */
+    /** Adds an image, which is private and owned by project `red` unless `fields` overrides that. */
     add(bytes: Uint8Array, fields: Record<string, unknown> = {}): ImageKey {
       made += 1;
       const ref = imageRef(glanceId(made));
@@ -166,7 +169,7 @@ function createGlance() {
   };
 }
 
-/** A started seeder that follows a Glance in memory. It ends with the test. */
+/** Starts a seeder that watches an in-memory Glance. It is closed when the test finishes. */
 export async function startGlanceSeeder(
   settingsOf: (clock: Clock) => WatchSettings = () => ({}),
   seeder = createTestSeeder(),

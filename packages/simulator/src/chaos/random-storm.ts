@@ -16,19 +16,19 @@ import type {
 } from '@quarry/scenario';
 
 /**
- * Time limit after the last event of a storm: this, plus `TIMEOUT_FACTOR` times its expected duration. What has not
- * finished by then hangs.
+ * The time limit after a scenario's last event is this value plus `TIMEOUT_FACTOR` times its estimated duration.
+ * Anything still running by then is considered hung.
  */
 const LEAST_TIMEOUT_MS = 300_000;
 const TIMEOUT_FACTOR = 40;
 
 /**
- * Creates a small storm with random hosts, images and faults. Depends only on the seed, so it is the same on every
- * machine. Most of its unshelves must finish (`expectedToFinish`), because a storm in which none must finish proves
- * little.
+ * Generates a small scenario with random hosts, images and faults. The result depends only on the seed, so it is
+ * identical on every machine. Most of its unshelves are required to finish (see `expectedToFinish`), because a run in
+ * which none has to finish proves little.
  *
- * If this function or anything that it calls changes, every seed gives another storm. Then check the named regression
- * seeds again.
+ * Any change to this function or to the functions that it calls changes the scenario for every seed, so recheck the
+ * seeds in regressions.test.ts afterward.
  */
 export function randomStorm(seed: number): Storm {
   const dice = createDice(createSeededRandom(seed));
@@ -102,12 +102,12 @@ function randomOrigin(dice: Dice, hosts: readonly StormHost[]): StormOrigin {
 }
 
 /**
- * One to three images that share some packs or parts of them, and have chunks of their own. Most have 2 to 30 MiB,
- * and some have up to 500.
+ * Generates one to three images that share some packs, fully or in part, and also have unique chunks. Most are 2 to 30
+ * MiB in size, and some are up to 500 MiB.
  */
 function randomImages(dice: Dice, packs: StormPack[]): StormImage[] {
   const shared = Array.from({ length: dice.whole(0, 2) }, () => {
-    // Sometimes a pack with larger segments.
+    // Occasionally generate a large pack, which has larger segments.
     packs.push({ chunks: dice.chance(0.25) ? dice.whole(512, limits.maxChunksPerPack) : dice.whole(9, 192) });
     return packs.length - 1;
   });
@@ -128,7 +128,7 @@ function randomRun(dice: Dice, pack: number, chunks: number): StormRun {
   return { pack, firstChunk, chunkCount: dice.whole(1, chunks - firstChunk) };
 }
 
-/** Estimated duration without faults. Faults are placed within that time. */
+/** Estimates the fault-free duration in milliseconds, so that faults can be scheduled within it. */
 function estimate(
   hosts: readonly StormHost[],
   origin: StormOrigin,
@@ -175,7 +175,7 @@ function randomHoldings(dice: Dice, hosts: number, packs: readonly StormPack[]):
   });
 }
 
-/** The kinds of faults. More frequent ones are listed several times. */
+/** Fault kinds to choose from. A kind is listed several times to make it more likely. */
 const kinds = [
   'kill',
   'kill',
@@ -192,12 +192,13 @@ const kinds = [
   'originFails',
 ] as const;
 
-/** Most faults end within this time. A longer one excuses all affected hosts. */
+/** Most faults end within this time, because hosts affected by a longer fault are not required to finish. */
 const SHORT_MS = 15_000;
 
 /**
- * Returns up to five faults in the order of their times, most of them during fetches. No host dies twice without a
- * restart, and at most a quarter of the hosts lie. Seeders rarely leave if nodes cannot read the origin.
+ * Generates up to five faults, sorted by time, most of which occur while hosts are fetching. No host is killed twice
+ * without a restart, and at most a quarter of the hosts are malicious. Seeders rarely leave if nodes cannot read from
+ * the origin.
  */
 export function randomFaults(dice: Dice, storm: Storm, estimateMs: number): StormFault[] {
   const faults: StormFault[] = [];
@@ -254,19 +255,19 @@ export function randomFaults(dice: Dice, storm: Storm, estimateMs: number): Stor
   return faults.toSorted((a, b) => a.atMs - b.atMs);
 }
 
-/** Seeders leave in order, or one or all of them die. */
+/** Chooses between a graceful shutdown of the seeders and a crash of one or all of them. */
 function randomLeaving(dice: Dice): { isOrderly: boolean; isSilent?: boolean; count?: number } {
   if (dice.chance(0.3)) return { isOrderly: true };
   return { isOrderly: false, isSilent: dice.chance(0.5), ...(dice.chance(0.5) ? { count: 1 } : {}) };
 }
 
-/** Random choices for random storms. */
+/** Sampling helpers for generating random scenarios. */
 export interface Dice {
-  /** True with this probability, from 0 to 1. */
+  /** Returns true with the given probability, from 0 to 1. */
   chance(part: number): boolean;
-  /** A random integer from `least` to `most`. */
+  /** Returns a random integer from `least` to `most`, inclusive. */
   whole(least: number, most: number): number;
-  /** A random number, uniform on a logarithmic scale. Both limits must be greater than 0. */
+  /** Returns a random number from a log-uniform distribution. Both limits must be positive. */
   between(least: number, most: number): number;
   of<T>(choices: readonly [T, ...T[]]): T;
 }

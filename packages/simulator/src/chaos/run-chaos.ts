@@ -2,7 +2,7 @@ import { expectedToFinish } from '../expected-to-finish.ts';
 import type { BrokenInvariant, Simulate } from '../simulation.ts';
 import { randomStorm } from './random-storm.ts';
 
-/** The result of one seed. */
+/** The result of simulating the random scenario of one seed. */
 export interface ChaosOutcome {
   readonly seed: number;
   readonly unshelves: number;
@@ -10,14 +10,14 @@ export interface ChaosOutcome {
   readonly finished: number;
   readonly events: number;
   readonly broken: readonly BrokenInvariant[];
-  /** An error instead of a result, with its stack. */
+  /** The stack trace, if the simulation threw an error instead of returning a result. */
   readonly crash?: string | undefined;
 }
 
 export interface ChaosOptions {
   readonly fromSeed: number;
   readonly runs: number;
-  /** Starts no more seeds after this number of failures. */
+  /** The search stops after this many seeds have failed. */
   readonly maxFailures: number;
   readonly signal: AbortSignal;
   /** Called after each run. */
@@ -34,10 +34,13 @@ export interface ChaosSummary {
   readonly failures: ChaosOutcome[];
 }
 
-/** After this number of calls of `onProgress` at the same virtual time, the run counts as crashed. */
+/** A run is reported as crashed if virtual time has not advanced for more than this many `onProgress` calls. */
 const MAX_STANDSTILLS = 20;
 
-/** Runs the storm of one seed. Errors of the simulation are findings. Throws the signal's reason. */
+/**
+ * Simulates the random scenario of one seed. An error thrown by the simulation is reported in `crash`.
+ * @throws the signal's reason if the signal aborts
+ */
 export async function runSeed(simulate: Simulate, seed: number, signal?: AbortSignal): Promise<ChaosOutcome> {
   const storm = randomStorm(seed);
   const outcome = { seed, unshelves: storm.unshelves.length };
@@ -59,12 +62,12 @@ export async function runSeed(simulate: Simulate, seed: number, signal?: AbortSi
   }
 }
 
-/** Whether the seed found an error. */
+/** Whether the run violated an invariant or crashed. */
 export function hasFailed({ broken, crash }: ChaosOutcome): boolean {
   return broken.length > 0 || crash !== undefined;
 }
 
-/** Runs seeds from `fromSeed` on. If the signal aborts, returns the results so far. */
+/** Simulates consecutive seeds, starting at `fromSeed`. If the signal aborts, returns the results so far. */
 export async function runChaos(simulate: Simulate, options: ChaosOptions): Promise<ChaosSummary> {
   const { fromSeed, runs, maxFailures, signal, onOutcome } = options;
   const sums = { runs: 0, unshelves: 0, expectedToFinish: 0, finished: 0, events: 0 };

@@ -6,16 +6,17 @@ interface Entry {
 
 const isBefore = (a: Entry, b: Entry): boolean => a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order);
 
-/** The events of a simulation in virtual time, in a binary heap. The same calls always give the same order. */
+/** A binary heap of simulation events, ordered by virtual time. The order of execution is deterministic. */
 export class EventQueue {
-  /** Milliseconds since the start. Changes only when an event runs. */
+  /** Virtual milliseconds since the start. Advances only when an event runs. */
   nowMs: number = 0;
   readonly #heap: Entry[] = [];
   #scheduled = 0;
 
   /**
-   * Runs `run` at `atMs`, or now if that is in the past. Events at the same time run in the order of these calls.
-   * Throws a TypeError if the time is not finite.
+   * Schedules `run` at `atMs`, or at the current time if `atMs` is in the past. Events with the same time run in the
+   * order in which they were scheduled.
+   * @throws TypeError if `atMs` is not finite
    */
   at(atMs: number, run: () => void): void {
     if (!Number.isFinite(atMs)) throw new TypeError(`an event needs a finite time in ms, not ${atMs}`);
@@ -26,7 +27,7 @@ export class EventQueue {
     heap[at] = entry;
   }
 
-  /** Runs the next event. Returns false if there is none until `limitMs`. */
+  /** Runs the next event. Returns false if no event is due at or before `limitMs`. */
   runNext(limitMs: number): boolean {
     const heap = this.#heap;
     const first = heap[0];

@@ -1,18 +1,19 @@
-// Moves bytes over shared links, in short steps of time. Steps are needed because a relayed stream can only move what
-// its source has received. The steps are short while links are fast and busy, and grow while little moves.
+// Simulates data flows over shared links in short time steps. Stepping is necessary because a relayed stream can only
+// forward what its source has already received. Steps are short while links are fast and busy, and grow longer while
+// there is little traffic.
 import type { EventQueue } from './event-queue.ts';
 
-/** One direction of a link. Messages use it first, and flows share the rest. */
+/** One direction of a link. Messages have priority, and flows share the remaining bandwidth. */
 export class Link {
   bytesPerSecond: number;
-  /** The bytes that the link has carried so far. */
+  /** Total bytes that the link has carried so far. */
   flowBytes = 0;
   messageBytes = 0;
-  /** Bytes of messages that the link has not carried yet, at `#settledAtMs`. */
+  /** Message bytes that were still queued on the link at `#settledAtMs`. */
   #queuedBytes = 0;
   #settledAtMs = 0;
   #sendsUntilMs = 0;
-  // The next three fields are scratch space of one step.
+  // The next three fields are scratch space for the current step.
   step = -1;
   freeBytes = 0;
   users = 0;
@@ -21,7 +22,7 @@ export class Link {
     this.bytesPerSecond = Math.max(1, bytesPerSecond);
   }
 
-  /** Queues a message. Returns the time at which its last byte has passed. */
+  /** Queues a message, and returns the time at which its last byte has crossed the link. */
   send(bytes: number, nowMs: number): number {
     this.#queuedBytes += bytes;
     this.messageBytes += bytes;
@@ -29,7 +30,7 @@ export class Link {
     return this.#sendsUntilMs;
   }
 
-  /** Sets `freeBytes` to what messages leave of this period. */
+  /** Sets `freeBytes` to the capacity that remains for flows in this period, after subtracting queued messages. */
   open(fromMs: number, untilMs: number): void {
     const perMs = this.bytesPerSecond / 1000;
     const idleBytes = fromMs > this.#settledAtMs ? (fromMs - this.#settledAtMs) * perMs : 0;
@@ -43,31 +44,36 @@ export class Link {
 
 export interface Flow {
   readonly links: readonly Link[];
-  /** The most bytes that the flow can move in a step of this length, whose middle is at `atMs`. */
+  /** Returns the maximum number of bytes that the flow can transfer in a step of length `stepMs` centered on `atMs`. */
   offer(atMs: number, stepMs: number): number;
-  /** The flow has moved these bytes in the step. The call may remove the flow, but must not add one. */
+  /**
+   * Reports the bytes that the flow transferred in this step. The callback may remove the flow, but must not add one.
+   */
   move(bytes: number, atMs: number): void;
 }
 
-/** A flow in the network. */
+/** The network's bookkeeping for one flow. */
 export interface FlowEntry {
   readonly flow: Flow;
   readonly links: readonly Link[];
   isRemoved: boolean;
-  /** The flow has nothing to offer before this time. Most relayed flows wait in most steps, so this saves time. */
+  /**
+   * The flow has no data to send before this time, so it can be skipped. This speeds up the simulation, because most
+   * relayed flows are waiting in most steps.
+   */
   idleUntilMs: number;
   wanted: number;
   share: number;
   moved: number;
 }
 
-/** In one step, the fastest flow moves about this many bytes: half of a block that a host passes on. */
+/** Target number of bytes for the fastest flow in one step: half of a block that a host forwards. */
 const STEP_BYTES = 128 * 1024;
 const MIN_STEP_MS = 0.25;
-/** The longest steps while bytes move, and while all flows wait. */
+/** Maximum step lengths while data is flowing, and while all flows are waiting. */
 const MAX_STEP_MS = 8;
 const MAX_IDLE_STEP_MS = 64;
-/** Each round hands out what the flows of the last round could not use. */
+/** Bandwidth allocation rounds per step. Each round redistributes what the flows left unused in the previous one. */
 const ROUNDS = 6;
 
 export class FlowNetwork {
@@ -78,17 +84,17 @@ export class FlowNetwork {
   #stepMs: number;
   #steps = 0;
   #movedUntilMs = 0;
-  /** Identifies the event of the next step. Undefined: there are no flows. */
+  /** The scheduled callback for the next step, used to ignore superseded ones. Undefined if there are no flows. */
   #timer: (() => void) | undefined;
 
-  /** `bytesPerSecond`: the speed of the fastest host. It determines the shortest step. */
+  /** `bytesPerSecond` is the link rate of the fastest host, which determines the minimum step length. */
   constructor(queue: EventQueue, bytesPerSecond: number) {
     this.#queue = queue;
     this.#minStepMs = Math.min(MAX_STEP_MS, Math.max(MIN_STEP_MS, (1000 * STEP_BYTES) / bytesPerSecond));
     this.#stepMs = this.#minStepMs;
   }
 
-  /** To remove the flow, set `isRemoved` in the result. */
+  /** Adds a flow. To remove it, set `isRemoved` on the returned entry. */
   add(flow: Flow): FlowEntry {
     this.wake();
     const entry = { flow, links: flow.links, isRemoved: false, idleUntilMs: -0.5, wanted: 0.5, share: 0.5, moved: 0.5 };
@@ -100,7 +106,7 @@ export class FlowNetwork {
     return entry;
   }
 
-  /** Call this before a change that lets flows move or stops them. It ends a long step now. */
+  /** Ends the current step immediately if it is a long one. Call this before any change that starts or stops flows. */
   wake(): void {
     if (this.#timer === undefined || this.#stepMs <= 2 * this.#minStepMs) return;
     this.#move();
@@ -124,7 +130,9 @@ export class FlowNetwork {
     this.#schedule(Math.max(this.#minStepMs, Math.min(1.5 * this.#stepMs, fitting)));
   }
 
-  /** Moves the bytes of the time since the last step. Returns the most bytes that one flow moved. */
+  /**
+   * Transfers the data for the time since the last step, and returns the largest amount that a single flow transferred.
+   */
   #move(): number {
     const fromMs = this.#movedUntilMs;
     const untilMs = this.#queue.nowMs;
@@ -165,8 +173,8 @@ export class FlowNetwork {
 }
 
 /**
- * Gives each of the first `count` flows an equal part of its tightest link, so no link exceeds its rate. Moves the
- * flows that can use more to the front, and returns their number.
+ * Allocates to each of the first `count` flows an equal share of its bottleneck link, so that no link exceeds its rate.
+ * Moves the flows that can still use more bandwidth to the front, and returns how many there are.
  */
 function shareOnce(open: FlowEntry[], count: number): number {
   for (let i = 0; i < count; i += 1) for (const link of open[i]!.links) link.users += 1;

@@ -6,15 +6,15 @@ import type { StreamRequest } from './sim-stream.ts';
 
 interface AssignedRequest extends Pick<StreamRequest, 'reader' | 'segment' | 'onChunk' | 'onEnd'> {
   readonly assignment: Assignment;
-  /** The chunks that the host is to have at the end, including those that it has already. */
+  /** The chunks that the host should have when the stream ends, including those that it already has. */
   readonly target: Uint8Array;
 }
 
-/** Runs one assignment of the tracker: a stream from another host, or a read from Glance. */
+/** Executes one tracker assignment, either as a stream from another host or as a read from Glance. */
 export class AssignedStream {
   readonly assignment: Assignment;
   readonly #request: AssignedRequest;
-  /** The chunks of the target that were missing at the start. */
+  /** The target chunks that were missing when the stream started. */
   readonly #chunks: readonly number[];
   readonly #stream: SimStream | OriginRead | undefined;
   readonly #spans: readonly number[];
@@ -44,12 +44,15 @@ export class AssignedStream {
     if (this.#stream) world.counts.streams += 1;
   }
 
-  /** Whether there is nothing to bring, or no way to bring it. Then `onEnd` is never called. */
+  /** True if there is nothing to fetch or no source to fetch it from. In that case, `onEnd` is never called. */
   get isEmpty(): boolean {
     return this.#stream === undefined;
   }
 
-  /** Whether a request for the chunk waits for it. A read from Glance is not passed on before it has ended. */
+  /**
+   * Whether this stream will relay the chunk, so that a peer's request can wait for it. Data read from Glance is not
+   * forwarded until the read has finished.
+   */
   relays(chunk: number): boolean {
     return this.assignment.source !== undefined && this.#request.target[chunk] === 1;
   }
@@ -60,7 +63,7 @@ export class AssignedStream {
     return { ...this.assignment, permille: Math.floor(1000 * (1 - (this.#chunks.length - this.#received) / total)) };
   }
 
-  /** The chunks that have arrived stay. `outcome` is for the trace. */
+  /** Stops the stream, keeping the chunks received so far. `outcome` is recorded in the trace. */
   stop(outcome: string): void {
     const { reader, segment } = this.#request;
     const { trace, queue, invariants } = reader.world;

@@ -13,7 +13,7 @@ import { createTopology } from './topology.ts';
 import { Wire } from './wire.ts';
 import type { Defects, Host, World } from './world.ts';
 
-/** Creates the state just before the storm: all hosts are connected to the tracker. */
+/** Creates the initial simulation state, in which all hosts are already connected to the tracker. */
 export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = {}): World {
   const queue = new EventQueue();
   const random = createSeededRandom(storm.seed);

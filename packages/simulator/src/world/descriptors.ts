@@ -1,20 +1,26 @@
-// Before a host can fetch, it needs the manifest and the descriptors of the packs. The tracker names an earlier
-// requester as the parent of each host, so that they spread in a tree and do not load the link of the image store.
+// Before a host can fetch chunks, it needs the manifest and the pack descriptors. The tracker assigns each host an
+// earlier requester as its parent, so this metadata spreads through a tree instead of loading the Glance store's link.
 import type { SimPack } from './sim-packs.ts';
 import type { Host } from './world.ts';
 
-/** As in the tracker: the first requesters use a holder, and each requester is the parent of some later ones. */
+/**
+ * Tree shape, as in the real tracker: the first ROOTS requesters fetch from a host that already has the descriptor, and
+ * each requester is the parent of CHILDREN later ones.
+ */
 const ROOTS = 24;
 const CHILDREN = 8;
-/** A lookup at the tracker, a dial of libp2p, and the calls for the record and the manifest. */
+/** Message hops for a tracker lookup, a libp2p dial, and the requests for the image record and the manifest. */
 const LOOKUP_HOPS = 16;
 const LOOKUP_BYTES = 200;
-/** The handshake of libp2p, the record and the manifest. */
+/** Combined size of the libp2p handshake, the image record and the manifest. */
 const MANIFEST_BYTES = 4000;
-/** After this time a host asks a holder instead of its parent. The time doubles for each further attempt. */
+/**
+ * If its parent does not respond within this time, a host requests the descriptor from a host that has it. The timeout
+ * doubles with each attempt.
+ */
 const TIMEOUT_MS = 1000;
 
-/** Calls `onDone` later, when the host has all descriptors. It is not called if the process dies. */
+/** Calls `onDone` asynchronously once the host has the descriptors of all packs, unless its process dies first. */
 export function findDescriptors(host: Host, packs: readonly SimPack[], onDone: () => void): void {
   const { wire } = host.world;
   const missing = packs.filter((pack) => !host.cache.descriptors.has(pack));
@@ -58,7 +64,7 @@ function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => 
   const request = (parent: Host | undefined, timeoutMs: number): void => {
     if (isDone) return;
     const source = parent ?? candidates.find((other) => isUsable(other) && other.cache.descriptors.has(pack));
-    // The model assumes that a host can always get a signed manifest from somewhere.
+    // The model assumes that a host can always obtain a signed manifest from some source.
     if (!source || host.cache.descriptors.has(pack)) return arrive();
     const answer = (): void => {
       if (source.isAlive) wire.send(source.endpoint, host.endpoint, bytes, arrive);

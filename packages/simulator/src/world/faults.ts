@@ -3,11 +3,11 @@ import { LEAVE_HOLDERS } from '../expected-to-finish.ts';
 import { tracePlaces } from '../trace.ts';
 import type { Host, World } from './world.ts';
 
-/** A seeder that leaves in order asks the tracker at this interval, and waits at most for this time. */
+/** During a graceful shutdown, a seeder polls the tracker at this interval, for at most MAX_LEAVE_MS. */
 const LEAVE_POLL_MS = 250;
 const MAX_LEAVE_MS = 120_000;
 
-/** Schedules all faults of the storm. */
+/** Schedules the start and end of every fault in the scenario. */
 export function scheduleFaults(world: World): void {
   const { queue, net, invariants } = world;
   const change = <T>(run: () => T): T => {
@@ -36,7 +36,7 @@ function trace({ trace: sink, queue, storm }: World, fault: StormFault): void {
   if (untilMs < Infinity) queue.at(untilMs, () => sink.end(untilMs, span));
 }
 
-/** Returns the function that ends the fault, if it has an end. */
+/** Injects a fault. If the fault is temporary, returns a function that ends it. */
 function begin(world: World, fault: StormFault): (() => void) | undefined {
   const { wire, glance, hosts } = world;
   if ('host' in fault) {
@@ -99,7 +99,7 @@ function slowLinks({ world, endpoint }: Host, factor: number): void {
   down.bytesPerSecond = spec.downBytesPerSecond * factor;
 }
 
-/** Ends a process. The kernel resets its connections. */
+/** Kills a host's process. Its peers see connection resets, as they would from a real kernel. */
 function kill(host: Host): void {
   if (!host.isAlive) return;
   const { wire, hosts } = host.world;
@@ -117,7 +117,9 @@ function kill(host: Host): void {
   }
 }
 
-/** The seeder stays until enough other hosts have all segments that hosts still need from it. */
+/**
+ * Shuts a seeder down gracefully: it stays up until enough other hosts have every segment that is still needed from it.
+ */
 function leaveInOrder(seeder: Host, untilMs: number): void {
   const { queue, trace: sink } = seeder.world;
   seeder.after(LEAVE_POLL_MS, () => {

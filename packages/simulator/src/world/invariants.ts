@@ -7,44 +7,50 @@ import type { Segment } from './sim-packs.ts';
 import type { Topology } from './topology.ts';
 
 /**
- * Checks the rules that must hold in every simulation. The world reports events, and this part finds violations. It
- * stores only the first few of each kind, because a broken rule is often broken a thousand times.
+ * Checks the invariants that must hold in every simulation, based on events reported by the simulated components. Only
+ * the first few violations of each kind are recorded, because one bug often causes thousands of them.
  */
 export interface Invariants {
-  /** Reads the counters of all links. Call it several times per second, and before the speed of a link changes. */
+  /** Samples the byte counters of all links. Call this several times per second, and before changing a link's rate. */
   measure(): void;
-  /** A chunk has left the image store: from a seeder, in a stream from Glance, or in a direct download. */
+  /**
+   * Records that a chunk was read from the Glance store: through a seeder, in an assigned stream from Glance, or in a
+   * direct download.
+   */
   leftOrigin(segment: Segment, chunk: number, way: 'seeder' | 'origin' | 'direct'): void;
-  /** A read from Glance has begun (1), or has ended or paused (-1). */
+  /** Records that a read from Glance has started (1), or has ended or paused (-1). */
   readsChanged(step: 1 | -1): void;
-  /** A chunk with wrong bytes became present on a host. */
+  /** Records that a host has accepted a corrupt chunk into its cache. */
   badChunkAccepted(host: number, segment: Segment, chunk: number): void;
-  /** An unshelve has finished or failed. */
+  /** Records that an unshelve has finished or failed. */
   ended(unshelve: number, error?: string): void;
-  /** The run has ended. Call it once. */
+  /** Runs the final checks. Call this once, at the end of the run. */
   finish(): InvariantReport;
 }
 
 export interface InvariantReport {
-  /** In the order of their times. */
+  /** In chronological order. */
   readonly broken: readonly BrokenInvariant[];
-  /** Includes the violations that were not stored. */
+  /** Total number of violations, including those omitted from `broken`. */
   readonly brokenCount: number;
-  /** Number of chunks that left the image store again, by their way. */
+  /** Number of chunks read from the Glance store more than once, by path. */
   readonly regives: Readonly<Record<string, number>>;
   readonly badChunksAccepted: number;
-  /** Number of unshelves that had to finish, plus the others that finished. */
+  /** Number of unshelves that were required to finish, plus any others that did finish. */
   readonly expectedToFinish: number;
 }
 
 type Fail = (name: InvariantName, message: string) => void;
 
 const KEPT_PER_NAME = 20;
-/** A slot that moves to another read counts twice until both hosts have their notices. */
+/** Grace period for the concurrent read limit: a reassigned slot counts twice until both hosts have been notified. */
 const HANDOVER_MS = 250;
-/** Without faults, the segments that leave the image store do so at most this many times on average. */
+/** Maximum read amplification in a fault-free run, averaged over the segments read from the Glance store. */
 const MAX_CALM_COPIES = 2;
-/** Less data counts as this many chunks, because hosts that need only a few chunks each read them from a seeder. */
+/**
+ * Read amplification is computed against at least this many chunks, because hosts that need only a few chunks each read
+ * them from a seeder.
+ */
 const MIN_CALM_CHUNKS = 64;
 
 export function createInvariants(storm: Storm, topology: Topology, now: () => number): Invariants {
@@ -106,7 +112,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       const isShared = storm.origin.seeders > 0 || storm.images.every(({ isUnread }) => isUnread !== true);
       if (storm.faults.length === 0 && isShared && copies > MAX_CALM_COPIES)
         fail('tooManyCopies', `${copies.toFixed(2)} copies left the store, although there was no fault`);
-      // In the smaller part of a split cluster, a read waits five minutes for each read before it.
+      // On the minority side of a partition, a read waits five minutes for each read queued ahead of it.
       const mayWaitForSlot = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;
       for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
         if (endedWith.has(unshelve) || atMs >= storm.limitMs) continue;
@@ -129,16 +135,21 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
   };
 }
 
-/** The counter of a link may be late by one step of the flows. */
+/** A link's byte counter can lag by one step of the flow network. */
 const STEP_SLACK_MS = 16;
-/** The tracker saves unused bytes for 100 ms, and a grant is valid for 500 ms. */
+/**
+ * Allowed burst above the rate limit: the tracker accumulates unused quota for 100 ms, and a grant is valid for 500 ms.
+ */
 const BURST_MS = 600;
 
-/** Returns a function that checks that no link has exceeded its speed, and the image store not its limit. */
+/**
+ * Returns a function that checks that no link has exceeded its bandwidth, and that reads from the Glance store have
+ * stayed within the rate limit.
+ */
 function createMeter(storm: Storm, { names, origin }: Topology, now: () => number, fail: Fail): () => void {
   const limitPerMs = storm.origin.budgetBytesPerSecond / 1000;
   const meters = Array.from(names, ([link, name]) => ({ link, name, bytes: 0, rate: link.bytesPerSecond }));
-  // The excess is the level of a leaky bucket, so it covers periods of every length.
+  // The excess is tracked as a leaky bucket, so the check covers time windows of any length.
   let measuredAtMs = 0;
   let excessBytes = 0;
   return () => {
@@ -159,7 +170,10 @@ function createMeter(storm: Storm, { names, origin }: Topology, now: () => numbe
   };
 }
 
-/** Whether the host lives from `sinceMs` to the end, and is not stalled for ever. Then all its unshelves must end. */
+/**
+ * Whether the host stays alive from `sinceMs` onward and is not stalled indefinitely. If so, each of its unshelves must
+ * either finish or fail.
+ */
 function isAwake(storm: Storm, host: number, sinceMs: number): boolean {
   const own = storm.faults.filter((fault) => 'host' in fault && fault.host === host);
   if (own.some((fault) => fault.kind === 'stall' && fault.untilMs >= storm.limitMs)) return false;

@@ -1,26 +1,29 @@
 import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
 import type { Host, ReadSlot } from './world.ts';
 
-/** As in the client of Glance: a read fails if nothing arrives for this time. */
+/** As in the real Glance client, a read fails if no data arrives for this long. */
 const IDLE_TIMEOUT_MS = 30_000;
 
 export interface OriginRequest {
   readonly reader: Host;
   readonly bytes: number;
-  /** Whether the bytes go to the disk of the host. */
+  /** Whether the data is written to the host's disk. */
   readonly isCached: boolean;
-  /** Never called during another call, or after `stop`. */
+  /** Always called asynchronously, and never after `stop`. */
   readonly onEnd: (isComplete: boolean) => void;
 }
 
-/** One read from Glance. It waits for a slot of the limit, then for Glance, and then flows within the limit on bytes. */
+/**
+ * One read from Glance. It waits for a slot under the concurrent read limit, then for Glance's first byte, and then
+ * transfers data subject to the rate limit.
+ */
 export class OriginRead implements Flow {
   readonly links: readonly Link[];
   receivedBytes = 0;
   readonly #request: OriginRequest;
   readonly #slot: ReadSlot;
   readonly #entry: FlowEntry;
-  /** Undefined until the host has sent the request. */
+  /** The time at which Glance starts sending. Undefined until the host has sent the request. */
   #startsAtMs: number | undefined;
   #heardAtMs = 0;
   /** Glance stops sending after this many bytes. */
@@ -61,7 +64,7 @@ export class OriginRead implements Flow {
     this.#end();
   }
 
-  /** Ends the read without `onEnd`. */
+  /** Stops the read without calling `onEnd`. */
   stop(): void {
     this.#isStopped = true;
     this.#entry.isRemoved = true;
@@ -69,7 +72,7 @@ export class OriginRead implements Flow {
     this.#request.reader.quota.release(this.#slot);
   }
 
-  /** Returns the time at which Glance answers. */
+  /** Sends the request, and returns the time at which Glance responds. */
   #sendRequest(atMs: number): number {
     const { reader, bytes } = this.#request;
     const { storm, glance, wire } = reader.world;

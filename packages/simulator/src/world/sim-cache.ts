@@ -2,14 +2,14 @@ import type { PackHolding } from '@quarry/tracker/decisions';
 import type { FlowEntry } from '../engine/flow-network.ts';
 import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
 
-/** The chunks that a host has of one segment. */
+/** The chunks of one segment that a host has cached. */
 export class Copy {
-  /** For each chunk, the time from which the host can send it. Infinity: it is missing. */
+  /** For each chunk, the time from which the host can serve it, or Infinity if the chunk is missing. */
   readonly readyAtMs: Float32Array;
   missing: number;
-  /** Chunks with wrong bytes. Only a host that does not verify has any. */
+  /** Corrupt chunks. A host can only have these if verification is disabled. */
   bad: Set<number> | undefined;
-  /** Streams that wait for the next chunk. */
+  /** Streams that are waiting for the next chunk to arrive. */
   readonly waiting: FlowEntry[] = [];
 
   constructor(chunks: number) {
@@ -21,7 +21,7 @@ export class Copy {
     return this.readyAtMs[chunk] !== Infinity;
   }
 
-  /** Returns whether the chunk is new. */
+  /** Marks a chunk as cached. Returns false if it was already cached. */
   add(chunk: number, atMs: number): boolean {
     if (this.has(chunk)) return false;
     this.readyAtMs[chunk] = atMs;
@@ -31,7 +31,7 @@ export class Copy {
   }
 }
 
-/** The cache of a host. It survives a restart. */
+/** A host's simulated cache, which survives restarts. */
 export class SimCache {
   /** The packs whose descriptors the host has. */
   readonly descriptors: Set<SimPack> = new Set();
@@ -51,7 +51,7 @@ export class SimCache {
     }
   }
 
-  /** Number of the chunks in the set that are missing. */
+  /** Counts the chunks in `set` that are not cached. */
   missingOf(segment: Segment, set: Uint8Array): number {
     const copy = this.copyOf(segment);
     let missing = 0;
@@ -70,7 +70,7 @@ export class SimCache {
     return { pack: pack.id, whole, partial };
   }
 
-  /** Loses the chunks that were written last, as after a crash. */
+  /** Simulates a crash by discarding the most recently written chunks. */
   tear(chunks: number): void {
     const present = [...this.#copies.values()].flatMap((copy) =>
       Array.from(copy.readyAtMs, (atMs, chunk) => ({ copy, chunk, atMs })).filter(({ atMs }) => atMs < Infinity),

@@ -1,16 +1,21 @@
 import type { Client, Host, Session } from './world.ts';
 
-/** A host has lost its tracker after this time without a message. */
+/** A host considers its tracker lost after this long without a message. */
 const SILENCE_MS = 3000;
-/** A host needs up to this time to find the next tracker. It looks for a better one at the same interval. */
+/**
+ * Maximum time for a host to find the next tracker. A connected host also checks for a better tracker at this interval.
+ */
 const SEARCH_MS = 1000;
-/** Messages that follow each other more closely than this leave together. */
+/** Messages sent within this interval are batched. */
 const MIN_GAP_MS = 5;
-/** The handshakes of libp2p. */
+/** Cost of the libp2p handshakes. */
 const DIAL_HOPS = 10;
 const DIAL_BYTES = 3000;
 
-/** The connection of one process to its tracker: the first seeder that it can reach, or else the first node. */
+/**
+ * A process's connection to its tracker, which is the first reachable seeder or, failing that, the first reachable
+ * node.
+ */
 export class SimClient implements Client {
   session: Session | undefined;
   readonly #host: Host;
@@ -22,7 +27,7 @@ export class SimClient implements Client {
     this.#host = host;
   }
 
-  /** `handle` runs in the tracker. Without a tracker the update is dropped. */
+  /** Sends an update, which `handle` applies on the tracker. The update is dropped if the host has no tracker. */
   send(bytes: number, handle: (session: Session) => void): void {
     const { session } = this;
     if (!session) return;
@@ -31,14 +36,14 @@ export class SimClient implements Client {
     outbox.parts.push(handle);
   }
 
-  /** Connects without a delay, as if that had happened before the storm. */
+  /** Connects instantly, to model a connection that was established before the simulation starts. */
   connectAtOnce(): void {
     const session = this.#sessionWith(this.#best());
     session.tracker.join(session);
     this.#use(session);
   }
 
-  /** Stands for the heartbeats and the election. Call it several times per second. */
+  /** Models heartbeats and tracker election. Call this several times per second. */
   check(): void {
     const host = this.#host;
     const { queue, wire, random } = host.world;
@@ -56,7 +61,7 @@ export class SimClient implements Client {
     if (best !== session?.tracker.host) this.#dial(best);
   }
 
-  /** The connection has ended. */
+  /** Handles the loss of the connection, and schedules the search for a new tracker. */
   lose(): void {
     const { queue, random } = this.#host.world;
     this.#close();
@@ -103,7 +108,7 @@ export class SimClient implements Client {
     this.#host.quota.onConnect();
   }
 
-  /** The host keeps its old tracker until the new one has sent the members. */
+  /** Connects to a new tracker. The host keeps using its old tracker until the new one has sent the member list. */
   #dial(to: Host): void {
     const host = this.#host;
     const { wire, queue } = host.world;

@@ -8,21 +8,24 @@ import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
 import type { Segment, SegmentChunks } from './sim-packs.ts';
 import { requestSeeding, SEEDING_POLL_MS } from './sim-seeding.ts';
 
-/** As in the daemon: a fetch fails after this time without progress. */
+/** As in the daemon, a fetch fails after this long without progress. */
 const GIVE_UP_MS = 60_000;
-/** A direct read that has failed is repeated after the first time, until the origin has failed for the second. */
+/** A failed direct read is retried after RETRY_MS, until the origin has been failing for ORIGIN_FAILS_MS. */
 const RETRY_MS = 500;
 const ORIGIN_FAILS_MS = 30_000;
 
 interface DirectRead {
   readonly read: OriginRead;
-  /** The position at which it began, and the bytes that the states know about. */
+  /** The chunk position at which the read started, and the bytes already reported to the download state machine. */
   readonly from: number;
   seenBytes: number;
   readonly span: number | undefined;
 }
 
-/** One unshelve. The real states decide whether it waits for the swarm or reads from Glance. */
+/**
+ * One simulated unshelve. The daemon's real download state machine decides whether it waits for the swarm or reads from
+ * Glance.
+ */
 export class SimDownload implements Download {
   readonly #host: Host;
   readonly #unshelve: number;
@@ -33,14 +36,18 @@ export class SimDownload implements Download {
   #fetch: Fetch | undefined;
   #hasFetchFailed = false;
   #isUnsigned = false;
-  /** Whether a seeder has accepted the last request to read the image. */
+  /** Whether a seeder accepted the most recent request to read the image. */
   #hasSeeder = false;
   #direct: DirectRead | undefined;
-  /** The chunks of the image in their order. Only a direct download needs them. */
+  /** The image's chunks in order. Computed lazily, because only a direct download needs them. */
   #chunks: (readonly [Segment, number])[] | undefined;
-  /** Number of chunks at the start of the image that a direct download has delivered. */
+  /** Number of leading chunks of the image that a direct download has delivered. */
   #position = 0;
-  /** Bytes of the fetch that the states know about, and bytes of closed direct reads that they do not know about. */
+  /**
+   * Until this time, the download trusts an untrusted tracker's reports that data is spreading. Of the next two fields,
+   * `#seenBytes` counts fetched bytes already reported to the state machine, and `#closedBytes` counts bytes from
+   * closed direct reads not yet reported.
+   */
   #trustsUntilMs: number | undefined;
   #seenBytes = 0;
   #closedBytes = 0;
@@ -61,7 +68,7 @@ export class SimDownload implements Download {
     host.downloads.add(this);
   }
 
-  /** Begins the download, or begins it again after a restart of the host. */
+  /** Starts the download, or restarts it after the host has restarted. */
   start(): void {
     const host = this.#host;
     this.#state = initialState;
@@ -78,7 +85,10 @@ export class SimDownload implements Download {
     host.after(stateDefaults.tickMs, () => this.#tick());
   }
 
-  /** Starts the fetch if the image is signed. Otherwise asks a seeder to read it, and repeats that until it is. */
+  /**
+   * Starts the fetch if the image is signed. Otherwise, keeps requesting that a seeder read the image until it is
+   * signed.
+   */
   #resolve(): void {
     const host = this.#host;
     if (!host.downloads.has(this)) return;
@@ -101,7 +111,7 @@ export class SimDownload implements Download {
     return this.#fetch ? 'swarm' : 'searching';
   }
 
-  /** The process has died. */
+  /** Suspends the download when the host's process dies. */
   pause(): void {
     this.#closeDirect();
     this.#fetch = undefined;
@@ -135,7 +145,7 @@ export class SimDownload implements Download {
     const isTrusted = tracker === host || tracker?.isSeeder === true;
     if (hasSpread && !isTrusted) this.#trustsUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS;
     const isTrustedHost = hasSpread && (isTrusted || nowMs < (this.#trustsUntilMs ?? 0));
-    // Without remaining bytes, the states turn to Glance earlier than in the daemon.
+    // Because `remainingBytes` is 0, the state machine falls back to Glance earlier than it does in the daemon.
     const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isTrustedHost, remainingBytes: 0 };
     const before = this.#state.name;
     const limitBytesPerSecond = limit.bytesPerSecond;
@@ -148,7 +158,7 @@ export class SimDownload implements Download {
     else this.#closeDirect();
   }
 
-  /** Skips what the cache has, and reads from the first missing chunk on. */
+  /** Reads directly from Glance, starting at the first chunk that is not cached. */
   #readDirectly(): void {
     const reader = this.#host;
     const { queue, trace, counts } = reader.world;
@@ -176,7 +186,9 @@ export class SimDownload implements Download {
     counts.directReads += 1;
   }
 
-  /** Delivers what the direct read has brought. Returns the bytes that the states do not know about. */
+  /**
+   * Delivers the data that the direct read has received, and returns the bytes not yet reported to the state machine.
+   */
   #countDirect(): number {
     this.#deliver();
     const bytes = this.#closedBytes + (this.#direct ? this.#direct.read.receivedBytes - this.#direct.seenBytes : 0);
@@ -216,7 +228,10 @@ export class SimDownload implements Download {
     if (this.#span !== undefined) trace?.end(queue.nowMs, this.#span, why === undefined ? {} : { error: why });
   }
 
-  /** A download that ends well has delivered all chunks directly, or has them in the cache. */
+  /**
+   * Returns an error message unless all chunks were delivered directly or are in the cache, as a successful download
+   * requires.
+   */
   #findMissing(): string | undefined {
     if (this.#position === this.#chunks?.length) return undefined;
     const [segment] = [...this.#wants].find(([one, set]) => this.#host.cache.missingOf(one, set) > 0) ?? [];

@@ -6,10 +6,13 @@ import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
 import type { StreamOutcome } from './sim-stream.ts';
 import type { Fetch, Fetcher, Host } from './world.ts';
 
-/** After a read from the origin has failed, the host tells the tracker for this time that it has no origin. */
+/** After an origin read fails, the host reports to the tracker for this long that it cannot read from the origin. */
 const ORIGIN_RETRY_MS = 2000;
 
-/** The host's half of the segment service, as `segment-messages.ts` describes it. It ends with its process. */
+/**
+ * The host side of the tracker's segment service, as specified in `segment-messages.ts`. Its state is lost when the
+ * process dies.
+ */
 export class SimFetcher implements Fetcher {
   readonly #host: Host;
   readonly #fetches = new Set<Fetch>();
@@ -21,7 +24,7 @@ export class SimFetcher implements Fetcher {
     this.#host = host;
   }
 
-  /** `onDone` is never called during this call. */
+  /** Starts fetching the chunks. `onDone` is always called asynchronously. */
   fetch(wants: SegmentChunks, onDone: () => void): Fetch {
     const host = this.#host;
     const open = [...wants].flatMap(([segment, set]) => (host.cache.missingOf(segment, set) > 0 ? [segment] : []));
@@ -38,7 +41,7 @@ export class SimFetcher implements Fetcher {
     this.#send({ needs: this.#needsOf(packsOf(fetch.wants.keys())) });
   }
 
-  /** The host has got chunks in another way than by a stream. */
+  /** Reports chunks that the host obtained other than through a stream, such as from a shelve. */
   cached(segments: readonly Segment[]): void {
     const packs = packsOf(segments);
     this.#send({ holdings: packs.map((pack) => this.#host.cache.holding(pack)) });
@@ -46,12 +49,12 @@ export class SimFetcher implements Fetcher {
     this.#send({ needs: this.#needsOf(packs) });
   }
 
-  /** Whether a request of another host for the chunk waits for it. */
+  /** Whether the chunk is on its way to this host, so that a peer's request can wait for it. */
   expects(segment: Segment, chunk: number): boolean {
     return this.#running.get(segment)?.relays(chunk) === true;
   }
 
-  /** Sends all state to a tracker that does not know this host. */
+  /** Sends the host's full state to a newly connected tracker. */
   onConnect(): void {
     const { cache, world, claimsEverything } = this.#host;
     const holdings = claimsEverything
@@ -75,13 +78,16 @@ export class SimFetcher implements Fetcher {
     if (isSpreading) for (const fetch of this.#fetches) fetch.spreadAtMs = queue.nowMs;
   }
 
-  /** The process has died. */
+  /** Stops all streams and fetches when the process dies. */
   close(): void {
     for (const segment of this.#running.keys()) this.#stop(segment, 'killed');
     this.#fetches.clear();
   }
 
-  /** Whether a stream of the fetch reads from the origin. It may wait for the limit, so the fetch does not give up. */
+  /**
+   * Whether any stream of the fetch is reading from the origin. Such a stream may be waiting for quota, so the fetch
+   * must not time out.
+   */
   readsOrigin(fetch: Fetch): boolean {
     return [...this.#running].some(([segment, { assignment }]) => !assignment.source && fetch.open.has(segment));
   }
@@ -105,7 +111,7 @@ export class SimFetcher implements Fetcher {
     const reader = this.#host;
     if (this.#running.has(segment)) reader.world.counts.replaced += 1;
     this.#stop(segment, 'replaced');
-    // The origin has only the chunks of the host's own images.
+    // From the origin, a host can read only the chunks of its own images, not necessarily the entire segment.
     const isWhole = assignment.isWhole && assignment.source !== undefined && this.#isNeeded(segment);
     const target = isWhole ? new Uint8Array(segment.count).fill(1) : this.#wanted(segment);
     const onChunk = (chunk: number): void => this.#count(segment, chunk);
@@ -116,7 +122,7 @@ export class SimFetcher implements Fetcher {
     else this.#reportSoon();
   }
 
-  /** Without an outcome, the tracker has cancelled the stream. */
+  /** Ends a stream and reports the result. `outcome` is undefined if the tracker canceled the stream. */
   #end(segment: Segment, outcome: StreamOutcome | 'dropped' | undefined): void {
     const { cache } = this.#host;
     const wasNeeded = this.#isNeeded(segment);
@@ -130,7 +136,7 @@ export class SimFetcher implements Fetcher {
     if (result !== 'whole' && cache.copyOf(segment).missing < segment.count && !this.#host.claimsEverything)
       this.#send({ holdings: [cache.holding(segment.of)] });
     this.#settle([segment]);
-    // A fetch that began during the stream needs more of the segment.
+    // A fetch that started while the stream was running needs additional chunks of the segment.
     if (result === 'partial' && this.#isNeeded(segment)) this.#send({ needs: this.#needsOf([segment.of]) });
     if (result === 'failed' && source === undefined) this.#pauseOrigin();
   }
@@ -140,7 +146,7 @@ export class SimFetcher implements Fetcher {
     this.#running.delete(segment);
   }
 
-  /** Ends the fetches that lack nothing any more. */
+  /** Completes the fetches that now have all their chunks. */
   #settle(segments: readonly Segment[]): void {
     for (const fetch of this.#fetches) {
       for (const segment of segments) {

@@ -9,10 +9,10 @@ import { SimCache } from './sim-cache.ts';
 import { SimTracker } from './sim-tracker.ts';
 import type { Download, Host, World } from './world.ts';
 
-/** As long as a real peer id, so that messages have their real size. */
+/** The length of a real peer ID, so that messages have realistic sizes. */
 const PEER_ID_LENGTH = 52;
 
-/** A node or a seeder. Its cache survives a restart, and all else belongs to one process. */
+/** A simulated node or seeder. Its cache survives a restart, while all other state belongs to the current process. */
 export class SimHost implements Host {
   readonly world: World;
   readonly endpoint: number;
@@ -20,22 +20,22 @@ export class SimHost implements Host {
   readonly isSeeder: boolean;
   readonly cache: SimCache = new SimCache();
   readonly downloads: Set<Download> = new Set();
-  /** The downloads that wait for the descriptor of each pack. They share one request. */
+  /** The downloads waiting for each pack's descriptor, which share a single request. */
   readonly descriptorSearches: Map<SimPack, (() => void)[]> = new Map();
   client: SimClient = new SimClient(this);
   fetcher: SimFetcher = new SimFetcher(this);
   quota: SimQuota;
-  /** Only seeders use it. They do not restart. */
+  /** Used only by seeders, which never restart in the simulation. */
   readonly seeding: SimSeeding = new SimSeeding(this);
   lie: Extract<StormFault, { readonly kind: 'lie' }>['lie'] | undefined;
   isAlive = true;
-  /** Grows with each death. */
+  /** Incremented each time the process dies. */
   life = 0;
-  /** Undefined until a host has chosen it. */
+  /** Undefined until some host has chosen this one as its tracker. */
   runningTracker: SimTracker | undefined;
-  /** Idle data connections: the life of the source for each of them. */
+  /** Idle data connections by source, each recorded as the source's `generation` so that stale ones can be detected. */
   readonly #connections = new Map<Host, number[]>();
-  /** Timers that were due during a stall. */
+  /** Timers that expired during a stall. */
   #late: (() => void)[] = [];
 
   constructor(world: World, endpoint: number) {
@@ -48,7 +48,7 @@ export class SimHost implements Host {
     this.quota = new SimQuota(this);
   }
 
-  /** Whether the host tells the tracker that it has all segments. */
+  /** Whether the host falsely reports to the tracker that it has all segments. */
   get claimsEverything(): boolean {
     return this.lie !== undefined && this.lie !== 'badChunks';
   }
@@ -58,7 +58,10 @@ export class SimHost implements Host {
     return this.runningTracker;
   }
 
-  /** A timer of this process. It never runs after the process has died, and it is late after a stall. */
+  /**
+   * Sets a timer in this host's process. It never fires after the process dies, and is deferred while the host is
+   * stalled.
+   */
   after(ms: number, run: () => void): void {
     const { queue, wire } = this.world;
     const { life } = this;
@@ -69,12 +72,12 @@ export class SimHost implements Host {
     });
   }
 
-  /** A stall has ended. */
+  /** Runs the deferred timers when a stall ends. */
   resume(): void {
     for (const run of this.#late.splice(0)) this.after(0, run);
   }
 
-  /** Takes an idle data connection to the source. False: there is none. */
+  /** Takes an idle data connection to the source from the pool. Returns false if there is no usable one. */
   takeConnection(source: Host): boolean {
     return this.#connections.get(source)?.pop() === source.life;
   }
@@ -96,7 +99,7 @@ export class SimHost implements Host {
     this.#late = [];
   }
 
-  /** Starts a new process. The client of each open download asks again. */
+  /** Starts a new process. Each unfinished download restarts, as if its client had retried. */
   restart(): void {
     this.isAlive = true;
     this.client = new SimClient(this);

@@ -3,31 +3,31 @@ import type { PackId } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';
 import type { SegmentId } from '@quarry/tracker/decisions';
 
-/** All chunks of a storm have this size. */
+/** All chunks in a simulation have this size. */
 export const CHUNK_BYTES: number = limits.fixedChunkBytes;
 
 export interface SimPack {
   readonly id: PackId;
   readonly index: number;
   readonly segments: readonly Segment[];
-  /** Size of its descriptor: a digest and a length for each chunk. */
+  /** Size of the pack descriptor, which contains a digest and a length for each chunk. */
   readonly descriptorBytes: number;
 }
 
-/** Each segment of a storm has one such object, so it can be a key. */
+/** There is exactly one such object per segment in a simulation, so it can be used as a map key. */
 export interface Segment extends SegmentId {
   readonly of: SimPack;
-  /** The index of the first chunk in the pack. */
+  /** The index of the segment's first chunk within the pack. */
   readonly first: number;
   readonly count: number;
 }
 
-/** Chunks of several segments, in the order of an image. Each array has a 1 for a chunk that belongs to the set. */
+/** A set of chunks, grouped by segment in image order. Each array has a 1 for every chunk that is in the set. */
 export type SegmentChunks = ReadonlyMap<Segment, Uint8Array>;
 
 export interface SimPacks {
   readonly all: readonly SimPack[];
-  /** Undefined if the storm has no such segment. */
+  /** Returns undefined if the scenario has no such segment. */
   find(id: SegmentId): Segment | undefined;
   chunksOfRuns(runs: readonly StormRun[]): SegmentChunks;
   chunksOfImage(image: number): SegmentChunks;

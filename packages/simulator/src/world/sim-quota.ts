@@ -3,15 +3,24 @@ import type { ByteCredit, QuotaNotice } from '@quarry/tracker/decisions';
 import { Link } from '../engine/flow-network.ts';
 import type { Host, Quota, ReadSlot } from './world.ts';
 
-/** A stream takes this many bytes of the quota at a time. */
+/** A stream draws this many bytes from the quota at a time. */
 const TAKE_BYTES = 256 * 1024;
-/** As in the daemon: a host checks its quota at this interval, and requests nothing ahead after it has paused. */
+/**
+ * As in the daemon, a host checks its quota every POLL_MS, and stops requesting quota in advance once it has been idle
+ * for ACTIVE_MS.
+ */
 const POLL_MS = 50;
 const ACTIVE_MS = 250;
 
-/** The host's half of the quota service, with the daemon's calculation of requests. It ends with its process. */
+/**
+ * The host side of the tracker's quota service, using the daemon's real code to size requests. Its state is lost when
+ * the process dies.
+ */
 export class SimQuota implements Quota {
-  /** The reads of the host and the streams that a seeder sends pass this link. Undefined: bytes have no limit. */
+  /**
+   * A virtual link that enforces the quota on the host's Glance reads and on the streams that a seeder sends. Undefined
+   * if there is no rate limit.
+   */
   readonly link: Link | undefined;
   readonly #host: Host;
   readonly #limit: Host['world']['limit'];
@@ -65,7 +74,9 @@ export class SimQuota implements Quota {
     if (this.link) this.#credit.advance(this.#host.world.queue.nowMs, this.#limit.bytesPerSecond);
   }
 
-  /** Returns the bytes that flows may move in this step. `spentBytes`: all that they have moved before. */
+  /**
+   * Returns the bytes that flows are allowed to transfer in this step. `spentBytes` is their total in earlier steps.
+   */
   #take(spentBytes: number, stepMs: number): number {
     this.#advance();
     const stepBytes = (2 * this.#credit.recentBytesPerSecond() * Math.min(stepMs, 8)) / 1000;

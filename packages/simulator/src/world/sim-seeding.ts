@@ -1,14 +1,15 @@
-// An image that no seeder has read. A host asks a seeder for it, and waits. The seeder reads all of it from Glance, and
-// only then signs it. The seeder is next to Glance, so this read does not cross the link of the image store.
+// Models an image that no seeder has read yet. A host requests it from a seeder and waits, while the seeder reads the
+// entire image from Glance and then signs it. The seeder is located next to Glance, so this read does not cross the
+// Glance store's link.
 import type { Storm } from '@quarry/scenario';
 import type { Host } from './world.ts';
 
-/** A waiting host repeats its request at this interval. */
+/** A host that is waiting for a seeder to sign an image repeats its request at this interval. */
 export const SEEDING_POLL_MS = 500;
-/** The size of a request, and of its answer. */
+/** The size of a seeding request, and of its response. */
 const CALL_BYTES = 200;
 
-/** The images that one seeder reads, one after the other. */
+/** A seeder's queue of images to read from Glance, one at a time. */
 export class SimSeeding {
   readonly #seeder: Host;
   readonly #requested = new Set<number>();
@@ -18,7 +19,9 @@ export class SimSeeding {
     this.#seeder = seeder;
   }
 
-  /** Reads and hashes as fast as the link of the image store sends, within the limit. Then signs the image. */
+  /**
+   * Reads and hashes the image at the speed of the Glance store's link, subject to the rate limit, and then signs it.
+   */
   request(image: number): void {
     if (this.#requested.has(image)) return;
     this.#requested.add(image);
@@ -35,7 +38,10 @@ export class SimSeeding {
   }
 }
 
-/** Asks the first seeder that the host can reach. False: no seeder can read the image, so the host reads Glance. */
+/**
+ * Sends a seeding request to the first reachable seeder. Returns false if no seeder can read the image, in which case
+ * the host reads from Glance itself.
+ */
 export function requestSeeding(host: Host, image: number): boolean {
   const { candidates, wire, glance } = host.world;
   const seeder = candidates.find((one) => one.isSeeder && one.isAlive && !wire.isBlocked(one.endpoint, host.endpoint));
@@ -47,7 +53,7 @@ export function requestSeeding(host: Host, image: number): boolean {
   return true;
 }
 
-/** The packs that only unread images use. */
+/** Returns the packs that are used only by images that no seeder has read. */
 export function unreadPacks({ images }: Storm): ReadonlySet<number> {
   const packsOf = (isUnread: boolean): Set<number> =>
     new Set(

@@ -5,18 +5,30 @@ import type { Segment } from './sim-packs.ts';
 import type { Copy } from './sim-cache.ts';
 import type { Host } from './world.ts';
 
-/** A host verifies and passes on 256 KiB at a time. On a slow link it does so at the latest after this time. */
+/**
+ * A host verifies and forwards data in blocks of 256 KiB. On a slow link, it forwards a partial block after
+ * MAX_BLOCK_MS.
+ */
 const BLOCK_CHUNKS = 4;
 const MAX_BLOCK_MS = 10;
-/** A new connection needs two round trips for TCP and TLS, this processor time, and these bytes in each direction. */
+/**
+ * A new connection costs two round trips for TCP and TLS, HANDSHAKE_MS of CPU time, and HANDSHAKE_BYTES in each
+ * direction.
+ */
 const HANDSHAKE_MS = 3;
 const HANDSHAKE_BYTES = 1500;
 const REQUEST_BYTES = 100;
-/** A source waits for this time for its own assignment, before it answers that it does not have a chunk. */
+/**
+ * A source that is missing a chunk waits this long for its own tracker assignment before it reports the chunk as
+ * absent.
+ */
 const ABSENT_AFTER_MS = 2000;
-/** A stream that waits for its source checks at this interval whether the source lives and still expects the chunk. */
+/**
+ * A stream that is waiting for its source checks at this interval whether the source is alive and still expects the
+ * chunk.
+ */
 const RECHECK_MS = 20;
-/** A liar of the kind `slow` sends each stream with this part of its link. */
+/** A malicious peer with the `slow` behavior sends each stream at this fraction of its link rate. */
 const SLOW_LIAR_PART = 0.02;
 
 export type StreamOutcome = Exclude<SegmentResult['outcome'], 'aborted'>;
@@ -25,17 +37,17 @@ export interface StreamRequest {
   readonly reader: Host;
   readonly source: Host;
   readonly segment: Segment;
-  /** Ascending numbers of chunks in the segment. */
+  /** Chunk indexes within the segment, in ascending order. */
   readonly chunks: readonly number[];
-  /** Called for each chunk that the reader has verified and did not have. */
+  /** Called for each new chunk, once the reader has verified it. */
   readonly onChunk: (chunk: number) => void;
-  /** Never called during another call, or after `stop`. */
+  /** Always called asynchronously, and never after `stop`. */
   readonly onEnd: (outcome: StreamOutcome) => void;
 }
 
 /**
- * A model of `Transfer.receive`. The reader gets a chunk one hop after its source has verified the chunk's block. The
- * stream has no timeout. It waits while a stall or a partition blocks it.
+ * A model of `Transfer.receive`. The reader receives a chunk one hop after the source has verified the block that
+ * contains it. The stream has no timeout, and simply waits while it is blocked by a stall or partition.
  */
 export class SimStream implements Flow {
   readonly links: readonly Link[];
@@ -45,7 +57,7 @@ export class SimStream implements Flow {
   readonly #entry: FlowEntry;
   readonly #sourceLife: number;
   #chunks: readonly number[];
-  /** Numbers of the first chunks that the source has sent or can send, and that the reader has verified. */
+  /** How many leading chunks the source has sent or can send, and how many the reader has verified. */
   #offered = 0;
   #verified = 0;
   #verifiedAtMs = 0;
@@ -96,14 +108,14 @@ export class SimStream implements Flow {
 
   move(bytes: number, atMs: number): void {
     this.#bytes += bytes;
-    // A sum of fractions may miss the end of a chunk by a rounding error.
+    // Allow for floating-point error, which can leave the sum just short of a chunk boundary.
     const arrived = Math.floor((this.#bytes + 0.01) / CHUNK_BYTES);
     if (arrived === this.#offered) this.#bytes = arrived * CHUNK_BYTES;
     const isDue = arrived === this.#offered || atMs - this.#verifiedAtMs >= MAX_BLOCK_MS;
     this.#verify(isDue ? arrived : arrived - (arrived % BLOCK_CHUNKS), atMs);
   }
 
-  /** Ends the stream without `onEnd`. The verified chunks stay. */
+  /** Stops the stream without calling `onEnd`. Chunks that were already verified stay in the cache. */
   stop(): void {
     this.#close();
     this.#isStopped = true;
@@ -129,7 +141,10 @@ export class SimStream implements Flow {
     if (count === this.#chunks.length) this.#end(this.#hasSkipped ? 'absent' : 'complete');
   }
 
-  /** The source does not have the next chunk yet. If it does not expect it either, it skips all that it lacks. */
+  /**
+   * Waits for the source to receive the next chunk. If the source does not expect that chunk either, the stream skips
+   * all chunks that the source cannot provide.
+   */
   #wait(atMs: number): 0 {
     const { source, segment } = this.#request;
     const next = this.#chunks[this.#offered];

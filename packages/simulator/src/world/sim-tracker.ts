@@ -3,18 +3,21 @@ import { createQuotaTable, createScheduler, quotaChannel, REPORT_MS, segmentChan
 import type { QuotaTable, QuotaUpdate, Scheduler, SegmentUpdate } from '@quarry/tracker/decisions';
 import type { Host, Session, Tracker } from './world.ts';
 
-/** The tracker decides this long after an update, so that it handles several together. */
+/** The tracker delays its decisions by this long after an update, so that it can batch several updates. */
 const DECIDE_AFTER_MS = 2;
-/** A tracker that takes over waits for the other hosts at most for this time. */
+/** After a failover, the new tracker waits at most this long for the other hosts to connect. */
 const SETTLE_MS = 3000;
-/** The tracker ends a session that is silent for this time. */
+/** The tracker closes a session after this long without a message. */
 const SILENCE_MS = 10_000;
-/** A host that is silent for this time may use another tracker, so it does not count for the share of the limit. */
+/**
+ * A host that has been silent for this long may be using another tracker, so it does not count toward this tracker's
+ * share of the Glance read limit.
+ */
 const SHARING_MS = 3000;
-/** The size of one entry of the member list. */
+/** The size of one entry in the member list. */
 const MEMBER_BYTES = 180;
 
-/** The tracker in one process: the real scheduler and the real quota table, with sessions and timers around them. */
+/** A tracker running in one process. It wraps the real scheduler and quota table in simulated sessions and timers. */
 export class SimTracker implements Tracker {
   readonly host: Host;
   readonly sessions: Map<Host, Session> = new Map();
@@ -55,7 +58,7 @@ export class SimTracker implements Tracker {
     if (before) this.leave(before);
     this.sessions.set(session.host, session);
     const zone = zones.length > 1 ? (zones[hosts[endpoint]?.zone ?? -1]?.name ?? '') : '';
-    // Most hosts do not know the speed of their link, so the scheduler has to measure it.
+    // No link speed is passed, because most real hosts do not know theirs and the scheduler has to measure it.
     this.scheduler.join({ peer, zone, isSeeder }, world.queue.nowMs);
     this.#tick();
   }

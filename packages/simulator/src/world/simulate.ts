@@ -9,7 +9,6 @@ import type { World } from './world.ts';
 
 export const simulate: Simulate = async (storm, options) => await runWorld(createWorld(storm, options.trace), options);
 
-/** Creates the result of a simulation. */
 function summarize(world: World, bound: Bound, events: number): SimulationResult {
   const { storm, counts, wire, topology } = world;
   const { finished, wastedBytes, ...notes } = counts;
@@ -52,12 +51,12 @@ function summarize(world: World, bound: Bound, events: number): SimulationResult
   };
 }
 
-/** Interval of the checks of connections and links. */
+/** Interval between checks of tracker connections and link counters. */
 const CHECK_MS = 125;
-/** Number of events before returning to the event loop. */
+/** Number of events to process before yielding to the Node.js event loop. */
 const EVENTS_PER_TURN = 2000;
 
-/** Runs the storm until all unshelves have ended, or until its limit. */
+/** Runs the simulation until all unshelves have finished or failed, or until the scenario's time limit. */
 export async function runWorld(world: World, options: SimulationOptions = {}): Promise<SimulationResult> {
   const { onProgress, signal } = options;
   const { queue, counts, storm, hosts, packs } = world;

@@ -1,21 +1,21 @@
 import type { Storm } from '@quarry/scenario';
 import { Link } from '../engine/flow-network.ts';
 
-/** The links of a storm. Endpoints are numbers: first the hosts, then the seeders, then Glance. */
+/** The simulated network. Endpoints are numbered in this order: hosts, seeders, Glance. */
 export interface Topology {
-  /** By host. */
+  /** Indexed by host. */
   readonly up: readonly Link[];
   readonly down: readonly Link[];
-  /** Undefined: the disk is no limit. */
+  /** An entry is undefined if that host's disk has unlimited throughput. */
   readonly disks: readonly (Link | undefined)[];
-  /** What the seeders and Glance send. */
+  /** The outbound link that the seeders and Glance share. */
   readonly origin: Link;
   readonly zoneDown: readonly Link[];
-  /** All links, with their names for messages. */
+  /** All links, with their names for violation messages. */
   readonly names: ReadonlyMap<Link, string>;
-  /** The endpoint of Glance. */
+  /** Glance's endpoint number. */
   readonly glance: number;
-  /** The links from one endpoint to another. */
+  /** Returns the links on the path between two endpoints. */
   path(from: number, to: number): Link[];
 }
 

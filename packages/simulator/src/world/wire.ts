@@ -3,7 +3,10 @@ import type { StormControl } from '@quarry/scenario';
 import type { EventQueue } from '../engine/event-queue.ts';
 import type { Topology } from './topology.ts';
 
-/** The bytes of a message besides its protobuf: headers of Ethernet, IP, TCP, TLS and yamux, and its length. */
+/**
+ * Per-message overhead on top of the protobuf payload: the Ethernet, IP, TCP, TLS and yamux headers, and the length
+ * prefix.
+ */
 const FRAMING_BYTES = 90;
 
 interface Envelope {
@@ -13,19 +16,20 @@ interface Envelope {
 }
 
 /**
- * Carries messages between endpoints, in their order. A message takes one hop and its bytes on the links. Messages that
- * a stall or a partition delays arrive later, as with TCP. The receiver must ignore those of a closed connection.
+ * Delivers messages between endpoints in order. Each message incurs one hop of latency and consumes link bandwidth. As
+ * with TCP, messages blocked by a stall or partition are delivered late rather than lost, so the receiver must ignore
+ * messages from a closed connection.
  */
 export class Wire {
   messages = 0;
   messageBytes = 0;
-  /** Whether any endpoint is stalled or cut off. */
+  /** Whether any endpoint is stalled or partitioned. */
   hasFaults = false;
   readonly #queue: EventQueue;
   readonly #random: Random;
   readonly #control: StormControl;
   readonly #topology: Topology;
-  /** Faults may overlap, so each one has its own entry. */
+  /** Faults can overlap, so each one has its own entry. */
   readonly #partitions = new Set<ReadonlySet<number>>();
   readonly #stalls: number[] = [];
   readonly #slowness: number[];
@@ -53,7 +57,7 @@ export class Wire {
     this.#queue.at(atMs, () => this.#arrive({ from, to, deliver }));
   }
 
-  /** Puts a message on the links. Returns the time at which it has passed them. */
+  /** Charges a message's bytes to the links on its path, and returns the time at which it has crossed them all. */
   charge(from: number, to: number, bytes: number): number {
     const { nowMs } = this.#queue;
     let passedMs = nowMs;
@@ -62,12 +66,12 @@ export class Wire {
     return passedMs;
   }
 
-  /** The time of one message, including its handling by the receiver. */
+  /** The latency of one message, including the receiver's processing time. */
   hopMs(to: number): number {
     return this.#control.hopMs * this.slowness(to);
   }
 
-  /** By this factor the processor of an endpoint is slower than usual. */
+  /** The factor by which an endpoint's CPU is slower than normal. */
   slowness(endpoint: number): number {
     return this.#slowness[endpoint] ?? 1;
   }
@@ -80,7 +84,7 @@ export class Wire {
     return this.hasFaults && this.#stalls.includes(endpoint);
   }
 
-  /** Whether nothing passes between the two, because of a stall or a partition. */
+  /** Whether a stall or partition blocks all traffic between the two endpoints. */
   isBlocked(a: number, b: number): boolean {
     if (!this.hasFaults) return false;
     if (this.isStalled(a) || this.isStalled(b)) return true;
@@ -88,7 +92,7 @@ export class Wire {
     return false;
   }
 
-  /** Returns the function that ends the stall. */
+  /** Stalls an endpoint, and returns a function that ends the stall. */
   stall(endpoint: number): () => void {
     this.#stalls.push(endpoint);
     this.#changed();
@@ -98,7 +102,7 @@ export class Wire {
     };
   }
 
-  /** Separates these endpoints from all others. Returns the function that ends the partition. */
+  /** Partitions these endpoints from all others, and returns a function that heals the partition. */
   partition(endpoints: readonly number[]): () => void {
     const side = new Set(endpoints);
     this.#partitions.add(side);

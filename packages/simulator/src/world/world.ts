@@ -1,4 +1,4 @@
-// The parts of a simulation refer to each other through these interfaces. The classes `Sim…` implement and describe
+// The simulation's components refer to each other through these interfaces. The `Sim*` classes implement and document
 // them.
 import type { PeerId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
@@ -21,7 +21,7 @@ import type { SimCache } from './sim-cache.ts';
 import type { Topology } from './topology.ts';
 import type { Wire } from './wire.ts';
 
-/** Tests break the world with these, to show that the rules notice it. */
+/** Deliberate bugs that tests inject to prove that the invariant checks detect them. */
 export interface Defects {
   readonly skipsVerification?: boolean;
   readonly ignoresLimit?: boolean;
@@ -30,7 +30,7 @@ export interface Defects {
 
 type Counter = 'streams' | 'replaced' | 'connections' | 'takeovers' | 'directReads' | 'wastedBytes' | 'finished';
 
-/** The shared parts of a simulation. */
+/** The state shared by all components of a simulation. */
 export interface World {
   readonly storm: Storm;
   readonly queue: EventQueue;
@@ -42,27 +42,27 @@ export interface World {
   readonly requesters: Requesters;
   /** The images that have a signed manifest. */
   readonly signed: Set<number>;
-  /** The time of day at the start of the storm. */
+  /** The time of day at which the simulation starts. */
   readonly timeOfDayMs: number;
-  /** The limit on the link of the image store. */
+  /** The cluster-wide limit on reads from the Glance store. */
   readonly limit: OriginLimit;
-  /** How new reads from Glance fail. Undefined: they work. */
+  /** How new reads from Glance fail, or undefined while Glance is healthy. */
   readonly glance: { fails: Extract<StormFault, { readonly kind: 'originFails' }>['how'] | undefined };
   readonly counts: Record<Counter, number>;
   readonly unshelves: SimulatedUnshelve[];
   readonly invariants: Invariants;
   readonly defects: Defects;
   readonly trace: TraceSink | undefined;
-  /** The nodes and then the seeders, by endpoint. */
+  /** The nodes followed by the seeders, indexed by endpoint. */
   readonly hosts: readonly Host[];
-  /** The order in which hosts choose their tracker: the seeders first. */
+  /** Tracker candidates in order of preference, with the seeders first. */
   readonly candidates: readonly Host[];
   hostOf(peer: PeerId): Host;
-  /** Begins the spans of a stream in the trace. Without a source, it comes from Glance. */
+  /** Starts the trace spans for a stream. If `source` is undefined, the stream comes from Glance. */
   traceStream(reader: Host, source: Host | undefined, segment: Segment, bytes: number): readonly number[];
 }
 
-/** The hosts that have asked for the descriptor of each pack, and the requests that wait for each of them. */
+/** For each pack, the hosts that have requested its descriptor, and the requests waiting on each of those hosts. */
 type Requesters = Map<SimPack, { readonly order: Host[]; readonly waiting: Map<Host, (() => void)[]> }>;
 
 /** A node or a seeder. */
@@ -97,11 +97,11 @@ export interface Download {
   pause(): void;
 }
 
-/** The connection of a host to a tracker. Each side closes it by itself. */
+/** A host's connection to a tracker. Each side closes it independently. */
 export interface Session {
   readonly host: Host;
   readonly tracker: Tracker;
-  /** When a message could last pass. */
+  /** The last time that the host could reach the tracker. */
   reachedAtMs: number;
 }
 
@@ -125,13 +125,13 @@ export interface Tracker {
   updateQuota(session: Session, update: QuotaUpdate): void;
 }
 
-/** A call of `Swarm.fetch`. */
+/** Models one call to `Swarm.fetch`. */
 export interface Fetch {
   readonly wants: SegmentChunks;
-  /** The segments of which wanted chunks are not present yet. */
+  /** The segments in which some wanted chunks are still missing. */
   readonly open: Set<Segment>;
   receivedBytes: number;
-  /** When the tracker last said that other hosts receive its packs. */
+  /** When the tracker last reported that other hosts are receiving this fetch's packs. */
   spreadAtMs: number;
   readonly onDone: () => void;
 }
@@ -147,7 +147,7 @@ export interface Fetcher {
 }
 
 export interface ReadSlot {
-  /** A read without a slot takes no bytes. It can lose its slot. */
+  /** A read transfers data only while it has a slot, and the tracker can revoke the slot. */
   hasSlot: boolean;
 }
 

@@ -75,7 +75,7 @@ describe('a random storm', () => {
     const expected = many.reduce((sum, storm) => sum + expectedToFinish(storm).size, 0);
     expect(expected / all).toBeGreaterThan(0.75);
     expect(many.filter((storm) => expectedToFinish(storm).size > 0).length / many.length).toBeGreaterThan(0.9);
-    // and some that cannot, to show that these end as well
+    // Some unshelves must be unable to finish, to test that those fail instead of hanging.
     expect(expected).toBeLessThan(all);
   });
 });

@@ -27,7 +27,7 @@ async function cli(words: readonly string[], run: Simulate = simulate, stop = ne
   return { code, ...said };
 }
 
-/** The real thing, with a wrong result. */
+/** Wraps the real simulator to alter its result. */
 function changing(change: (result: SimulationResult, seed: number) => SimulationResult): Simulate {
   return async (storm, options) => change(await simulate(storm, options), storm.seed);
 }
@@ -39,7 +39,7 @@ const breaking = changing((result) => ({
   broken: [{ atMs: 1500, name: 'budgetExceeded', message: '2 MiB left the origin in one second' }],
 }));
 
-/** Which two die is the seed's to say. */
+/** The seed determines which two hosts are killed. */
 const someDie = `
 about = "Some die."
 hosts.count = 8

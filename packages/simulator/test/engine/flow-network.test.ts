@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { EventQueue } from '../../src/engine/event-queue.ts';
 import { FlowNetwork, Link } from '../../src/engine/flow-network.ts';
 
-/** Runs flows from time 0 to their ends, and returns these times. */
+/** Runs the flows from time 0 to completion, and returns the time at which each one finishes. */
 function endsOf(flows: readonly { readonly links: readonly Link[]; readonly bytes: number }[]): number[] {
   const queue = new EventQueue();
   const net = new FlowNetwork(queue, 1e8);

@@ -4,10 +4,12 @@ import { tinyStorm } from './tiny-storm.ts';
 export const RATE = 25e6;
 const CHUNKS = 1024;
 export const IMAGE_BYTES: number = CHUNKS * 65_536;
-/** The time of the image on one link: 2.7 s. */
+/** The time to transfer the image over one link: 2.7 s. */
 export const IMAGE_MS: number = (1000 * IMAGE_BYTES) / RATE;
 
-/** Equal hosts fetch one image of 64 MiB at once. One seeder with the same link has it. */
+/**
+ * Builds a scenario in which identical hosts concurrently fetch a 64 MiB image from one seeder with the same link rate.
+ */
 export function evenStorm(
   count: number,
   changes: Partial<Omit<Storm, 'origin'>> & { readonly origin?: Partial<Storm['origin']> } = {},

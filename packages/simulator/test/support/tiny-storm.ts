@@ -1,6 +1,6 @@
 import type { Storm } from '@quarry/scenario';
 
-/** Three hosts in one zone unshelve one image of 40 chunks that one seeder has. */
+/** Builds a scenario in which three hosts in one zone unshelve a 40-chunk image that is cached on one seeder. */
 export function tinyStorm(changes: Partial<Storm> = {}): Storm {
   const host = { zone: 0, upBytesPerSecond: 125e6, downBytesPerSecond: 125e6, diskWriteBytesPerSecond: Infinity };
   return {

@@ -1,4 +1,4 @@
-// The promises of docs/load-harness.md for shelved snapshots and for images that no seeder has read.
+// Checks the performance targets in docs/load-harness.md for shelved snapshots and for images that no seeder has read.
 import { expandScenario, loadScenario } from '@quarry/scenario';
 import type { ExpandOptions, StormFault } from '@quarry/scenario';
 import { describe, expect, test } from 'vitest';
@@ -6,10 +6,10 @@ import type { SimulationResult } from '../../src/simulation.ts';
 import { simulate } from '../../src/world/simulate.ts';
 
 const MIB = 2 ** 20;
-/** The links and sizes of `npm run storm`. */
+/** The default link rate and image scale of `npm run storm`. */
 const small = { link: 2.5e6, scale: 1 / 32 };
 
-/** Plays a scenario, in which all unshelves must finish. */
+/** Simulates a built-in scenario, and asserts that all unshelves finish. */
 async function play(name: string, options: Partial<ExpandOptions>, more: StormFault[] = []): Promise<SimulationResult> {
   const storm = expandScenario(loadScenario(name), { seed: 1, ...options });
   const result = await simulate({ ...storm, faults: [...storm.faults, ...more] }, {});

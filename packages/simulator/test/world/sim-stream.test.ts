@@ -10,7 +10,7 @@ const SEGMENT_MS = (1000 * 2 ** 24) / RATE;
 const BLOCK_MS = (1000 * 2 ** 18) / RATE;
 const HOP_MS = 1.1;
 
-/** Nine hosts and a seeder, which is endpoint 9. No host has a download. */
+/** Creates nine hosts and a seeder (endpoint 9), with no downloads running. */
 function idleWorld(): World {
   const hosts = evenStorm(9).hosts.map((host) => ({ ...host, upBytesPerSecond: RATE, downBytesPerSecond: RATE }));
   const world = createWorld(evenStorm(9, { hosts, packs: [{ chunks: 4096 }], origin: { bytesPerSecond: RATE } }));

@@ -12,7 +12,7 @@ interface Mark {
   readonly name: string;
 }
 
-/** Runs a storm that must break no rule. */
+/** Simulates a scenario, and asserts that no invariant is violated. */
 async function run(storm: Storm): Promise<SimulationResult & { readonly marks: (name: string) => Mark[] }> {
   const marks: Mark[] = [];
   const trace: TraceSink = {
@@ -117,7 +117,7 @@ describe('a seeder that leaves', () => {
     expect(report.finished).toBe(12);
     const killed = [3, 7].map((host): StormFault => ({ kind: 'kill', host, atMs: leftMs + 1 }));
     const after = await run(evenStorm(12, { unshelves, faults: [leave(true), ...killed] }));
-    expect(after.report.finished).toBeGreaterThanOrEqual(10); // a host that dies may have finished
+    expect(after.report.finished).toBeGreaterThanOrEqual(10); // a killed host may have finished already
   });
 
   test('at once leaves chunks behind that no host has', async () => {

@@ -12,7 +12,7 @@ const SEED_PORT = 6881;
 const FIRST_LEECH_PORT = 20_000;
 const COMPLETE = 'complete';
 
-/** BitTorrent with aria2c, in one process for each image on each host, as aria2 is used. */
+/** BitTorrent with aria2c. As is typical for aria2, each host runs one process per image. */
 export function createAria2(): Contestant {
   return {
     name: 'aria2',
@@ -24,8 +24,8 @@ export function createAria2(): Contestant {
 }
 
 /**
- * Hosts have the torrent files from the start: a few kilobytes that do not use the network. An image that is shelved
- * during the storm goes to Glance first, then gets a seed.
+ * The torrent files are only a few kilobytes, so hosts are given them up front without using the network. An image that
+ * is shelved during the storm is uploaded to Glance first and seeded afterwards.
  */
 async function prepare(stage: Stage): Promise<Attempt> {
   const { storm, network, glance, images, directory, lifecycle, signal } = stage;
@@ -35,7 +35,7 @@ async function prepare(stage: Stage): Promise<Attempt> {
   const torrents = new Map<number, string>();
   const hook = join(directory, 'complete');
   await writeFile(hook, `#!/bin/sh\necho ${COMPLETE}\n`, { mode: 0o755 });
-  // All hosts together send at most four requests per second, because the tracker shares the link of Glance.
+  // The tracker shares Glance's link, so limit announces to four per second across all hosts.
   const intervalSeconds = Math.max(5, Math.ceil(storm.hosts.length / 4));
   const script = join(import.meta.dirname, 'torrent.ts');
   const command = nodeCommand(script, network.origin.address, String(intervalSeconds));
@@ -61,7 +61,7 @@ async function prepare(stage: Stage): Promise<Attempt> {
   const present = [...storm.images.keys()].filter((image) => glance.id(image) !== undefined);
   if (present.length > 0) {
     const seed = await startSeed(present);
-    // After its address, the tracker prints a line for each complete torrent.
+    // The tracker prints its URL first, then one line per completed torrent.
     await Promise.race([tracker.findLine((_, index) => index === present.length, { signal }), seed.fails]);
   }
   return {
@@ -107,7 +107,10 @@ async function prepare(stage: Stage): Promise<Attempt> {
   };
 }
 
-/** Peers come only from the tracker. Their number has no limit, because aria2 chokes all but four of them anyway. */
+/**
+ * Peers are discovered only through the tracker. The peer count is unlimited because aria2 chokes all but four peers
+ * anyway.
+ */
 const common = [
   '--no-conf=true',
   '--enable-dht=false',
@@ -125,7 +128,7 @@ const common = [
   `--stop-with-process=${process.pid}`,
 ];
 
-/** `directory` contains all images, named as in their torrents. */
+/** `directory` must contain all images, under the file names used in their torrents. */
 function seedWords(options: {
   readonly port: number;
   readonly directory: string;
@@ -136,7 +139,7 @@ function seedWords(options: {
   return [...common, ...many, ...seeding, `--dir=${options.directory}`, ...options.torrents];
 }
 
-/** `hook`: program that aria2 runs when the download is complete. */
+/** `hook` is the program that aria2 runs when the download completes. */
 function leechWords(options: {
   readonly port: number;
   readonly file: string;
@@ -145,7 +148,7 @@ function leechWords(options: {
   readonly linkBytesPerSecond: number;
 }): readonly string[] {
   const { port, file, torrent, hook, linkBytesPerSecond } = options;
-  // Below this rate, aria2 looks for more peers.
+  // aria2 looks for more peers while its download rate is below this limit.
   const limit = linkBytesPerSecond < Infinity ? Math.round(linkBytesPerSecond) : 0;
   return [
     ...common,

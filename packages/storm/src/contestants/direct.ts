@@ -2,7 +2,10 @@ import type { Contestant } from '../contestant.ts';
 import { curlArguments, unshelveRequests } from '../glance/nova-requests.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
 
-/** What Nova does without Quarry. Chunks that a host already has do not help: it reads whole images. */
+/**
+ * The baseline without Quarry. Nova always downloads entire images, even if the host already holds some of their
+ * chunks.
+ */
 export function createDirect(): Contestant {
   return {
     name: 'direct',

@@ -9,24 +9,27 @@ import type { Place } from '../network/test-network.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
 
-/** The processes and the image cache of each host, for contestants other than Quarry. Faults reach both. */
+/**
+ * Tracks each host's processes and image cache for download methods other than Quarry, so that injected faults affect
+ * both.
+ */
 export interface HostClients {
-  /** Runs a client on the host until it ends, and returns its output. */
+  /** Runs a client command on the host to completion and returns its output. */
   run(host: number, command: readonly string[], options: Abortable): Promise<string>;
-  /** Adds a peer, which runs until the storm is over. */
+  /** Registers a peer process that runs until the storm ends. */
   add(host: number, peer: RunningProcess): void;
   /**
-   * Resolves when the image is in `file`. Calls `fetch` unless the host has the image or is downloading it, like the
-   * image cache of Nova.
+   * Resolves once the image is in `file`. Like Nova's image cache, it calls `fetch` only if the image is neither cached
+   * on the host nor being downloaded.
    */
   bring(
     what: { readonly host: number; readonly image: number; readonly file: string },
     fetch: () => Promise<unknown>,
     options: Abortable,
   ): Promise<void>;
-  /** Kills all processes of the host, and resolves when they have ended. The host forgets its images. */
+  /** Kills all of the host's processes and clears its image cache. Resolves once the processes have exited. */
   kill(host: number): Promise<void>;
-  /** Stops or continues all processes of the host. Processes that start on a stalled host are stopped too. */
+  /** Suspends or resumes all of the host's processes. A process that starts on a stalled host is suspended too. */
   setStalled(host: number, isStalled: boolean): void;
 }
 
@@ -35,7 +38,7 @@ export function createHostClients(places: readonly Place[]): HostClients {
     place,
     peers: new Set<RunningProcess>(),
     clients: new Set<number>(),
-    /** Files by image. Undefined: the download failed. */
+    /** Cached file path by image index. Resolves to undefined if the download failed. */
     images: new Map<number, Promise<string | undefined>>(),
     death: new AbortController(),
     isStalled: false,
@@ -65,7 +68,7 @@ export function createHostClients(places: readonly Place[]): HostClients {
       const host = hostAt(index);
       host.peers.add(peer);
       if (host.isStalled) peer.signal('SIGSTOP');
-      void peer.ended.catch(() => {}).then(() => host.peers.delete(peer)); // only the end matters here
+      void peer.ended.catch(() => {}).then(() => host.peers.delete(peer)); // the exit status is irrelevant here
     },
     async bring({ host, image, file }, fetch, abortOptions) {
       const { images } = hostAt(host);
@@ -102,7 +105,10 @@ export function createHostClients(places: readonly Place[]): HostClients {
   };
 }
 
-/** Returns false for faults that only daemons of Quarry and the simulator have. */
+/**
+ * Injects a fault into a host's client processes. Returns false for faults that apply only to Quarry's daemons or the
+ * simulator.
+ */
 export async function faultOnHosts(
   { clock, lifecycle }: Pick<Stage, 'clock' | 'lifecycle'>,
   clients: HostClients,

@@ -18,10 +18,13 @@ import type { LoadTestCluster } from '../quarry/start-cluster.ts';
 import { uploadWarmUpImages, warmUp } from '../quarry/warm-up.ts';
 import { within } from '../toolkit/timeouts.ts';
 
-/** A daemon that is still stalled does not answer. */
+/** Timeout for collecting statistics, because a daemon that is still stalled never responds. */
 const ACCOUNT_MS = 30_000;
 
-/** Real daemons: a node with a gateway on every host, and seeders next to Glance. See `ClusterOptions.bundle`. */
+/**
+ * Quarry with real daemons: a node with a gateway on every host, and seeders on the Glance machine. For `bundle`, see
+ * `ClusterOptions.bundle`.
+ */
 export function createQuarry(bundle?: string, via: Via = 'gateway'): Contestant {
   const client = via === 'file' ? 'and "quarry fetch"' : 'with a gateway';
   return {
@@ -78,7 +81,7 @@ function describeSharing(storm: Storm): readonly string[] {
   return [`because the hosts share the processors, the store had priority, and downloads timed out after ${seconds} s`];
 }
 
-/** Bytes that the seeders did not have to send because they compress. */
+/** Bytes that compression saved on the seeders' transfers. */
 async function savedBytesOf({ seeders }: LoadTestCluster, abortOptions: Abortable): Promise<number> {
   const texts = await Promise.all(seeders.map(({ client }) => client.call(showMetrics, {}, abortOptions)));
   const samples = texts.join('\n').matchAll(/^quarry_sent_(plain_)?bytes_total\S* (\S+)$/gm);
@@ -86,8 +89,8 @@ async function savedBytesOf({ seeders }: LoadTestCluster, abortOptions: Abortabl
 }
 
 /**
- * Starts the daemons, warms them up, and gives hosts the data that they have at the start. `sentBeforeBytes` is what
- * Glance had sent when the day began.
+ * Starts the daemons, warms them up, and preloads the hosts with their initial data. `sentBeforeBytes` is the number of
+ * bytes that Glance had sent before the shelve/unshelve cycle started.
  */
 export async function prepareCluster(
   stage: Stage,
@@ -98,11 +101,12 @@ export async function prepareCluster(
   const startedMs = clock.now();
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;
   const plan = planHoldings(storm);
-  // If the storm has no seeder, the preparation may still need one.
+  // Preloading the caches can require a seeder even if the scenario has none.
   const isSeederTemporary = storm.origin.seeders === 0 && needsSeeder(plan);
   const warmUpImages = await uploadWarmUpImages(stage);
   const seeded = [...seededImages(storm).flatMap((image) => glance.id(image) ?? []), ...warmUpImages];
-  // Hosts will upload these snapshots. A seeder that watches would read the copies that Glance has for other contestants.
+  // The hosts will upload these snapshots themselves. Delete the copies that Glance was given for the other download
+  // methods, or a seeder that polls Glance would read them.
   for (const { image } of plan.shelves) await deleteImage(stage, image);
   const cluster = await startCluster(stage, {
     bundle,
@@ -127,7 +131,10 @@ async function deleteImage({ network, glance, signal }: Stage, image: number): P
   await curl(network.origin, words, { signal });
 }
 
-/** Seeders make the raw images of qcow2 images in the background. In a cloud that is done long before a storm. */
+/**
+ * Waits for the seeders to convert qcow2 images to raw in the background. In a real cloud, this finishes long before a
+ * storm.
+ */
 async function awaitRawImages(stage: Stage, { seeders }: LoadTestCluster): Promise<void> {
   const { storm, images, glance } = stage;
   const ids = seededImages(storm).flatMap((image) => (images.files[image]?.md5 ? [glance.requireId(image)] : []));
@@ -135,7 +142,7 @@ async function awaitRawImages(stage: Stage, { seeders }: LoadTestCluster): Promi
     await awaitLogged(stage, seeder, { message: 'raw image published', refusal: 'gets no raw image', ids });
 }
 
-/** Starts a client for each unshelve in advance. Each client works once. */
+/** Pre-starts a single-use curl client for each unshelve. */
 function startClients({ storm, network, lifecycle }: Stage): { clientOf(unshelve: StormUnshelve): ReadyCurl } {
   const over = new AbortController();
   lifecycle.onClose('unused clients', () => over.abort(new Error('the storm is over')));
@@ -150,7 +157,7 @@ function startClients({ storm, network, lifecycle }: Stage): { clientOf(unshelve
   };
 }
 
-/** Images that seeders read from Glance at their start. */
+/** Indexes of the images that seeders read from Glance at startup. */
 function seededImages({ images, shelves }: Storm): readonly number[] {
   const shelvedLater = new Set(shelves.map(({ image }) => image));
   return images.flatMap(({ isUnread, shelvedOn }, image) =>
@@ -163,8 +170,9 @@ function needsSeeder({ prefetches, shelves, reads }: HoldingsPlan): boolean {
 }
 
 /**
- * Applies a fault to daemons with signals. Returns false for `slowCpu`: a slow processor would also slow down the
- * measurement. `restart` ignores `tornChunks`, because a kill loses no data that the kernel has.
+ * Injects a fault by sending signals to the daemons. Returns false for `slowCpu`, because throttling the CPU would also
+ * slow down the measurement. `restart` ignores `tornChunks`, because killing a process does not lose data that has
+ * already reached the kernel.
  */
 async function inflictFault(
   { stage, cluster }: { readonly stage: Stage; readonly cluster: LoadTestCluster },

@@ -1,6 +1,7 @@
 /**
- * Torrent files, and a tracker with the minimum of BEP 3 and BEP 23, IPv4 only. Run as a program, the tracker serves in
- * the network namespace of the origin. It prints its address, and then a line for each complete torrent of a peer.
+ * Writes torrent files and implements a minimal, IPv4-only BitTorrent tracker (BEP 3 and BEP 23). When run as a
+ * program, the tracker listens in the origin's network namespace. It prints its URL, and then one line each time a peer
+ * completes a torrent.
  */
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -11,16 +12,16 @@ import type { AddressInfo } from 'node:net';
 import { basename } from 'node:path';
 import { shuffled, systemRandom } from '@quarry/runtime';
 
-/** Default of clients, and maximum here. */
+/** Maximum number of peers per response, which is also the clients' default. */
 const MAX_PEERS = 50;
 
-/** The caller makes it listen. `onComplete` is called for each peer that has all of a torrent. */
+/** The caller must call `listen` on the server. `onComplete` is called once for each peer that completes a torrent. */
 export function createTracker(intervalSeconds: number, onComplete: () => void): Server {
   const swarms = new Map<string, Map<string, Buffer>>();
   const complete = new Set<string>();
   return createServer((request, response) => {
     const query = (request.url ?? '').split('?')[1] ?? '';
-    // info_hash and peer_id are bytes and no text, so they stay encoded.
+    // info_hash and peer_id are binary values, so they are left percent-encoded.
     const fields = new Map(query.split('&').map((pair) => pair.split('=', 2) as [string, string]));
     const torrent = fields.get('info_hash') ?? '';
     const id = fields.get('peer_id') ?? '';
@@ -39,7 +40,7 @@ export function createTracker(intervalSeconds: number, onComplete: () => void): 
   });
 }
 
-/** BEP 23: four bytes of address and two of port, in network order. */
+/** Encodes a peer in the compact format of BEP 23: a four-byte address and a two-byte port, in network byte order. */
 function compact(address: string, port: number): Buffer {
   return Buffer.from([...address.split('.').map(Number), port >> 8, port & 255]);
 }
@@ -49,15 +50,19 @@ const MAX_PIECE_BYTES = 2 ** 20;
 const PIECES = 512;
 
 /**
- * Size for at least 512 pieces, because hosts share only complete pieces. Measured with 8 hosts, 32 MiB and 20 Mbit/s
- * on a busy machine: aria2 took 22.9 s with 64 KiB and 24.3 s with 256 KiB.
+ * Chooses a piece size that yields at least 512 pieces, because peers can only share complete pieces. Measured with 8
+ * hosts, a 32 MiB image and 20 Mbit/s links on a busy machine, aria2 took 22.9 s with 64 KiB pieces and 24.3 s with 256
+ * KiB pieces.
  */
 export function pieceBytesOf(sizeBytes: number): number {
   const pieceBytes = 2 ** Math.floor(Math.log2(Math.max(1, sizeBytes) / PIECES));
   return Math.min(MAX_PIECE_BYTES, Math.max(MIN_PIECE_BYTES, pieceBytes));
 }
 
-/** Writes the torrent file of one image. It is private (BEP 27): clients find peers only at `announce`. */
+/**
+ * Writes the torrent file for one image. The torrent is private (BEP 27), so clients find peers only through
+ * `announce`.
+ */
 export async function writeTorrent(image: string, torrent: string, announce: string): Promise<void> {
   const { size } = await stat(image);
   const pieceBytes = pieceBytesOf(size);
@@ -80,7 +85,7 @@ export async function writeTorrent(image: string, torrent: string, announce: str
 
 type Bencoded = number | string | Uint8Array | { readonly [key: string]: Bencoded };
 
-/** The encoding of BitTorrent (BEP 3), without lists. Keys of dictionaries are sorted. */
+/** Bencodes a value (BEP 3), sorting dictionary keys. Lists are not supported. */
 export function bencode(value: Bencoded): Buffer {
   if (typeof value === 'number') return Buffer.from(`i${value}e`);
   if (typeof value === 'string') return bencode(Buffer.from(value));

@@ -12,9 +12,10 @@ import { startProcess } from '../toolkit/processes.ts';
 import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
- * The same contestant, but an unshelve ends when the disk of the instance is ready, and that disk becomes its file.
- * Like Nova, a host downloads the snapshot, and then its base image unless `_base` has it. Quarry prepares disks
- * and base files (docs/how-it-works.md). Otherwise qemu-img converts each download.
+ * Wraps a download method so that an unshelve ends only when the instance's disk is ready. That disk becomes the
+ * unshelve's output file. Like Nova, each host downloads the snapshot, and then its base image unless that is already
+ * in `_base`. Quarry prepares disks and base files itself (docs/how-it-works.md). Any other download is converted with
+ * qemu-img.
  */
 export function untilDisk(contestant: Contestant): Contestant {
   return {
@@ -60,16 +61,16 @@ function instancesPath({ directory }: Stage, host: number): string {
   return join(directory, `i${host}`);
 }
 
-/** Nova's `_base` on all hosts. */
+/** Emulates Nova's image cache (`_base`) on every host. */
 interface ImageCache {
-  /** Adds the raw file of an image without a download. */
+  /** Adds an image's raw file to the cache without downloading it. */
   add(host: number, image: number): Promise<void>;
   /**
-   * Downloads an image unless the host has it, or is downloading it. The call that downloads a snapshot also gets the
-   * path for the disk of its instance, which Quarry may have prepared.
+   * Downloads an image unless it is already cached or being downloaded on the host. The call that downloads a snapshot
+   * also returns the path of the instance's disk, which Quarry may have prepared.
    */
   fetch(host: number, image: number, options: Abortable): Promise<{ readonly base: string; readonly disk?: string }>;
-  /** How many downloads Quarry has replaced. */
+  /** Reports how many downloads Quarry replaced with a prepared disk or base file. */
   describe(): readonly string[];
 }
 
@@ -92,7 +93,7 @@ function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly St
       await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));
     }
     await using _lock = await acquireLock(base, { clock, ...options });
-    if (existsSync(base)) return { base }; // Quarry has added it for a disk
+    if (existsSync(base)) return { base }; // Quarry already placed it while preparing a disk
     const wanted = downloads.find((each) => each.host === host && each.image === image) ?? { host, image, atMs: 0 };
     {
       using _opening = openLikeNova(`${base}.part`);
@@ -128,7 +129,7 @@ function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly St
   };
 }
 
-/** Starts the writer of a host when its daemon starts for the first time. */
+/** Starts each host's disk writer when the host's daemon first starts. */
 function createWriters(stage: Stage): {
   readonly nodeFlags: NonNullable<Stage['nodeFlags']>;
   readonly processes: readonly WatchedProcess[];

@@ -14,7 +14,7 @@ interface DemoFlags {
   readonly json?: string;
 }
 
-/** `npm run demo`. `script` is the `quarry` program to show. */
+/** Implements `npm run demo`. `script` is the path of the `quarry` program. */
 export async function demoCli(words: readonly string[], script: string): Promise<void> {
   const terminal = createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson: false });
   const program = new Command('npm run demo --')

@@ -18,14 +18,14 @@ import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { createImageClient } from '../glance/image-client.ts';
 import type { ImageClient } from '../glance/image-client.ts';
 
-/** Compute hosts on loopback. They reach Glance and the seeder over one link of limited speed. */
+/** Compute hosts on the loopback interface that reach Glance and the seeder over one shared, rate-limited link. */
 export interface DemoCloud {
   readonly glance: ImageClient;
   readonly seeder: RunningDaemon;
   readonly hosts: readonly DemoHost[];
-  /** The public image in Glance. */
+  /** ID of the public base image in Glance. */
   readonly baseImageId: string;
-  /** Bytes of images that Glance has sent so far, to hosts and to the seeder. */
+  /** Image bytes that Glance has sent to the hosts and the seeder so far. */
   readonly storeBytes: () => number;
 }
 
@@ -35,7 +35,7 @@ export interface DemoHost {
 }
 
 interface CloudPlan {
-  /** The `quarry` program. */
+  /** Path of the `quarry` program. */
   readonly script: string;
   readonly directory: string;
   readonly baseImage: MadeImage;
@@ -50,7 +50,8 @@ const addressOf = (port: number | undefined): string => `/ip4/127.0.0.1/tcp/${po
 const urlOf = (port: number | undefined): string => `http://127.0.0.1:${port}`;
 
 /**
- * Resolves when each node knows all others. The lifecycle stops all parts.
+ * Starts Glance, a seeder and the nodes, and resolves once every node has discovered all the others. Closing the
+ * lifecycle stops them.
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Promise<DemoCloud> {
@@ -81,7 +82,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   const seeder = await start('seeder', [
     'seed',
     ...glanceSeederWords(urlOf(glancePort), tokenFile),
-    // With so few hosts, the second copy would often be on the host that unshelves.
+    // With so few hosts, the second replica would often be placed on the host that unshelves the instance.
     '--shelved-replicas=1',
     `--link-rate=${linkBytesPerSecond * 8}bit/s`,
     `--listen=${addressOf(controlPort)}`,
@@ -109,7 +110,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   return { glance, seeder, hosts, baseImageId, storeBytes };
 }
 
-/** Starts an empty Glance. */
+/** Starts an embedded Glance that contains no images. */
 async function startGlance(storeDirectory: string, token: string, lifecycle: Lifecycle) {
   await mkdir(storeDirectory);
   let sentBytes = 0;

@@ -1,7 +1,7 @@
 import type { Terminal } from '@quarry/daemon';
 import { formatBytes } from '@quarry/runtime';
 
-/** Where the bytes of a host's images came from. */
+/** A host's received image bytes, by source. */
 export interface HostSummary {
   readonly disk: number;
   readonly peers: number;
@@ -13,20 +13,20 @@ export interface StormSummary {
   readonly isComplete: boolean;
   readonly seconds: number;
   readonly hosts: readonly HostSummary[];
-  /** Size of the images of one host. */
+  /** Total size of the images that one host downloads. */
   readonly hostBytes: number;
 }
 
 export interface DemoResult {
-  /** Until the last image was complete. */
+  /** Time until the last download completed. */
   readonly seconds: number;
-  /** Bytes from the store in the whole day, from the first shelve to the last unshelve. */
+  /** Bytes read from the Glance store, from the first shelve to the last unshelve. */
   readonly storeBytes: number;
   readonly wrongBytes: number;
   readonly hosts: readonly HostSummary[];
 }
 
-/** What `npm run demo -- --json FILE` writes. */
+/** The output of `npm run demo -- --json FILE`. */
 export interface DemoReport {
   readonly hosts: number;
   readonly images: number;
@@ -34,7 +34,7 @@ export interface DemoReport {
   readonly linkBytesPerSecond: number;
   readonly withoutQuarry: DemoResult;
   readonly withQuarry: DemoResult;
-  /** Bytes that differ from the shelved disks, in both runs. */
+  /** Bytes that differ from the shelved disks, summed over both runs. */
   readonly wrongBytes: number;
 }
 
@@ -46,7 +46,9 @@ export interface DemoDisplay {
   readonly show: (summary: StormSummary) => void;
 }
 
-/** Shows what each host receives: as a table that changes on a terminal, and as a line every 5 seconds in a log. */
+/**
+ * Displays each host's download progress: as a live table on a terminal, or otherwise as one log line every 5 seconds.
+ */
 export function createDemoDisplay(terminal: Terminal): DemoDisplay {
   const finished: string[] = [];
   let loggedSeconds = 0;

@@ -12,9 +12,9 @@ import type { DemoCloud, DemoHost } from './demo-cloud.ts';
 import type { DemoDisplay, DemoReport, DemoResult, HostSummary, StormSummary } from './demo-report.ts';
 
 interface DemoOptions {
-  /** The `quarry` program. */
+  /** Path of the `quarry` program. */
   readonly script: string;
-  /** Data of the image that all instances were made from. */
+  /** Amount of data in the base image that all instances were created from. */
   readonly baseBytes: number;
   readonly linkBytesPerSecond: number;
   readonly signal: AbortSignal;
@@ -26,11 +26,11 @@ interface Stage extends DemoDisplay, DemoCloud {
 
 interface Snapshot extends MadeImage {
   readonly id: string;
-  /** The host that unshelves it. Another one has shelved it. */
+  /** The host that unshelves the snapshot, which is never the host that shelved it. */
   readonly target: DemoHost;
 }
 
-/** Downloads a snapshot into a file, and reports what it has received so far. */
+/** Downloads a snapshot to a file and reports the bytes received so far. */
 type Download = (snapshot: Snapshot, file: string, onReceived: (received: HostSummary) => void) => Promise<void>;
 
 const HOSTS = 3;
@@ -38,13 +38,16 @@ const INSTANCES_PER_HOST = 3;
 const SIGNING = { everyMs: 200, limitMs: 600_000 };
 const LISTING = { everyMs: 20, limitMs: 60_000 };
 const REDRAW_MS = 200;
-/** Space for the snapshots, their copies in Glance and on the hosts, and the caches, as a multiple of one image. */
+/**
+ * Disk space for the snapshots, their copies in Glance and on the hosts, and the caches, as a multiple of the image
+ * size.
+ */
 const ROOM = 40;
 const NOTHING: HostSummary = { disk: 0, peers: 0, store: 0 };
 
 /**
- * Hosts shelve instances, and other hosts unshelve all of them at once: first from Glance, then through Quarry.
- * Removes all its files.
+ * Shelves instances, then unshelves all of them concurrently on different hosts: first directly from Glance, then
+ * through Quarry. Removes its temporary files afterwards.
  * @throws LoadTestError
  */
 export async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<DemoReport> {
@@ -85,7 +88,10 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
   }
 }
 
-/** Resolves when the seeder has signed all snapshots. In a cloud, that happens long before the unshelve. */
+/**
+ * Shelves all instances and waits until the seeder has signed every snapshot. In a real cloud, signing finishes long
+ * before the unshelve.
+ */
 async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<readonly Snapshot[]> {
   const { hosts, seeder, baseImageId, signal } = stage;
   const snapshots: Snapshot[] = [];
@@ -102,7 +108,7 @@ async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<rea
   return snapshots;
 }
 
-/** All hosts download at the same time. Shows their progress, and then compares each file with its source. */
+/** Downloads on all hosts concurrently while showing progress, then compares each file with its source. */
 async function unshelveAll(
   { hosts, storeBytes, show, signal }: Stage,
   snapshots: readonly Snapshot[],
@@ -153,7 +159,7 @@ function directDownload({ glance, signal }: Stage): Download {
 function quarryDownload({ signal }: Stage): Download {
   return async ({ id, target }, file, onReceived) => {
     await target.gateway.download(id, file, { signal });
-    // The node lists a download shortly after its last byte.
+    // A download appears in the node's list shortly after its last byte is sent, so poll for it.
     await pollUntilSolved({ clock, signal }, LISTING, async () => {
       const downloads = await target.node.client.call(listFetches, {}, { signal });
       const sources = downloads.find(({ image }) => image === id)?.bytesBySource;
@@ -173,8 +179,8 @@ function addSummaries(a: HostSummary, b: HostSummary): HostSummary {
 }
 
 /**
- * All hosts would share one disk here, and its speed would limit them. So their files are in memory if there is enough
- * of it.
+ * Creates the working directory, in memory if enough is free. Otherwise all hosts share one disk, whose throughput
+ * would limit them.
  * @throws LoadTestError STORM_IMPOSSIBLE_HERE
  */
 async function makeDirectory(neededBytes: number): Promise<string> {

@@ -1,7 +1,9 @@
 /**
- * The part of Glance's image API v2 that Nova and Quarry use in a storm, with one token of one project, and one
- * call of Nova's API. Run as a program, it serves in the network namespace of the origin. It prints a line when it is
- * ready. Each line on standard input sets how reads of image data fail, and is confirmed with a line.
+ * A stand-in for Glance. It implements the subset of the Image API v2 that Nova and Quarry use in a load test, plus one
+ * Nova API call, and accepts a single token for a single project.
+ *
+ * When run as a program, it listens in the origin's network namespace and prints a line once it is ready. Each line on
+ * standard input sets the failure mode for image downloads and is acknowledged with a line of output.
  */
 import { createHash, randomUUID } from 'node:crypto';
 import { createReadStream, createWriteStream } from 'node:fs';
@@ -17,25 +19,28 @@ import type { Clock } from '@quarry/runtime';
 import { activate, newRecord, type ImageJson } from './image-json.ts';
 import { withWorkers } from './worker-pool.ts';
 
-/** How reads of image data fail. `works`: they do not. */
+/** Failure mode for image downloads. `works` means that no failure is injected. */
 export type GlanceFailure = 'works' | 'errors' | 'hangs' | 'truncates';
 
 export interface EmbeddedGlanceOptions {
-  /** Required in the header X-Auth-Token. */
+  /** The token that requests must send in the X-Auth-Token header. */
   readonly token: string;
-  /** The name of each file is the id of its image. */
+  /** Holds one file per image, named after the image ID. */
   readonly storeDirectory: string;
-  /** Delay before the first byte of a range. */
+  /** Delay before the first byte of a range response. */
   readonly readDelayMs: number;
-  /** False: it rejects each range, as on Ceph, S3 or Swift. Default: true. */
+  /** If false, range requests are rejected, as with a Ceph, S3 or Swift backend. Defaults to true. */
   readonly hasRanges?: boolean;
-  /** See `withWorkers`. Default: no limit. */
+  /** Number of API workers (see `withWorkers`). Unlimited by default. */
   readonly workers?: number | undefined;
-  /** Called for the data of an image that leaves the store. */
+  /** Called whenever image data is read from the store. */
   readonly onRead?: (id: string, bytes: number) => void;
-  /** The fields that the Nova API shows for an instance with a snapshot, if it is not being unshelved. */
+  /**
+   * Overrides the fields that the Nova API returns for an instance with a snapshot. Return undefined if the instance is
+   * being unshelved.
+   */
   readonly stateOf?: (instance: string) => object | undefined;
-  /** Images that Glance has from the start. */
+  /** Images that exist at startup. */
   readonly images: readonly EmbeddedImage[];
 }
 
@@ -43,25 +48,28 @@ export interface EmbeddedImage {
   readonly id: string;
   readonly name: string;
   readonly sizeBytes: number;
-  /** In hexadecimal. */
+  /** Hex-encoded. */
   readonly sha512: string;
   readonly visibility: 'public' | 'private';
-  /** Default: raw. */
+  /** Disk format. Defaults to raw. */
   readonly format?: string;
   readonly md5?: string;
-  /** More fields of its record. */
+  /** Additional image metadata. */
   readonly properties?: Readonly<Record<string, unknown>>;
 }
 
 export interface EmbeddedGlance {
-  /** The caller makes it listen. */
+  /** The caller must call `listen` on the server. */
   readonly server: Server;
   failing: GlanceFailure;
 }
 
 const TOKEN_LIFE_MS = 86_400_000;
 
-/** Nova is unshelving each instance from its last snapshot. A flavor without a size accepts each snapshot. */
+/**
+ * By default, every instance is reported as being unshelved from its latest snapshot. A flavor with a disk size of 0
+ * accepts a snapshot of any size.
+ */
 const UNSHELVING = {
   'OS-EXT-STS:vm_state': 'shelved_offloaded',
   'OS-EXT-STS:task_state': 'spawning',
@@ -74,7 +82,7 @@ export function createEmbeddedGlance(
 ): EmbeddedGlance {
   const owner = randomUUID().replaceAll('-', '');
   const records = new Map<string, ImageJson>();
-  /** A list may begin after an image that is deleted. That is how a seeder confirms a deletion. */
+  /** A deleted image is still a valid list marker, which seeders rely on to confirm a deletion. */
   const deleted = new Set<string>();
   const add = (id: string, properties: Readonly<Record<string, unknown>>): ImageJson => {
     const record = newRecord(id, clock.wallMs(), { owner, ...properties });
@@ -146,7 +154,8 @@ export function createEmbeddedGlance(
       response.setHeader('WWW-Authenticate', `Keystone uri="http://${request.headers.host}"`);
       return answer(response, 401, 'The token is not valid.');
     }
-    // A gateway that cannot learn when a token expires opens a spare download, which fills the buffers of a socket.
+    // Report the token's expiry. A gateway that cannot determine it opens an extra fallback download, which fills the
+    // socket buffers.
     if (path === '/v3/auth/tokens')
       return answer(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_LIFE_MS).toISOString() } });
     if (path === '/v2/schemas/image')
@@ -185,7 +194,7 @@ export function createEmbeddedGlance(
   return glance;
 }
 
-/** The answer of the Nova API, if the path names an instance that has a snapshot. */
+/** Returns the Nova API's server object if the path refers to an instance that has a snapshot. */
 function findServer(
   path: string,
   records: ReadonlyMap<string, ImageJson>,
@@ -197,7 +206,7 @@ function findServer(
   return snapshot && { id, image: { id: snapshot.id }, ...UNSHELVING, ...stateOf?.(id) };
 }
 
-/** Of the filters of a list, only that for hidden images has an effect. */
+/** Lists images. `os_hidden` is the only filter that is implemented. */
 function answerList(
   { url = '' }: IncomingMessage,
   response: ServerResponse,
@@ -221,14 +230,14 @@ function answer(response: ServerResponse, status: number, body: object | string)
   response.end(text);
 }
 
-/** The content of the file that is the argument of the program. */
+/** Contents of the JSON file that is passed to the program as its argument. */
 export interface GlancePlan extends EmbeddedGlanceOptions {
   readonly address: string;
   readonly port: number;
   readonly images: readonly (EmbeddedImage & { readonly path: string })[];
 }
 
-/** A line on the program's input. It answers each with one line: the bytes of images that it has sent so far. */
+/** A command on the program's standard input. The reply is one line with the number of image bytes sent so far. */
 export type GlanceCommand = GlanceFailure | 'count';
 
 async function serve(planFile: string): Promise<void> {

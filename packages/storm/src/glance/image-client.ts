@@ -11,11 +11,14 @@ import type { NovaRequest } from './nova-requests.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import type { MadeImage } from '../toolkit/images.ts';
 
-/** Sends Nova's requests to Glance or a gateway. It needs no curl. Rejects with STORM_PART_FAILED for an HTTP error. */
+/**
+ * Sends Nova's image requests to Glance or a gateway without using curl. Rejects with STORM_PART_FAILED on an HTTP
+ * error.
+ */
 export interface ImageClient {
-  /** Uploads a public qcow2 image, and resolves to its id. */
+  /** Uploads a public qcow2 image and resolves to its ID. */
   publish(image: ImageFile, options: UploadOptions): Promise<string>;
-  /** Uploads the qcow2 snapshot of an instance, and resolves to its id. */
+  /** Uploads an instance's qcow2 snapshot and resolves to its ID. */
   shelve(disk: ImageFile, baseImageId: string, options: UploadOptions): Promise<string>;
   download(id: string, file: string, options: SendOptions): Promise<void>;
   delete(id: string, options: Abortable): Promise<void>;
@@ -24,7 +27,7 @@ export interface ImageClient {
 type ImageFile = Pick<MadeImage, 'name' | 'path'>;
 
 interface UploadOptions extends Abortable {
-  /** More fields of the record in Glance. */
+  /** Additional image metadata. */
   readonly properties?: Readonly<Record<string, unknown>>;
 }
 
@@ -32,10 +35,10 @@ interface SendOptions extends Abortable {
   readonly onProgress?: (receivedBytes: number) => void;
 }
 
-/** All requests of one action of Nova have the same id. The gateway prepares a disk only for such requests. */
+/** One Nova operation. Its requests share a request ID, which the gateway requires in order to prepare a disk. */
 interface Action {
   readonly requestId: string;
-  /** Receives the image, or is uploaded. */
+  /** The download destination or the upload source. */
   readonly file: string;
 }
 
@@ -44,7 +47,7 @@ const beginAction = (file = ''): Action => ({ requestId: `req-${randomUUID()}`, 
 const BLOCK_BYTES = 2 ** 18;
 
 export function createImageClient(url: string, token: string): ImageClient {
-  /** Resolves to the text of the answer, unless the file has received it. */
+  /** Resolves to the response body, or to an empty string if the body was written to the file. */
   const send = async (request: NovaRequest, action: Action, { signal, onProgress }: SendOptions): Promise<string> => {
     const { file, requestId } = action;
     const { method, path, body } = request;

@@ -1,7 +1,7 @@
-/** The record of an image, as Glance sends it. */
+/** Image metadata as returned by Glance. */
 export type ImageJson = Record<string, unknown> & { readonly id: string; size: number | null };
 
-/** The record of an image that has no data yet. `atMs` is Unix time. */
+/** Creates the metadata for an image whose data has not been uploaded yet. `atMs` is Unix time. */
 export function newRecord(id: string, atMs: number, properties: Readonly<Record<string, unknown>>): ImageJson {
   const at = new Date(atMs).toISOString().replace(/\.\d+Z$/, 'Z');
   const own = { id, self: `/v2/images/${id}`, file: `/v2/images/${id}/file`, schema: '/v2/schemas/image' };

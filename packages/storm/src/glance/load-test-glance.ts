@@ -11,21 +11,24 @@ import { within } from '../toolkit/timeouts.ts';
 import type { GlanceCommand, GlanceFailure, GlancePlan } from './embedded-glance.ts';
 import { snapshotProperties } from './nova-requests.ts';
 
-/** Glance, on the host of the origin. */
+/** The Glance stand-in that runs on the origin machine. */
 export interface LoadTestGlance {
-  /** `http://10.…:9292`. All hosts can reach it. */
+  /** `http://10.…:9292`, reachable from every host. */
   readonly url: string;
-  /** For the header X-Auth-Token. */
+  /** Value for the X-Auth-Token header. */
   readonly token: string;
-  /** Makes reads of image data fail, or work again. */
+  /** Sets or clears the failure mode for image downloads. */
   setFailing(how: GlanceFailure, options: Abortable): Promise<void>;
-  /** Bytes of images that Glance has sent since its start, to hosts and to seeders. */
+  /** Image bytes that Glance has sent to hosts and seeders since startup. */
   sentBytes(options: Abortable): Promise<number>;
-  /** Id of an image of the storm; undefined if Glance does not have it yet. */
+  /** Returns the Glance ID of a scenario image, or undefined if the image has not been uploaded yet. */
   id(image: number): string | undefined;
-  /** Like `id`. @throws LoadTestError STORM_PART_FAILED if Glance does not have the image yet */
+  /**
+   * Like `id`, but requires the image to exist.
+   * @throws LoadTestError STORM_PART_FAILED if the image has not been uploaded yet
+   */
   requireId(image: number): string;
-  /** Registers an image that was uploaded. */
+  /** Records the Glance ID of an uploaded image. */
   setId(image: number, id: string): void;
 }
 
@@ -33,9 +36,9 @@ const PORT = 9292;
 const READY_WITHIN_MS = 60_000;
 
 /**
- * Starts a small server that answers like Glance. It has all images of the storm, except those that hosts shelve during
- * the storm. The lifecycle of the stage stops it. Its files are in `glance/` in the directory of the stage.
- * @throws LoadTestError STORM_PART_FAILED with the last output of the process
+ * Starts the Glance stand-in with all of the scenario's images, except those that hosts shelve during the storm. It
+ * keeps its files under `glance/` in the site's directory and is stopped by the site's lifecycle.
+ * @throws LoadTestError STORM_PART_FAILED with the process's last output
  */
 export async function startLoadTestGlance(stage: Site): Promise<LoadTestGlance> {
   const { storm, images, network, lifecycle, signal } = stage;
@@ -94,8 +97,8 @@ export async function startLoadTestGlance(stage: Site): Promise<LoadTestGlance> 
 }
 
 /**
- * Visibility of each image. Public are images that several hosts unshelve, and base images: other images have all their
- * chunks too. All others are snapshots of one project.
+ * Returns the visibility of each image. An image is public if several hosts unshelve it, or if it is a base image,
+ * meaning that all of its chunks also appear in other images. The rest are private snapshots in a single project.
  */
 export function visibilities({ images, unshelves }: Storm): readonly ('public' | 'private')[] {
   const unshelvesOf = Map.groupBy(unshelves, ({ image }) => image);

@@ -1,4 +1,7 @@
-/** The requests that Nova sends to Glance, and how one curl sends them over one connection. */
+/**
+ * The request sequences that Nova sends to Glance, and helpers that replay them with one curl process over one
+ * connection.
+ */
 import { createHash, randomUUID } from 'node:crypto';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -10,31 +13,34 @@ export interface NovaRequest {
   readonly method: 'GET' | 'POST' | 'PATCH' | 'PUT' | 'DELETE';
   readonly path: string;
   readonly body?: { readonly type: string; readonly json: unknown };
-  /** Whether the file of `CurlOptions` receives the answer, or is the body of the request. */
+  /** Whether `CurlOptions.file` receives the response body or supplies the request body. */
   readonly file?: 'received' | 'sent';
 }
 
 const PATCH_TYPE = 'application/openstack-images-v2.1-json-patch';
 
-/** For an unshelve: nova-conductor reads the record, nova-compute downloads the image, then checks its format. */
+/**
+ * The requests of an unshelve: nova-conductor reads the image metadata, then nova-compute downloads the image and
+ * checks its format.
+ */
 export function unshelveRequests(id: string): readonly NovaRequest[] {
   const displayed = get(`/v2/images/${id}`);
   const schema = get('/v2/schemas/image');
   return [displayed, schema, displayed, { ...get(`/v2/images/${id}/file`), file: 'received' }, displayed, schema];
 }
 
-/** Nova deletes the snapshot when the instance runs again. */
+/** Nova deletes the snapshot once the instance is running again. */
 export function deleteRequest(id: string): NovaRequest {
   return { method: 'DELETE', path: `/v2/images/${id}` };
 }
 
-/** The id of the instance whose snapshot has this name in the storm. */
+/** Derives a stable instance UUID from the snapshot's name in the scenario. */
 export function instanceOf(name: string): string {
   const hex = createHash('md5').update(name).digest('hex');
   return hex.replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 }
 
-/** The properties that nova-api gives the snapshot of a shelved instance. */
+/** The properties that nova-api sets on a shelved instance's snapshot. */
 export function snapshotProperties(name: string, baseId?: string): Readonly<Record<string, unknown>> {
   return {
     name: `${name}-shelved`,
@@ -46,13 +52,13 @@ export function snapshotProperties(name: string, baseId?: string): Readonly<Reco
   };
 }
 
-/** nova-api creates the record of a snapshot. The answer has its id. */
+/** The request with which nova-api creates a snapshot's metadata. The response contains the image ID. */
 export function createImageRequest(name: string, baseId?: string): NovaRequest {
   const json = { ...snapshotProperties(name, baseId), visibility: 'private' };
   return { method: 'POST', path: '/v2/images', body: { type: 'application/json', json } };
 }
 
-/** nova-compute uploads the data of a snapshot. The last answer is the record. */
+/** The requests with which nova-compute uploads a snapshot's data. The last response is the image metadata. */
 export function shelveRequests(id: string, format: 'raw' | 'qcow2' = 'raw'): readonly NovaRequest[] {
   const displayed = get(`/v2/images/${id}`);
   const schema = get('/v2/schemas/image');
@@ -78,13 +84,13 @@ export interface CurlOptions {
   readonly url: string;
   readonly token: string;
   readonly file?: string;
-  /** Whether curl prints the last answer. */
+  /** Whether curl prints the last response body. */
   readonly printsLast?: boolean;
-  /** Number of retries after a temporary error, one second apart. */
+  /** Number of retries after a transient error, at one-second intervals. */
   readonly retries?: number;
 }
 
-/** Arguments of a curl that sends the requests one after the other, and ends with the first error. */
+/** Builds curl arguments that send the requests in sequence and stop at the first error. */
 export function curlArguments(requests: readonly NovaRequest[], options: CurlOptions): readonly string[] {
   const fileOf = ({ path }: NovaRequest): string => {
     if (options.file === undefined) throw new TypeError(`${path} needs a file`);
@@ -109,7 +115,7 @@ export function curlArguments(requests: readonly NovaRequest[], options: CurlOpt
       '--header',
       `Content-Type: ${body?.type ?? 'application/octet-stream'}`,
       ...(body ? ['--data', JSON.stringify(body.json)] : []),
-      // Nova sends neither the length of the data nor "Expect: 100-continue".
+      // Nova sends neither Content-Length nor "Expect: 100-continue".
       ...(file === 'sent'
         ? ['--upload-file', fileOf(request), '--header', 'Transfer-Encoding: chunked', '--header', 'Expect:']
         : []),
@@ -120,7 +126,7 @@ export function curlArguments(requests: readonly NovaRequest[], options: CurlOpt
 }
 
 /**
- * Uploads a snapshot as Nova does, and returns its id. `curl` runs one on the host and returns its output.
+ * Uploads a snapshot as Nova does and returns its ID. The `curl` callback runs curl on the host and returns its output.
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function shelveSnapshot(
@@ -131,7 +137,7 @@ export async function shelveSnapshot(
     readonly glanceUrl: string;
     readonly token: string;
     readonly baseId?: string | undefined;
-    /** Where the data is sent. Default: to Glance. */
+    /** Where the image data is uploaded. Defaults to `glanceUrl`. */
     readonly uploadUrl?: string;
   },
 ): Promise<string> {
@@ -156,17 +162,20 @@ function get(path: string): NovaRequest {
 
 const QUIET = ['--silent', '--show-error', '--fail-early'];
 
-/** Runs curl on a host and returns its output. @throws LoadTestError STORM_PART_FAILED for every HTTP error */
+/**
+ * Runs curl on a host and returns its output.
+ * @throws LoadTestError STORM_PART_FAILED on any HTTP error
+ */
 export async function curl(place: Place, words: readonly string[], { signal }: Abortable): Promise<string> {
   return (await runToEnd(['curl', ...QUIET, ...words], { prefix: place.prefix, signal })).stdout;
 }
 
-/** Like `curl`, for one call. */
+/** A pre-started curl process. It behaves like `curl()`, but can be called only once. */
 export type ReadyCurl = (words: readonly string[], abortOptions: Abortable) => Promise<string>;
 
 /**
- * Starts a curl that waits for its arguments. Nova runs long before an unshelve, but a process that starts while many
- * daemons are busy starts late.
+ * Starts a curl process that waits for its arguments on standard input. Nova is already running when an unshelve
+ * starts, whereas spawning a process while many daemons are busy would add a delay.
  */
 export function startCurl(place: Place, { signal }: Abortable): ReadyCurl {
   const config = Promise.withResolvers<string>();
@@ -176,7 +185,7 @@ export function startCurl(place: Place, { signal }: Abortable): ReadyCurl {
     signal: AbortSignal.any([signal, abandoned.signal]),
     input: config.promise,
   });
-  run.catch(() => {}); // it may never be used
+  run.catch(() => {}); // the client may never be used
   return async (words, abortOptions) => {
     abortOptions.signal.throwIfAborted();
     config.resolve(curlConfig([...QUIET, ...words]));
@@ -188,10 +197,10 @@ export function startCurl(place: Place, { signal }: Abortable): ReadyCurl {
   };
 }
 
-/** Options without a value, of those that are used here. */
+/** The curl options used here that take no value. */
 const FLAGS = new Set(['--fail', '--fail-early', '--next', '--show-error', '--silent']);
 
-/** Arguments of curl as its configuration file (curl(1), `--config`). */
+/** Converts curl arguments to the config file format (see `--config` in curl(1)). */
 function curlConfig(words: readonly string[]): string {
   const lines: string[] = [];
   for (let at = 0; at < words.length; at += 1) {

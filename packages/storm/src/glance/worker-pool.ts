@@ -1,12 +1,13 @@
 import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http';
 import { createSemaphore, type Clock } from '@quarry/runtime';
 
-/** The time for which the proxy in front of a real Glance lets a request wait for a worker. */
+/** How long the proxy in front of a real Glance lets a request wait for a worker. */
 export const MAX_WAIT_MS = 60_000;
 
 /**
- * Workers as those of uWSGI: a request to Glance's API holds one until its answer has ended, or its connection has.
- * The stand-ins for Nova and Keystone need none. Without `workers` there is no limit.
+ * Emulates uWSGI's worker pool: each Glance API request occupies a worker until its response completes or its
+ * connection closes. Requests to the Nova and Keystone stand-ins bypass the pool. If `workers` is undefined,
+ * concurrency is unlimited.
  */
 export function withWorkers(
   clock: Pick<Clock, 'after'>,
@@ -29,6 +30,6 @@ export function withWorkers(
       await closed;
     }, left);
   };
-  // After an error the client has gone, or the disk has failed.
+  // An error means that the client disconnected or the disk failed, so just drop the connection.
   return (request, response) => void serve(request, response).catch(() => response.destroy());
 }

@@ -1,4 +1,7 @@
-/** Counts the data in image files. It shares no code with Quarry, whose figures are compared with the result. */
+/**
+ * Counts the chunks in image files. It shares no code with Quarry, because Quarry's statistics are checked against
+ * these counts.
+ */
 import { createHash } from 'node:crypto';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
@@ -6,20 +9,20 @@ import { zstdCompress } from 'node:zlib';
 import type { Abortable } from '@quarry/runtime';
 
 export interface ChunkCount {
-  /** Number of different chunks of 64 KiB that the base image lacks. Zeros do not count. */
+  /** Number of distinct 64 KiB chunks that are not in the base image, excluding all-zero chunks. */
   readonly own: number;
-  /** Size of these chunks after zstd at level 3, which saves more than the level 1 of Quarry. */
+  /** Size of those chunks after zstd level 3, which compresses better than the level 1 that Quarry uses. */
   readonly compressedBytes: number;
-  /** The chunks of the base image that the file has too, by their numbers, in ascending order. */
+  /** Indexes of the base image's chunks that also appear in the file, in ascending order. */
   readonly shared: readonly number[];
 }
 
-/** The number of each own chunk of a file, by its SHA-1. */
+/** Maps the SHA-1 of each chunk that is unique to a file to the chunk's index. */
 export type ChunkIndex = ReadonlyMap<string, number>;
 
 const CHUNK_BYTES = 64 * 1024;
 const ZEROS = Buffer.alloc(CHUNK_BYTES);
-/** Four times as many as Quarry compresses together. */
+/** Chunks per compression batch, four times as many as Quarry uses. */
 const COMPRESSED_TOGETHER = 64;
 
 export async function countChunks(
@@ -49,7 +52,7 @@ export async function countChunks(
   return { index, count: { own: index.size, compressedBytes, shared: [...shared].toSorted((a, b) => a - b) } };
 }
 
-/** Yields a file in blocks of 1 MiB. Each block overwrites the one before. */
+/** Yields a file in 1 MiB blocks. The buffer is reused, so each block overwrites the previous one. */
 async function* readBlocks(path: string, { signal }: Abortable): AsyncGenerator<Buffer, void, undefined> {
   await using file = await open(path, 'r');
   const buffer = Buffer.allocUnsafe(16 * CHUNK_BYTES);

@@ -1,4 +1,4 @@
-/** Raw disks with a real file system: those of public images, and those that guests have changed. */
+/** Builds raw disks with a real ext4 file system: base images, and copies of them that a guest has modified. */
 import { mkdir, open, rm, truncate, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { limits } from '@quarry/content';
@@ -9,30 +9,32 @@ import { addRepeats, PARTITION_AT, randomData, SECTOR_BYTES, writePartitionTable
 
 export interface BaseImageDisk {
   readonly path: string;
-  /** Paths in the file system. */
+  /** Paths of the files inside the file system. */
   readonly files: readonly string[];
-  /** Numbers of the blocks that contain these files. */
+  /** Numbers of the file system blocks that hold those files. */
   readonly blocks: readonly number[];
 }
 
 interface DiskOptions extends Abortable {
   readonly seed: number;
-  /** Different for each disk. */
+  /** Must be unique per disk, because it seeds the disk's contents. */
   readonly number: number;
 }
 
 const BLOCK_BYTES = 4096;
-/** Size of a file system without data: enough for a journal. */
+/** Size of an empty file system, large enough for a journal. */
 const EMPTY_BYTES = 16 * 2 ** 20;
 const DIRECTORIES = ['usr/bin', 'usr/lib', 'usr/share', 'etc', 'var/lib', 'var/log'];
-/** Part of the files that are archives, pictures or encrypted. */
+/** Fraction of files that are incompressible, such as archives, photos or encrypted data. */
 const INCOMPRESSIBLE = 0.25;
-/** A file has between 1 KiB and this part of all new data. */
+/** File sizes range from 1 KiB up to this fraction of all new data. */
 const LARGEST_FILE = 1 / 16;
-/** Number of chunks in which superblock, bitmaps, inodes, directories and the tables of qcow2 differ after any change. */
+/**
+ * Number of chunks that any modification touches, for the superblock, bitmaps, inodes, directories and qcow2 tables.
+ */
 const METADATA_CHUNKS = 8;
 
-/** Makes a partitioned disk with `dataBytes` in files, and room for `freeBytes` more. */
+/** Creates a partitioned disk that holds `dataBytes` in files and has space for another `freeBytes`. */
 export async function makeBaseImageDisk(
   path: string,
   { dataBytes, freeBytes, ...options }: DiskOptions & { readonly dataBytes: number; readonly freeBytes: number },
@@ -60,8 +62,8 @@ export async function makeBaseImageDisk(
 }
 
 /**
- * Copies a disk and changes it as a guest does, in about this number of chunks. Half of them have new files, the others
- * one overwritten block each. The guest also reads and deletes some files.
+ * Copies a disk and modifies about `chunks` chunks as a guest would. Half of those chunks hold new files, and each of
+ * the others has one overwritten block. The simulated guest also reads and deletes some files.
  */
 export async function makeChangedDisk(
   baseImage: BaseImageDisk,
@@ -95,7 +97,7 @@ export async function makeChangedDisk(
 
 interface Guest {
   readonly random: Random;
-  /** New content of a file. */
+  /** Generates new file contents. */
   data(length: number): Buffer;
 }
 
@@ -112,7 +114,7 @@ function createGuest({ seed, number }: DiskOptions): Guest {
   };
 }
 
-/** Writes files whose sizes are even on a logarithmic scale. Returns their absolute paths within the tree. */
+/** Writes files with log-uniformly distributed sizes, and returns their absolute paths within the tree. */
 async function writeFiles(tree: string, totalBytes: number, guest: Guest): Promise<readonly string[]> {
   for (const directory of DIRECTORIES) await mkdir(join(tree, directory), { recursive: true });
   const largestKiB = Math.max(256, (totalBytes * LARGEST_FILE) / 1024);
@@ -127,7 +129,7 @@ async function writeFiles(tree: string, totalBytes: number, guest: Guest): Promi
   return files;
 }
 
-/** debugfs prints its version and its errors on standard error, and always exits with 0. */
+/** debugfs always exits with 0, so errors are detected on standard error, where they follow the version line. */
 async function debugfs(path: string, commands: readonly string[], { signal }: Abortable): Promise<string> {
   const command = [findCommand('debugfs') ?? 'debugfs', '-w', '-f', '-', `${path}?offset=${PARTITION_AT}`];
   const { stdout, stderr } = await runToEnd(command, { signal, input: `${commands.join('\n')}\n` });

@@ -1,6 +1,8 @@
 import { createCipheriv } from 'node:crypto';
 
-/** Bytes that depend only on the three numbers, and cannot be compressed: the keystream of AES-128-CTR. */
+/**
+ * Generates incompressible, deterministic bytes: an AES-128-CTR keystream whose key is built from the three numbers.
+ */
 export function randomData(length: number, numbers: readonly [number, number, number]): Buffer {
   const key = Buffer.alloc(16);
   for (const [index, number] of numbers.entries()) key.writeUInt32LE(number >>> 0, 4 * index);
@@ -8,8 +10,9 @@ export function randomData(length: number, numbers: readonly [number, number, nu
 }
 
 /**
- * Overwrites random bytes after `from` with short copies of earlier ones. The result resembles the programs of a Linux
- * guest: it shrinks to a third, and qemu-img takes as long to decompress it.
+ * Makes random data compressible by overwriting bytes after `from` with short repeats of earlier bytes. The result
+ * resembles a Linux guest's binaries: it compresses to a third of its size, and qemu-img takes just as long to
+ * decompress it.
  */
 export function addRepeats(bytes: Buffer, from: number): void {
   for (let at = from; at < bytes.length - 32; ) {
@@ -26,7 +29,9 @@ export const PARTITION_AT: number = 2 ** 20;
 const PARTITIONS_AT = 446;
 const BOOT_SIGNATURE_AT = 510;
 
-/** Writes a partition table that Nova accepts: one bootable Linux partition of this size at `PARTITION_AT`. */
+/**
+ * Writes a partition table that Nova accepts, with one bootable Linux partition of `partitionBytes` at `PARTITION_AT`.
+ */
 export function writePartitionTable(sector: Buffer, partitionBytes: number): void {
   sector.fill(0, PARTITIONS_AT, BOOT_SIGNATURE_AT).set([0x80, 0, 0, 0, 0x83], PARTITIONS_AT);
   sector.writeUInt32LE(PARTITION_AT / SECTOR_BYTES, PARTITIONS_AT + 8);

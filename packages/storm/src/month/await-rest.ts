@@ -5,22 +5,22 @@ import type { Abortable } from '@quarry/runtime';
 import type { Machine } from './month-cluster.ts';
 
 const POLL_MS = 400;
-/** Number of polls without a change. `long` outlasts a round of the seeder that places copies, which takes 2 s. */
+/** Consecutive unchanged polls that count as idle. `long` outlasts the seeder's 2 s replica placement cycle. */
 const QUIET_POLLS = { short: 1, long: 6 };
-/** The longest work is that of the first day, when a seeder reads all old snapshots one after another. */
+/** Sized for the busiest period: the first day, when a seeder reads all pre-existing snapshots in sequence. */
 const MAX_POLLS = 1000;
 
 export interface Rest {
-  /** False if the daemons were still at work after the last poll. */
+  /** False if the daemons were still busy after the last poll. */
   readonly isReached: boolean;
-  /** The answers to the last poll, in the order of the machines. */
+  /** The responses to the last poll, in the same order as the machines. */
   readonly statuses: readonly DaemonStatus[];
 }
 
 /**
- * Waits until the daemons have stopped working, whatever they have achieved. It never looks at which snapshots are
- * ready, so a copy that does not begin is missing in the morning. It counts polls and not seconds, because all daemons
- * must answer each poll: a slow machine then gets more time.
+ * Waits until the daemons are idle, regardless of what they have achieved. It never checks snapshot readiness, so a
+ * replication that fails to start shows up as a missing replica at unshelve time. The limit is a number of polls rather
+ * than a duration. Every daemon must respond to each poll, so a slow machine automatically gets more time.
  */
 export async function awaitRest(
   machines: readonly Machine[],

@@ -8,28 +8,32 @@ export const HOUR_MS = 3_600_000;
 export const DAY_MS: number = 24 * HOUR_MS;
 
 /**
- * How far each step moves the monotonic clocks. Two steps outlast the longest regular waits of a daemon, which take ten
- * minutes. A single step must not, or each host would count as absent.
+ * How far each calendar step advances the monotonic clocks. Two steps must exceed a daemon's longest periodic interval
+ * of ten minutes, but one step must not, or every host would be considered offline.
  */
 const UPTIME_STEP_MS = 330_000;
 
-/** Runs in another process, because Node.js warns that this function is experimental. */
+/** Runs in a child process, because Node.js prints a warning that `stripTypeScriptTypes` is experimental. */
 const STRIP_TYPES = `require('node:module').stripTypeScriptTypes(require('node:fs').readFileSync(0, 'utf8'))`;
 
-/** The time of all machines of a month. */
+/** The simulated time shared by all machines in the month test. */
 export interface Calendar {
   wallMs(): number;
-  /** Moves the date on all machines. Call it while they are at rest: running work would exceed its time limits. */
+  /**
+   * Advances the date on all machines. Call it only while the daemons are idle, because work in progress would time
+   * out.
+   */
   advance(ms: number): Promise<void>;
-  /** Flags of Node.js, and the environment, for a process on the machine with this name. */
+  /** Returns the Node.js flags and environment variables for a process on the named machine. */
   forMachine(name: string): { readonly flags: readonly string[]; readonly env: Readonly<Record<string, string>> };
 }
 
-/** The calendar begins a day ahead, so that no time of the calendar can be mistaken for a real one. */
+/** The calendar starts one day in the future, so that a simulated timestamp can never be mistaken for a real one. */
 export async function createCalendar(directory: string): Promise<Calendar> {
   const file = join(directory, 'calendar.json');
   const preload = join(directory, 'shifted-machine.mjs');
-  // Each thread of each daemon loads it, and would otherwise load a compiler first.
+  // Strip the types up front. Every thread of every daemon preloads this module, and would otherwise have to load the
+  // compiler first.
   const source = await readFile(join(import.meta.dirname, 'shifted-machine.ts'), 'utf8');
   await writeFile(preload, (await runToEnd(nodeCommand('--print', STRIP_TYPES), { input: source })).stdout);
   const steps: CalendarStep[] = [];

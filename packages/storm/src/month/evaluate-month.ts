@@ -1,4 +1,4 @@
-/** Compares a month with what Quarry promises. */
+/** Checks the results of the month test against Quarry's design goals. */
 import { formatBytes } from '@quarry/runtime';
 import { sumOf, type DayResult, type MonthResult, type UnshelveResult } from './month-result.ts';
 
@@ -14,10 +14,13 @@ const MIN_PREPARED_PART = 0.99;
 const MAX_STORE_PART = 0.02;
 const MAX_FORECAST_ERROR = 0.1;
 const MAX_CPU_GROWTH = 1.3;
-/** Pins may take 80 % of a cache, and one more snapshot must not fit into that. */
+/**
+ * Fill level at which a cache counts as full. Pins can use 80% of a cache, and at this level another snapshot no longer
+ * fits under that limit.
+ */
 export const FULL_PART = 0.7;
 
-/** The first day does not count. A month of two weeks or less has no row for the CPU time. */
+/** Evaluates every day but the first. The CPU time check is omitted for runs of two weeks or less. */
 export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult): readonly Row[] {
   const unshelves = days.flatMap((day) => day.unshelves);
   const fresh = unshelves.filter(({ isOfLastNight }) => isOfLastNight);
@@ -64,7 +67,7 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
   ];
 }
 
-/** The bytes from the store with Quarry and for Nova alone: on the first day, and on all later ones together. */
+/** Bytes read from the Glance store with and without Quarry, for the first day and for all later days combined. */
 export function totalsOf({ days: [first, ...later] }: MonthResult): Readonly<Record<string, number>> {
   return {
     firstStoreBytes: first?.storeBytes ?? 0,
@@ -74,7 +77,7 @@ export function totalsOf({ days: [first, ...later] }: MonthResult): Readonly<Rec
   };
 }
 
-/** Whether each row is met, and the disks of the first day are right too. */
+/** Whether every check passed and the first day's disks are correct as well. */
 export function isGoodMonth(result: MonthResult): boolean {
   const areDisksRight = result.days.every(({ unshelves }) => unshelves.every(({ isRight }) => isRight));
   return areDisksRight && evaluateMonth(result).every(({ isMet }) => isMet);
@@ -104,7 +107,10 @@ function judgeCpuTime(days: readonly DayResult[]): Row {
   };
 }
 
-/** Errors in both directions add up. A snapshot without a forecast counts as wrong by its whole size. */
+/**
+ * Sums absolute errors, so overestimates and underestimates do not cancel out. A snapshot without a forecast
+ * contributes its full size.
+ */
 function forecastErrorOf(unshelves: readonly UnshelveResult[]): number {
   const errorOf = ({ foretoldBytes, unshelveBytes, imageBytes }: UnshelveResult): number =>
     foretoldBytes === undefined ? imageBytes : Math.abs(unshelveBytes - foretoldBytes);

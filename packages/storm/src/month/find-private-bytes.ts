@@ -1,4 +1,4 @@
-/** Searches all files of the machines for what guests have written. It uses no knowledge of Quarry's formats. */
+/** Searches every file on every machine for data that guests wrote, without relying on Quarry's file formats. */
 import { hash } from 'node:crypto';
 import { readdir, readFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -7,30 +7,32 @@ import { CLUSTER_BYTES, findMarks, MARKED_BYTES } from './guest-disks.ts';
 import { listBaseFiles } from './nova-host.ts';
 
 export interface PrivateBytes {
-  /** Bytes of deleted snapshots in files that nothing uses, and those files. */
+  /** Bytes of deleted snapshots found in files that nothing uses any more, and the paths of those files. */
   readonly leftBytes: number;
   readonly files: readonly string[];
-  /** Bytes of deleted snapshots in files that also have a cluster of a living snapshot, or of a base file. */
+  /** Bytes of deleted snapshots found in files that also hold a cluster of an existing snapshot or a base file. */
   readonly sharedBytes: number;
-  /** Bytes that a living snapshot or a base file has, too. They prove that the search finds something. */
+  /**
+   * Guest bytes that also belong to an existing snapshot or a base file. A non-zero count proves that the search works.
+   */
   readonly livingBytes: number;
 }
 
 interface Content {
   readonly path: string;
   readonly marks: readonly string[];
-  /** Digests of its clusters. */
+  /** Digests of the file's private clusters. */
   readonly clusters: readonly string[];
 }
 
-/** `storeDirectory` has the images of Glance. */
+/** `storeDirectory` is the directory that holds Glance's images. */
 export async function findPrivateBytes(
   machines: readonly { readonly directory: string; readonly instancesPath: string }[],
   storeDirectory: string,
 ): Promise<PrivateBytes> {
   const snapshots = await readPrivateFiles(storeDirectory);
   const contents = await Promise.all(machines.map(({ directory }) => readPrivateFiles(directory)));
-  // Each host may have other chunks of a pack, but its file has the same name on all of them.
+  // Hosts can hold different chunks of the same pack, but the pack's file name is the same everywhere.
   const byName = Map.groupBy(contents.flat(), ({ path }) => basename(path));
   const found = { leftBytes: 0, files: [] as string[], sharedBytes: 0, livingBytes: 0 };
   for (const [index, { instancesPath }] of machines.entries()) {
@@ -55,7 +57,7 @@ export async function findPrivateBytes(
   return found;
 }
 
-/** The files below a directory that have bytes of a guest. */
+/** Recursively finds the files under a directory that contain guest data. */
 async function readPrivateFiles(directory: string): Promise<readonly Content[]> {
   const contents: Content[] = [];
   for (const entry of (await readdir(directory, { withFileTypes: true }).catch(ignoreMissing)) ?? []) {
@@ -68,7 +70,7 @@ async function readPrivateFiles(directory: string): Promise<readonly Content[]> 
   return contents;
 }
 
-/** The clusters that a guest has written, and the tables of qcow2, which snapshots of one project can share. */
+/** Returns the digests of guest-written clusters and of qcow2 tables, which snapshots within a project can share. */
 function privateClustersOf(bytes: Buffer): readonly string[] {
   const digests: string[] = [];
   for (let at = 0; at < bytes.length; at += CLUSTER_BYTES) {
@@ -79,7 +81,7 @@ function privateClustersOf(bytes: Buffer): readonly string[] {
   return digests;
 }
 
-/** A daemon may delete a file during the search. */
+/** A daemon can delete a file while the search is running. */
 function ignoreMissing(error: unknown): undefined {
   if (errorCode(error) !== 'ENOENT') throw error;
 }

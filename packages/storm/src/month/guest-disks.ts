@@ -1,20 +1,23 @@
-/** The content of the disks in a month. It follows from numbers, so a disk is compared without a saved copy. */
+/**
+ * Disk contents for the month test. They are generated deterministically, so a disk can be verified without keeping a
+ * copy.
+ */
 import { createCipheriv, createHash } from 'node:crypto';
 
 export const CLUSTER_BYTES: number = 2 ** 16;
 export const DISK_BYTES: number = 64 * CLUSTER_BYTES;
 const BASE_CLUSTERS = 32;
-/** The guest writes these clusters. A few of them replace data of the base image. */
+/** The range of clusters that the guest writes. A few of them overwrite base image data. */
 const GUEST = { first: 28, clusters: 16 };
-/** Header, two tables of reference counts, and two tables of clusters. */
+/** The header, two refcount tables and two cluster mapping tables. */
 const QCOW2_CLUSTERS = 5;
 
-/** Size of the qcow2 file of a base image. */
+/** Size of a base image's qcow2 file. */
 export const BASE_BYTES: number = (BASE_CLUSTERS + QCOW2_CLUSTERS) * CLUSTER_BYTES;
-/** The bytes of a snapshot that its base image lacks. */
+/** Bytes of a snapshot that are not in its base image. */
 export const CHANGED_BYTES: number = (GUEST.clusters + QCOW2_CLUSTERS) * CLUSTER_BYTES;
 
-/** Each block of this size that a guest writes begins with a mark. */
+/** Every block of this size that a guest writes starts with a marker. */
 export const MARKED_BYTES = 4096;
 const MARK_PREFIX = 'private bytes of guest ';
 const MARK_END = ';';
@@ -28,7 +31,10 @@ export interface GuestWrite {
   readonly bytes: Buffer;
 }
 
-/** What a guest writes before its shelve with this number. The first write has all its clusters, each later one half. */
+/**
+ * Returns the data that a guest writes before shelve number `shelve`. The first write covers all of the guest's
+ * clusters, and each later write covers half.
+ */
 export function guestWrite(instance: number, shelve: number): GuestWrite {
   const clusters = shelve === 0 ? GUEST.clusters : GUEST.clusters / 2;
   const first = GUEST.first + (shelve % 2) * clusters;
@@ -38,7 +44,7 @@ export function guestWrite(instance: number, shelve: number): GuestWrite {
   return { offset: first * CLUSTER_BYTES, bytes };
 }
 
-/** The raw disk of an instance after this number of shelves. */
+/** Returns the expected raw disk of an instance that has been shelved `shelves` times. */
 export function diskContent(instance: { readonly number: number; readonly base: number }, shelves: number): Buffer {
   const disk = baseContent(instance.base);
   for (let shelve = 0; shelve < shelves; shelve += 1) {
@@ -48,7 +54,7 @@ export function diskContent(instance: { readonly number: number; readonly base: 
   return disk;
 }
 
-/** The marks of guests at any offset. Each one names one block of one write. */
+/** Finds guest markers at any offset. Each marker identifies one block of one write. */
 export function findMarks(bytes: Buffer): string[] {
   const marks: string[] = [];
   for (let at = bytes.indexOf(MARK_PREFIX); at >= 0; at = bytes.indexOf(MARK_PREFIX, at + 1))

@@ -25,7 +25,7 @@ Examples:
   npm run storm -- month --seed 2 --json month.json --logs month-logs
   npm run storm -- month --days 4 --hosts 4`;
 
-/** Runs `npm run storm -- month` with these arguments, and returns the exit code. */
+/** Runs `npm run storm -- month` with the given arguments and returns the exit code. */
 export async function monthCli(words: readonly string[], context: CommandContext): Promise<number> {
   const { out, err } = context;
   const program = new Command('storm month')

@@ -1,4 +1,7 @@
-/** The OpenStack of a month: Glance on a store without ranges, Nova on each host, and the guests. */
+/**
+ * The simulated OpenStack cloud of the month test: Glance on a store without range support, Nova on each host, and the
+ * guests.
+ */
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
@@ -22,9 +25,9 @@ interface CloudSite extends Abortable {
   readonly lifecycle: Lifecycle;
 }
 
-/** Counters since the last `takeTraffic`. */
+/** Counters since the last call to `takeTraffic`. */
 export interface Traffic {
-  /** Bytes that have left the store, by image. */
+  /** Bytes read from the Glance store, by image ID. */
   readonly storeBytes: Map<string, number>;
   /** Bytes that Nova would have read without Quarry. */
   aloneBytes: number;
@@ -36,7 +39,7 @@ const nameOf = ({ number }: Instance): string => `vm-${number}`;
 
 export class MonthCloud {
   readonly token: string = randomUUID();
-  /** The name of each file is the id of its image. */
+  /** Holds one file per image, named after the image ID. */
   readonly storeDirectory: string;
   readonly #site: CloudSite;
   readonly #hosts = new Map<number, NovaHost>();
@@ -53,7 +56,7 @@ export class MonthCloud {
     this.storeDirectory = join(site.directory, 'glance');
   }
 
-  /** Resolves to the URL of Glance, which also answers for the Nova API. */
+  /** Starts Glance and resolves to its URL. The same server also stands in for the Nova API. */
   async start(): Promise<string> {
     const { calendar, lifecycle } = this.#site;
     const { token, storeDirectory } = this;
@@ -73,7 +76,9 @@ export class MonthCloud {
     return this.#url;
   }
 
-  /** Adds a host without files, or replaces one. Its Nova uses Glance itself. */
+  /**
+   * Adds an empty host, or replaces an existing one. Its Nova talks directly to Glance until `useGateway` is called.
+   */
   addHost(host: number, instancesPath: string): void {
     const onNeeded = (bytes: number): void => {
       this.#traffic.aloneBytes += bytes;
@@ -120,7 +125,7 @@ export class MonthCloud {
     this.#running.set(instance, nova);
   }
 
-  /** The guest writes to its disk first. */
+  /** Lets the guest write to its disk, then shelves the instance. */
   async shelve(instance: Instance, ageDays = 0): Promise<void> {
     const nova = found(this.#running, instance);
     const count = this.#shelveCounts.get(instance) ?? 0;
@@ -133,7 +138,7 @@ export class MonthCloud {
     this.#snapshots.set(instance, await this.#describe(id));
   }
 
-  /** Resolves to whether Quarry has prepared the disk. */
+  /** Unshelves the instance and resolves to whether Quarry prepared its disk. */
   async unshelve({ instance, host }: Placement): Promise<boolean> {
     const nova = found(this.#hosts, host);
     const isPrepared = await nova.unshelve(nameOf(instance), this.snapshotOf(instance), this.baseOf(instance));
@@ -142,19 +147,22 @@ export class MonthCloud {
     return isPrepared;
   }
 
-  /** Whether the disk of a running instance has its base image and all that its guest has written, and nothing else. */
+  /** Whether a running instance's disk contains exactly its base image plus everything that the guest wrote. */
   async isDiskRight(instance: Instance): Promise<boolean> {
     const disk = found(this.#running, instance).diskOf(nameOf(instance));
     const expected = `${disk}.expected`;
     await writeFile(expected, diskContent(instance, found(this.#shelveCounts, instance)));
     const command = ['qemu-img', 'compare', '-f', 'qcow2', '-F', 'raw', disk, expected];
-    // The other exit codes mean that the disks differ, or that one cannot be read.
+    // The non-zero exit codes mean that the disks differ or that one of them cannot be read.
     const { stdout } = await runToEnd(command, { signal: this.#site.signal, fine: [0, 1, 2, 3, 4] });
     await rm(expected);
     return stdout.trim() === 'Images are identical.';
   }
 
-  /** Nova's API deletes the snapshot of a shelved instance, so no gateway sees that. */
+  /**
+   * Deletes an instance. If it is shelved, the Nova API deletes its snapshot directly in Glance, so no gateway sees the
+   * request.
+   */
   async delete(instance: Instance): Promise<void> {
     const snapshot = this.#snapshots.get(instance);
     if (snapshot) await this.#deleteImage(snapshot);
@@ -167,7 +175,7 @@ export class MonthCloud {
     for (const instance of (state === 'running' ? this.#running : this.#snapshots).keys()) await this.delete(instance);
   }
 
-  /** Runs Nova's cache managers. After day Infinity, no base file is left. */
+  /** Runs Nova's image cache manager on every host. Passing Infinity removes all base files. */
   async beginDay(day: number): Promise<void> {
     for (const nova of this.#hosts.values()) await nova.cleanBaseFiles(day);
     this.#day = day;

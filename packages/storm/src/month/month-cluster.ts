@@ -1,4 +1,7 @@
-/** The seeders, nodes and writers of a month, installed with the commands of the README. All run on loopback. */
+/**
+ * The seeders, nodes and disk writers of the month test. They run on the loopback interface and are installed with the
+ * commands from the README.
+ */
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
@@ -15,7 +18,7 @@ import type { Calendar } from './calendar.ts';
 import type { Mishap, MonthPlan } from './plan-month.ts';
 
 export interface ClusterSite extends Abortable {
-  /** The `quarry` program. */
+  /** Path of the `quarry` program. */
   readonly script: string;
   readonly directory: string;
   readonly logs: string;
@@ -27,11 +30,11 @@ export interface ClusterSite extends Abortable {
 
 const CONNECTING = { everyMs: 200, limitMs: 120_000 };
 
-/** A compute host or a seeder. It keeps its name and its ports when it is reinstalled. */
+/** A compute host or a seeder. It keeps its name and ports across a reinstall. */
 export class Machine {
   readonly name: string;
   readonly role: Mishap['role'];
-  /** Has all its files. */
+  /** Holds all of the machine's files. */
   readonly directory: string;
   readonly instancesPath: string;
   readonly #site: ClusterSite;
@@ -64,13 +67,13 @@ export class Machine {
     return [this.#daemon, this.#writer].filter((each) => each !== undefined);
   }
 
-  /** Runs a command of `quarry` on this machine, and resolves to its output. */
+  /** Runs a `quarry` command on this machine and resolves to its output. */
   async run(...words: readonly string[]): Promise<string> {
     const { stdout } = await runToEnd(this.#commandOf(...words, ...this.#ownFlags()), { signal: this.#site.signal });
     return stdout;
   }
 
-  /** Without `inviter`, this machine is the first seeder. */
+  /** Installs Quarry and joins the cluster of `inviter`. Without `inviter`, this machine becomes the first seeder. */
   async install(inviter?: Machine): Promise<void> {
     const { glanceUrl, token } = this.#site;
     const isHost = this.role === 'host';
@@ -86,7 +89,7 @@ export class Machine {
     await this.start();
   }
 
-  /** Resolves when the daemon uses the tracker of a seeder. */
+  /** Starts the daemon and resolves once it is using a seeder's tracker. */
   async start(): Promise<void> {
     const { logs, lifecycle, signal } = this.#site;
     const words = [
@@ -108,7 +111,7 @@ export class Machine {
     });
   }
 
-  /** Ends its processes, and deletes all its files. */
+  /** Kills the machine's processes and deletes all of its files. */
   async erase(): Promise<void> {
     await Promise.all(this.processes.map((each) => each.kill()));
     await rm(this.directory, { recursive: true });
@@ -133,7 +136,10 @@ export class Machine {
     return ['node', `--gateway=127.0.0.1:${this.#ports.gateway}`, ...nova];
   }
 
-  /** deploy/seeder.toml, for a Glance without files. A token replaces the account in Keystone. */
+  /**
+   * Mirrors deploy/seeder.toml, for a seeder without access to Glance's files. A token is used instead of a Keystone
+   * account.
+   */
   #seederWords(): readonly string[] {
     const account = `--origin-token-file=${join(this.directory, 'token')}`;
     return ['seed', '--origin=glance', `--origin-url=${this.#site.glanceUrl}`, account, '--watch=1m'];
@@ -159,11 +165,14 @@ export interface MonthCluster {
   readonly seeders: readonly [Machine, ...Machine[]];
   readonly machines: readonly Machine[];
   install(): Promise<void>;
-  /** Resolves to the machine when it runs again. */
+  /** Injects the fault and resolves to the affected machine once it is running again. */
   suffer(mishap: Mishap): Promise<Machine>;
 }
 
-/** No process runs before `install`. The lifecycle of the site stops them. */
+/**
+ * Creates the machines without starting any process until `install` is called. The site's lifecycle stops the
+ * processes.
+ */
 export async function createMonthCluster(site: ClusterSite, plan: MonthPlan): Promise<MonthCluster> {
   const PORTS_PER_MACHINE = 3;
   const found = new Set<number>();

@@ -1,11 +1,11 @@
-/** The report of a month, as one HTML file without scripts. */
+/** Renders the month test report as a single HTML file without scripts. */
 import { formatBytes } from '@quarry/runtime';
 import { evaluateMonth } from './evaluate-month.ts';
 import type { DayResult, MonthResult } from './month-result.ts';
 import { dayText, monthNotes, monthTitle } from './month-text.ts';
 
 const MIB = 2 ** 20;
-/** In pixels. */
+/** Position and size of the plot area, in pixels. */
 const PLOT = { left: 64, top: 12, width: 896, height: 280 };
 const MAX_GRID_LINES = 6;
 const SYMBOLS = { replaced: '◆', reinstalled: '✕', restarted: '↻', crashed: '↻' };

@@ -1,4 +1,4 @@
-/** The measurements of a month. `--json` prints them. */
+/** The results of the month test, as printed by `--json`. */
 import type { PrivateBytes } from './find-private-bytes.ts';
 import type { MonthOptions } from './plan-month.ts';
 
@@ -9,34 +9,40 @@ export interface UnshelveResult {
   readonly isOfLastNight: boolean;
   readonly isRight: boolean;
   readonly isPrepared: boolean;
-  /** Size of the snapshot in Glance. Nova alone reads at least that. */
+  /** Size of the snapshot in Glance. Without Quarry, Nova reads at least this much. */
   readonly imageBytes: number;
-  /** The forecast of the seeder before the morning. Undefined: it did not list the snapshot. */
+  /**
+   * Store reads that the seeder forecast just before the mass unshelve. Undefined if the seeder did not list the
+   * snapshot.
+   */
   readonly foretoldBytes: number | undefined;
-  /** Why the seeder did not call it ready. */
+  /** The reason that the seeder reported if the snapshot was not ready. */
   readonly unready: string | undefined;
-  /** Bytes of the snapshot that left the store on this day, before the morning. */
+  /** Bytes of the snapshot read from the Glance store on this day before the mass unshelve. */
   readonly shelveBytes: number;
-  /** The same in the morning, with its share of the reads of its base image. */
+  /**
+   * Bytes of the snapshot read from the Glance store during the mass unshelve, plus its share of the base image's
+   * reads.
+   */
   readonly unshelveBytes: number;
 }
 
 export interface DayResult {
   readonly day: number;
-  /** Such as "compute-2 reinstalled". */
+  /** For example, "compute-2 reinstalled". */
   readonly events: readonly string[];
   readonly shelves: number;
   readonly unshelves: readonly UnshelveResult[];
-  /** All image data that has left the store, and what Nova alone would have read. */
+  /** Total image bytes read from the Glance store, and the bytes that Nova would have read without Quarry. */
   readonly storeBytes: number;
   readonly aloneBytes: number;
-  /** CPU time of all daemons and writers during the unshelves. */
+  /** CPU time of all daemons and disk writers during the unshelves. */
   readonly cpuSeconds: number;
-  /** Before the morning, by machine: the bytes of its chunks as a part of `cache.maxBytes`. */
+  /** Each machine's cache usage just before the mass unshelve, as a fraction of `cache.maxBytes`. */
   readonly cacheParts: Readonly<Record<string, number>>;
-  /** Whether the time went on while the daemons were still at work. */
+  /** Whether the test gave up waiting and continued while the daemons were still busy. */
   readonly isTruncated: boolean;
-  /** Real time. */
+  /** Real time that the simulated day took. */
   readonly seconds: number;
 }
 
@@ -47,7 +53,10 @@ export interface MonthResult extends Pick<MonthOptions, 'seed' | 'hosts'> {
   readonly hostCacheBytes: number;
   readonly seederCacheBytes: number;
   readonly days: readonly DayResult[];
-  /** One night after the last day, and one more night after all snapshots and base files were deleted. */
+  /**
+   * The private data found one night after the last day, and again one night after all snapshots and base files were
+   * deleted.
+   */
   readonly privateBytes: { readonly atEnd: PrivateBytes; readonly afterDeletingAll: PrivateBytes };
 }
 

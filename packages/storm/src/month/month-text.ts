@@ -2,7 +2,7 @@ import { counted, formatBytes } from '@quarry/runtime';
 import { FULL_PART, isGoodMonth, evaluateMonth } from './evaluate-month.ts';
 import { sumOf, type DayResult, type MonthResult } from './month-result.ts';
 
-/** One line for a day that has ended. */
+/** Formats the one-line summary of a completed day. */
 export function dayText({ day, shelves, unshelves, storeBytes, aloneBytes, events, isTruncated }: DayResult): string {
   const prepared = unshelves.filter(({ isPrepared }) => isPrepared).length;
   const wrong = unshelves.filter(({ isRight }) => !isRight).length;
@@ -23,7 +23,7 @@ export function monthTitle({ days, hosts, seeders, projects, seed }: MonthResult
   return `${days.length} days with ${actions}: ${hosts} hosts, ${seeders} seeders, ${projects} projects, seed ${seed}`;
 }
 
-/** Sentences about the first day, the caches and the search for private bytes. */
+/** Returns notes about the first day, cache usage and the search for private data. */
 export function monthNotes(result: MonthResult): readonly string[] {
   const { days, oldSnapshots, hostCacheBytes, seederCacheBytes } = result;
   const { atEnd, afterDeletingAll } = result.privateBytes;

@@ -1,4 +1,4 @@
-/** What nova-compute does on one host in a month, with real disks. */
+/** Emulates nova-compute on one host in the month test, using real disk files. */
 import { existsSync } from 'node:fs';
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
@@ -18,32 +18,32 @@ export interface GlanceImage {
 
 interface Cloud extends Abortable {
   readonly today: () => number;
-  /** Gets the size of each download that Nova would make without Quarry. */
+  /** Called with the size of each download that Nova would make without Quarry. */
   readonly onNeeded: (bytes: number) => void;
 }
 
-/** Nova's cache manager deletes a base file that no instance has used for a whole day. */
+/** Nova's image cache manager deletes a base file once no instance has used it for a full day. */
 const UNUSED_DAYS = 1;
 
-/** The paths of Nova's files in `_base`. */
+/** Lists the paths of Nova's base files in `_base`. */
 export async function listBaseFiles(instancesPath: string): Promise<readonly string[]> {
   const directory = join(instancesPath, '_base');
   const names = existsSync(directory) ? await readdir(directory) : [];
   return names.filter((name) => /^[0-9a-f]{40}$/.test(name)).map((name) => join(directory, name));
 }
 
-/** Instances are named by the caller. A reinstalled host needs a new object. */
+/** The caller supplies the instance names. Create a new NovaHost when a host is reinstalled. */
 export class NovaHost {
-  /** Glance, or the gateway. */
+  /** Client for either Glance or the gateway. */
   images: ImageClient;
   readonly #instancesPath: string;
   readonly #options: Abortable;
   readonly #cloud: Cloud;
-  /** By path: the day on which a base file was last used, or first seen. */
+  /** The day on which each base file was last used or first seen, keyed by path. */
   readonly #usedOnDay = new Map<string, number>();
   /** The base files that this host would have without Quarry. */
   readonly #ownFiles = new Set<string>();
-  /** The lock of a file does not exclude the process that has it, so Nova has a second lock inside. */
+  /** File locks do not provide exclusion within a process, so Nova also takes an in-process lock. */
   readonly #oneAtATime = createKeyedSemaphore(1);
 
   constructor(instancesPath: string, images: ImageClient, cloud: Cloud) {
@@ -70,7 +70,7 @@ export class NovaHost {
     await rm(`${disk}.data`);
   }
 
-  /** Uploads the snapshot, deletes the disk, and resolves to the id of the snapshot. */
+  /** Uploads the snapshot, deletes the disk, and resolves to the snapshot's ID. */
   async shelve(name: string, base: GlanceImage, properties: Readonly<Record<string, unknown>>): Promise<string> {
     const disk = this.diskOf(name);
     const path = `${disk}.snapshot`;
@@ -81,12 +81,12 @@ export class NovaHost {
     return id;
   }
 
-  /** Resolves to whether Quarry has prepared the disk. Nova deletes the snapshot. */
+  /** Unshelves the instance and deletes its snapshot, as Nova does. Resolves to whether Quarry prepared the disk. */
   async unshelve(name: string, snapshot: GlanceImage, baseImage: GlanceImage): Promise<boolean> {
     const disk = await this.#createDirectory(name);
     const base = await this.#fetch(snapshot);
     const isPrepared = existsSync(disk);
-    // With an empty name, the rebase makes a disk that holds all its data.
+    // Rebasing onto an empty backing file name flattens the disk.
     const fetchBaseImage = async (): Promise<string> =>
       baseImage.isDeleted && !existsSync(basePathOf(this.#instancesPath, baseImage.id))
         ? ''
@@ -100,7 +100,7 @@ export class NovaHost {
     await rm(dirname(this.diskOf(name)), { recursive: true });
   }
 
-  /** Runs the cache manager, as at the beginning of this day. */
+  /** Runs Nova's image cache manager as of the start of `day`. */
   async cleanBaseFiles(day: number): Promise<void> {
     for (const path of await listBaseFiles(this.#instancesPath)) {
       const usedOnDay = this.#usedOnDay.get(path) ?? this.#cloud.today();
@@ -119,7 +119,7 @@ export class NovaHost {
     return disk;
   }
 
-  /** Brings an image into `_base`, and resolves to its path. */
+  /** Ensures that the image is in `_base`, and resolves to the path of its base file. */
   async #fetch(image: GlanceImage): Promise<string> {
     const base = basePathOf(this.#instancesPath, image.id);
     this.#usedOnDay.set(base, this.#cloud.today());
@@ -138,7 +138,7 @@ export class NovaHost {
       receivedBytes = bytes;
     };
     await this.images.download(image.id, `${base}.part`, { ...this.#options, onProgress });
-    // If Quarry has written the raw file, the download is empty.
+    // The download is empty if Quarry wrote the raw file itself.
     await acceptDownload(base, { isQcow2: receivedBytes > 0 }, this.#options);
   }
 }

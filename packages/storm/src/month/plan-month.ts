@@ -1,4 +1,7 @@
-/** What happens in a month. Hosts, seeders, projects, instances and base images are numbers from 0 on. */
+/**
+ * Plans the events of the month test. Hosts, seeders, projects, instances and base images are identified by zero-based
+ * numbers.
+ */
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import { BASE_BYTES, CHANGED_BYTES } from './guest-disks.ts';
@@ -21,20 +24,20 @@ export interface Placement {
 }
 
 export interface Mishap {
-  /** `restart` stops the daemon with SIGTERM, `crash` with SIGKILL. */
+  /** `restart` stops the daemon with SIGTERM, and `crash` with SIGKILL. */
   readonly kind: 'restart' | 'crash' | 'reinstall';
   readonly role: 'host' | 'seeder';
   readonly machine: number;
 }
 
-/** A day begins at noon. Its fields are in the order of the events. */
+/** A day runs from noon to noon. The fields are listed in the order in which the events occur. */
 export interface PlannedDay {
-  /** From 1 on. */
+  /** One-based. */
   readonly day: number;
-  /** The new base image comes before the boots, and the old one goes after them. */
+  /** The new base image is published before the boots, and the old one is deleted after them. */
   readonly replacement: { readonly published: number; readonly retired: number } | undefined;
   readonly boots: readonly Placement[];
-  /** All running instances. */
+  /** Every running instance is shelved. */
   readonly shelves: readonly Placement[];
   readonly mishaps: readonly Mishap[];
   readonly unshelves: readonly Placement[];
@@ -45,31 +48,31 @@ export interface PlannedDay {
 export interface MonthPlan extends MonthOptions {
   readonly seeders: number;
   readonly projects: number;
-  /** The snapshots from before the installation, with their age on that day. */
+  /** Snapshots that existed before Quarry was installed, with their age at installation time. */
   readonly past: readonly (Placement & { readonly ageDays: number })[];
   readonly schedule: readonly PlannedDay[];
   readonly hostCacheBytes: number;
   readonly seederCacheBytes: number;
 }
 
-/** The base images of the past. The first one is retired before the installation. */
+/** The base images that predate Quarry's installation. The first one is deleted before the installation. */
 export const FIRST_BASES: readonly number[] = [0, 1, 2];
 const SEEDERS = 2;
 const PROJECTS = 3;
 const SHELVES_PER_HOST = 11 / 6;
 const COPIES = 2;
 const NIGHTS_OF_CAPACITY = 3;
-/** The part of `cache.maxBytes` that pins may take. */
+/** Fraction of `cache.maxBytes` that pins can use. */
 const PINNED_PART = 0.8;
-/** What becomes of a shelved instance. The others stay shelved. */
+/** Probabilities of what happens to a shelved instance. The remainder stay shelved indefinitely. */
 const FATES = { nextMorning: 0.7, later: 0.2, deleted: 0.04 };
 const MAX_LATER_DAYS = 10;
 const OLD_RETURNING_PART = 0.3;
-/** The part of the unshelved instances that their users delete on that day. */
+/** Fraction of unshelved instances that their users delete on the same day. */
 const DELETED_PART = 0.15;
 const REPLACE_EVERY_DAYS = 10;
 
-/** The same options give the same plan. */
+/** Deterministic: the same options always produce the same plan. */
 export function planMonth(options: MonthOptions): MonthPlan {
   const { seed, hosts, days } = options;
   const dice = createDice(createSeededRandom(seed));
@@ -81,7 +84,7 @@ export function planMonth(options: MonthOptions): MonthPlan {
   const create = (base: number): Placement => place({ number: instances++, project: dice.below(PROJECTS), base });
   const fates: { readonly instance: Instance; readonly day: number; readonly isDeleted: boolean }[] = [];
 
-  // The recent snapshots alone fill the caches.
+  // Create enough recent snapshots to fill the caches on their own.
   const recent = Math.ceil((hosts * (nightsBytes + basesBytes - BASE_BYTES)) / (COPIES * CHANGED_BYTES));
   const past = Array.from({ length: recent + shelvesPerNight }, (_, index) => ({
     ...create(index % 10 === 0 ? 0 : 1 + dice.below(2)),
@@ -123,13 +126,13 @@ export function planMonth(options: MonthOptions): MonthPlan {
     past,
     schedule,
     hostCacheBytes: Math.ceil((nightsBytes + basesBytes) / PINNED_PART),
-    // Room for the public images, and for the changes of less than one night.
+    // Enough for the public images plus less than one night's worth of changed blocks.
     seederCacheBytes: (FIRST_BASES.length + 1) * BASE_BYTES + 4 * CHANGED_BYTES,
   };
 }
 
 interface Dice extends Pick<Random, 'next'> {
-  /** A whole number from 0 on. */
+  /** Returns a random integer from 0 up to, but not including, `end`. */
   below(end: number): number;
 }
 
@@ -145,7 +148,7 @@ function drawFate(dice: Dice): { readonly afterDays: number; readonly isDeleted:
   return { afterDays: 1 + dice.below(MAX_LATER_DAYS), isDeleted: drawn >= nextMorning + later };
 }
 
-/** The kinds take turns, so that the first four nights have all of them. */
+/** Rotates through the fault types so that the first four nights cover all of them. */
 function drawMishaps(day: number, hosts: number, dice: Dice): readonly Mishap[] {
   const kind = dice.next() < 0.5 ? 'restart' : 'crash';
   const host = { role: 'host', machine: dice.below(hosts) } as const;

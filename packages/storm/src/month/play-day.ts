@@ -16,7 +16,7 @@ export interface MonthStage extends Abortable {
 
 const PAST_TENSE = { restart: 'restarted', crash: 'crashed', reinstall: 'reinstalled' };
 
-/** Plays from noon to noon. */
+/** Runs one simulated day, from noon to noon. */
 export async function playDay(stage: MonthStage, planned: PlannedDay): Promise<DayResult> {
   const { calendar, cloud, cluster } = stage;
   const { day, replacement, boots, shelves, mishaps, deletions } = planned;
@@ -59,7 +59,7 @@ export async function passHalfNight(stage: MonthStage): Promise<Rest> {
   return await awaitRest(stage.cluster.machines, 'long', stage);
 }
 
-/** Resolves to a description. */
+/** Injects the fault and resolves to its description for the report. */
 async function suffer(stage: MonthStage, mishap: Mishap): Promise<string> {
   const { cloud, cluster } = stage;
   const machine = await cluster.suffer(mishap);
@@ -71,7 +71,7 @@ async function suffer(stage: MonthStage, mishap: Mishap): Promise<string> {
   return `${machine.name} ${PAST_TENSE[mishap.kind]}`;
 }
 
-/** All unshelves run at the same time. */
+/** Runs the day's mass unshelve, with all unshelves running concurrently. */
 async function playMorning({ cloud, cluster, signal }: MonthStage, planned: PlannedDay, evening: Traffic) {
   const { snapshots: forecasts } = await cluster.seeders[0].daemon.client.call(showShelved, {}, { signal });
   const unshelve = async (placement: Placement) => {

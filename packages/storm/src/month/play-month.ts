@@ -16,7 +16,7 @@ import { FIRST_BASES, type MonthPlan } from './plan-month.ts';
 import { passHalfNight, playDay, type MonthStage } from './play-day.ts';
 
 interface PlayOptions extends Abortable {
-  /** Directory for the logs of all daemons. Undefined: they are deleted. */
+  /** Directory for the daemons' logs. If undefined, the logs are deleted. */
   readonly logs: string | undefined;
   readonly onDay: (result: DayResult) => void;
 }
@@ -24,8 +24,8 @@ interface PlayOptions extends Abortable {
 const PROGRAMS = ['qemu-img', 'qemu-io', 'openssl'];
 
 /**
- * Plays the plan with real daemons, and removes all its files.
- * @throws LoadTestError, also if an action of Nova fails
+ * Runs the plan with real daemons, and removes its temporary files afterwards.
+ * @throws LoadTestError, including when a Nova operation fails
  */
 export async function playMonth(plan: MonthPlan, { logs, onDay, signal }: PlayOptions): Promise<MonthResult> {
   if (process.platform !== 'linux' || PROGRAMS.some((name) => findCommand(name) === undefined))
@@ -38,7 +38,7 @@ export async function playMonth(plan: MonthPlan, { logs, onDay, signal }: PlayOp
   lifecycle.onClose('the files', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
   try {
     const script = await makeDaemonBundle(join(directory, 'bundle'), { signal });
-    // The daemons watch this directory, so it has no other files.
+    // The daemons watch this directory, so keep other files out of it.
     await mkdir(join(directory, 'calendar'));
     const calendar = await createCalendar(join(directory, 'calendar'));
     const site = { directory, calendar, lifecycle, signal: AbortSignal.any([signal, lifecycle.signal]) };
@@ -64,7 +64,7 @@ export async function playMonth(plan: MonthPlan, { logs, onDay, signal }: PlayOp
   }
 }
 
-/** Nova alone shelves the old snapshots. Its base files stay on the hosts. */
+/** Creates the pre-existing snapshots by shelving without Quarry. Nova's base files remain on the hosts. */
 async function playPast({ cloud, cluster }: MonthStage, { past }: MonthPlan): Promise<void> {
   for (const base of FIRST_BASES) await cloud.publish(base);
   const playOn = async ({ instancesPath }: { readonly instancesPath: string }, host: number): Promise<void> => {
@@ -79,7 +79,10 @@ async function playPast({ cloud, cluster }: MonthStage, { past }: MonthPlan): Pr
   cloud.takeTraffic();
 }
 
-/** The second search allows no exception, so it also finds what hides in a pack beside living data. */
+/**
+ * Searches the machines for private data twice. The second search runs after everything has been deleted, so it also
+ * finds data that shared a pack with data still in use.
+ */
 async function searchMachines(stage: MonthStage): Promise<MonthResult['privateBytes']> {
   const { cloud, cluster } = stage;
   const searchNextMorning = async () => {

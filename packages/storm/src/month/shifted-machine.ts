@@ -1,6 +1,6 @@
 /**
- * Node.js loads this module before each program of a month (`--import`). It gives the program the host name and the time
- * of its machine, so the product needs no option for tests. It imports only modules of Node.js.
+ * Preloaded (`--import`) into every process of the month test. It overrides the host name and the clocks with those of
+ * the simulated machine, so Quarry itself needs no test-only options. It imports only Node.js built-in modules.
  */
 import { readFileSync, statSync, watch } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
@@ -8,17 +8,20 @@ import os from 'node:os';
 import { dirname } from 'node:path';
 
 export interface CalendarStep {
-  /** Real Unix time from which it applies. */
+  /** The real Unix time at which this step takes effect. */
   readonly sinceMs: number;
   readonly wallAheadMs: number;
   readonly uptimeAheadMs: number;
 }
 
-/** Shorter timers end soon by themselves. */
+/** Shorter timers are not shifted, because they fire soon enough in real time. */
 const MIN_SHIFTED_TIMER_MS = 9000;
-/** A younger timer may limit a call that runs now, so it waits for the next step. In real time. */
+/**
+ * Minimum real age of a timer that a step can fire. A newer timer might be the timeout of a call in progress, so it
+ * waits for the next step.
+ */
 const MIN_TIMER_AGE_MS = 1500;
-/** The kernel takes the times of files from a clock that moves only with its ticks. */
+/** The kernel's file timestamps come from a coarse clock that advances only on timer ticks. */
 const FILE_CLOCK_LAG_MS = 20;
 
 const { MONTH_CALENDAR: file = '', MONTH_HOSTNAME: hostname = '' } = process.env;
@@ -56,13 +59,16 @@ watch(dirname(file), { persistent: false }, () => {
     if (dueMs <= performance.now() && real.uptimeMs() - setAtMs >= MIN_TIMER_AGE_MS) ring();
 });
 
-/** The kernel writes real times into files. A time in the real future comes from `utimes`, and is shifted already. */
+/**
+ * Converts a file timestamp, which the kernel writes in real time, to simulated time. A timestamp in the real future
+ * was set with `utimes` and is already shifted.
+ */
 function shiftFileTime(ms: number): number {
   if (ms > real.wallMs() + 1000) return ms;
   return ms + (steps.findLast(({ sinceMs }) => sinceMs <= ms + FILE_CLOCK_LAG_MS)?.wallAheadMs ?? 0);
 }
 
-// The constructor of `fs.Stats` assigns these fields, so one setter covers each way to get them.
+// The `fs.Stats` constructor assigns these fields, so a setter on the prototype covers every stat API.
 for (const field of ['atimeMs', 'mtimeMs', 'ctimeMs', 'birthtimeMs'])
   Object.defineProperty(Object.getPrototypeOf(statSync(file)), field, {
     set(this: object, ms: number) {

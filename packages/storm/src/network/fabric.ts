@@ -1,4 +1,4 @@
-/** Creates and changes a network with `ip`, `tc` and `bridge`. */
+/** Builds and reconfigures the test network with `ip`, `tc` and `bridge`. */
 import type { Abortable } from '@quarry/runtime';
 import { runToEnd } from '../toolkit/processes.ts';
 import { netOption } from './namespaces.ts';
@@ -15,17 +15,20 @@ import {
 } from './network-plan.ts';
 import type { Machine, NetworkPlan } from './network-plan.ts';
 
-/** Lines for `ip -batch`, `tc -batch` or `bridge -batch`. */
+/** Input lines for `ip -batch`, `tc -batch` or `bridge -batch`. */
 export type Batch = readonly string[];
 
 export interface Speeds {
   readonly isShaped: boolean;
-  /** Part of the speed of a machine's link, 0 to 1. */
+  /** Fraction of the machine's nominal link rate, from 0 to 1. */
   factor(machine: Machine): number;
   readonly runBytes: number;
 }
 
-/** The run length of the slowest link, for all links, because each run crosses several of them. */
+/**
+ * Returns the TCP segment run (GSO batch) size of the slowest link. It applies to all links, because each run crosses
+ * several of them.
+ */
 export function segmentRunOf(plan: NetworkPlan): number {
   const rates = machinesOf(plan).flatMap(({ upBytesPerSecond, downBytesPerSecond }) => [
     upBytesPerSecond,
@@ -37,7 +40,8 @@ export function segmentRunOf(plan: NetworkPlan): number {
 export async function buildNetwork(plan: NetworkPlan, runBytes: number, options: Abortable): Promise<void> {
   const machines = machinesOf(plan);
   const namespaces = [plan.fabric, ...machines.map(({ namespace }) => namespace)];
-  // This command dies with the harness. The next run would not find namespaces that are created later.
+  // Make this command die with the harness. Otherwise it could create namespaces after the next run has already cleaned
+  // up.
   await runToEnd(['setpriv', '--pdeathsig', 'KILL', '--', 'ip', '-batch', '-'], {
     ...options,
     input: batchText(namespaces.map((name) => `netns add ${name}`)),
@@ -62,7 +66,7 @@ function batchText(batch: Batch): string {
   return batch.map((line) => `${line}\n`).join('');
 }
 
-/** Skips settings that the kernel does not have. */
+/** Builds a shell script that applies sysctl settings, skipping any that the kernel does not support. */
 function settingScript(settings: Readonly<Record<string, string>>, then: string): string {
   const lines = Object.entries(settings).map(
     ([name, value]) => `[ ! -e /proc/sys/${name} ] || echo ${value} >/proc/sys/${name} || exit`,
@@ -70,7 +74,7 @@ function settingScript(settings: Readonly<Record<string, string>>, then: string)
   return [...lines, then].join('\n');
 }
 
-/** Runs commands in the namespace of the switches. */
+/** Runs a batch of commands in the switches' namespace. */
 export async function inFabric(
   plan: NetworkPlan,
   tool: 'ip' | 'tc' | 'bridge',
@@ -83,7 +87,10 @@ export async function inFabric(
 
 const SHELLS = 4;
 
-/** Sets what machines send. Each needs a process in its namespace, and a shell starts those faster than Node.js. */
+/**
+ * Sets the machines' egress rates. Each machine requires a process in its namespace, and a shell spawns those faster
+ * than Node.js does.
+ */
 export async function setOwnSpeeds(machines: readonly Machine[], speeds: Speeds, { signal }: Abortable): Promise<void> {
   const shells = Array.from({ length: SHELLS }, (_, shell) =>
     machines.filter((_machine, index) => index % SHELLS === shell),
@@ -97,7 +104,9 @@ export async function setOwnSpeeds(machines: readonly Machine[], speeds: Speeds,
   );
 }
 
-/** Limits what machines and racks receive, and what racks send, at the ports of the switches. */
+/**
+ * Returns the commands that rate-limit the switch ports: ingress for machines, and both directions for rack uplinks.
+ */
 export function switchSpeeds(plan: NetworkPlan, speeds: Speeds): Batch {
   return [
     ...machinesOf(plan).map((machine) => portSpeed(machine, speeds)),
@@ -108,12 +117,12 @@ export function switchSpeeds(plan: NetworkPlan, speeds: Speeds): Batch {
   ];
 }
 
-/** Limits what a machine receives, at its port of the switch. */
+/** Returns the command that limits a machine's ingress rate at its switch port. */
 export function portSpeed(machine: Machine, speeds: Speeds): string {
   return `qdisc replace dev ${machine.port} root ${tbf(machine.downBytesPerSecond * speeds.factor(machine), speeds)}`;
 }
 
-/** Limits what a machine sends, in its namespace. */
+/** Returns the command that limits a machine's egress rate inside its namespace. */
 function ownSpeed(machine: Machine, speeds: Speeds): string {
   return `qdisc replace dev eth0 root ${tbf(machine.upBytesPerSecond * speeds.factor(machine), speeds, ownShapeFor)}`;
 }
@@ -123,13 +132,14 @@ function tbf(bytesPerSecond: number, { isShaped, runBytes }: Speeds, shape = sha
 }
 
 /**
- * A switch with static entries for all machines, without spanning tree, learning and flooding. So it drops frames for
- * machines that are cut off, instead of sending them over all links. The switch of a rack floods only its uplink.
+ * Switches have static forwarding entries for all machines, with spanning tree, learning and flooding disabled. Frames
+ * for a partitioned machine are therefore dropped instead of being flooded over every link. A rack switch floods only
+ * to its uplink.
  */
 const QUIET_BRIDGE = 'type bridge stp_state 0 forward_delay 0 mcast_snooping 0';
 const QUIET_PORT = 'type bridge_slave learning off flood off mcast_flood off bcast_flood off';
 
-/** Creates the switches, the cables between them and those to all machines. */
+/** Returns the commands that create the switches, the links between them and the links to all machines. */
 function fabricLinks(plan: NetworkPlan): Batch {
   return [
     `link add name ${SPINE} ${QUIET_BRIDGE}`,
@@ -153,7 +163,7 @@ function fabricLinks(plan: NetworkPlan): Batch {
   ];
 }
 
-/** Connects a machine to its switch. The switch then needs `ownForwarding` again. */
+/** Returns the commands that attach a machine to its switch. `ownForwarding` must be reapplied afterwards. */
 export function plugIn({ port, zone }: Machine): Batch {
   return [`link set ${port} master ${zone === undefined ? SPINE : `z${zone}`}`, `link set ${port} ${QUIET_PORT}`];
 }
@@ -163,8 +173,8 @@ export function ownForwarding({ mac, port }: Machine): Batch {
 }
 
 /**
- * Configures the namespace of a machine. All other machines are permanent neighbours, because the kernel has only 1024
- * other entries for all namespaces together (gc_thresh3).
+ * Returns the commands that configure a machine's namespace. All other machines are added as permanent neighbors,
+ * because the kernel allows only 1024 dynamic entries across all namespaces (gc_thresh3).
  */
 function machineLinks(machine: Machine, plan: NetworkPlan, runBytes: number): Batch {
   return [
@@ -172,8 +182,8 @@ function machineLinks(machine: Machine, plan: NetworkPlan, runBytes: number): Ba
     `link set eth0 gso_max_size ${runBytes}`,
     `address add ${machine.address}/16 dev eth0 noprefixroute`,
     'link set eth0 up',
-    // Cubic is the default of most hosts. It belongs to the route, because a namespace can choose as its own default
-    // only what net.ipv4.tcp_allowed_congestion_control allows.
+    // CUBIC is the default on most hosts. It is set on the route, because a namespace's default is restricted to the
+    // algorithms in net.ipv4.tcp_allowed_congestion_control.
     `route add ${SUBNET} dev eth0 src ${machine.address} congctl cubic`,
     ...machinesOf(plan).flatMap(({ address, mac }) =>
       mac === machine.mac ? [] : [`neighbour add ${address} lladdr ${mac} dev eth0 nud permanent`],
@@ -181,20 +191,22 @@ function machineLinks(machine: Machine, plan: NetworkPlan, runBytes: number): Ba
   ];
 }
 
-/** Half of the buffer is payload, the rest is overhead of the kernel. */
+/** Only half of the buffer holds payload. The rest is kernel overhead. */
 const MIN_SEND_BUFFER_BYTES = 64 * 1024;
 
 /**
- * tcp_no_metrics_save: TCP must not use values of earlier connections, because links change and contestants must not
- * help each other.
+ * The sysctl settings for a machine's namespace.
  *
- * tcp_wmem: the usual send buffer of 4 MiB holds data for 3 ms at 10 Gbit/s, but for 4 s at 8 Mbit/s. A seeder with
- * that buffer wrote a whole image at once, which then took half a minute to leave.
+ * tcp_no_metrics_save: TCP must not reuse metrics from earlier connections, because link rates change and one download
+ * method must not benefit from another's run.
  *
- * tcp_retries2: if the queue of the sender is full 15 times in a row, TCP closes the connection (tcp_probe_timer in
- * Linux). 255 is the maximum.
+ * tcp_wmem: the usual 4 MiB send buffer holds 3 ms of data at 10 Gbit/s, but 4 s at 8 Mbit/s. With that buffer, a
+ * seeder wrote an entire image immediately, and the data then took half a minute to drain.
  *
- * tcp_min_tso_segs: all connections have runs of segments with the same length, because those with longer runs get more
+ * tcp_retries2: TCP closes a connection if the sender's queue is full 15 times in a row (tcp_probe_timer in Linux). 255
+ * is the maximum.
+ *
+ * tcp_min_tso_segs: all connections use segment runs of the same length, because longer runs would win a larger share
  * of a common link.
  */
 function machineSettings(runBytes: number): Readonly<Record<string, string>> {
@@ -208,7 +220,7 @@ function machineSettings(runBytes: number): Readonly<Record<string, string>> {
   };
 }
 
-/** Switches do not use netfilter. */
+/** Keeps bridged traffic out of netfilter, and disables IPv6. */
 const FABRIC_SETTINGS: Readonly<Record<string, string>> = {
   'net/ipv6/conf/all/disable_ipv6': '1',
   'net/ipv6/conf/default/disable_ipv6': '1',
@@ -217,12 +229,12 @@ const FABRIC_SETTINGS: Readonly<Record<string, string>> = {
   'net/bridge/bridge-nf-call-arptables': '0',
 };
 
-/** What `tc`, `ip` and similar commands can do at the same time on two cores. */
+/** Number of `tc`, `ip` and similar commands that two cores can usefully run concurrently. */
 const AT_ONCE = 4;
 
 /**
- * Runs `work` for each item, 4 at a time. Starts no more after a failure, and rejects with it when the others have
- * ended.
+ * Runs `work` for each item, four at a time. After a failure it starts no new items, waits for the running ones, and
+ * rejects with that failure.
  */
 async function forEachFew<T>(items: readonly T[], work: (item: T) => Promise<unknown>): Promise<void> {
   const left = items.values();

@@ -11,14 +11,14 @@ const NAMESPACES = '/run/netns';
 let networks = 0;
 
 /**
- * Names of namespaces and directories begin with the pid and the start time of their harness. Other harnesses use
- * this prefix to find and remove what a killed harness has left.
+ * Returns the prefix for this harness's namespaces and directories. It contains the harness's PID and start time, so
+ * that a later run can find and remove whatever a killed harness left behind.
  */
 export async function harnessPrefix(): Promise<string> {
   return `quarry-${process.pid}.${await startTicksOf(process.pid)}-`;
 }
 
-/** Returns the prefixes of harnesses that no longer run, from a list of names. */
+/** Returns the prefixes among `names` that belong to harnesses that are no longer running. */
 export async function stalePrefixes(names: readonly string[]): Promise<readonly string[]> {
   const stale = new Set<string>();
   for (const name of names) {
@@ -33,12 +33,12 @@ export async function newNetworkPrefix(): Promise<string> {
   return `${await harnessPrefix()}${networks}-`;
 }
 
-/** Option of `nsenter` for a namespace. */
+/** Returns the `nsenter` option that enters a network namespace. */
 export function netOption(name: string): string {
   return `--net=${join(NAMESPACES, name)}`;
 }
 
-/** Removes the networks of killed harnesses. Calls `onError` for each network that remains. */
+/** Removes the networks of killed harnesses, and calls `onError` for each one that cannot be removed. */
 export async function removeStaleNetworks(
   deps: { readonly clock: Clock },
   onError: (error: Error) => void,
@@ -49,7 +49,7 @@ export async function removeStaleNetworks(
 
 const REMOVE_TRIES = 5;
 
-/** Kills the processes in all namespaces with this prefix, and removes the namespaces. */
+/** Kills the processes in all namespaces with this prefix, then removes the namespaces. */
 export async function removeNetwork(prefix: string, { clock }: { readonly clock: Clock }): Promise<void> {
   for (let attempt = 1; ; attempt += 1) {
     const names = await namespacesOf(prefix);
@@ -58,18 +58,18 @@ export async function removeNetwork(prefix: string, { clock }: { readonly clock:
       throw new LoadTestError('STORM_PART_FAILED', `cannot remove the network namespaces ${names.join(', ')}`);
     await killAllIn(names, clock);
     const input = names.map((name) => `netns delete ${name}\n`).join('');
-    await runToEnd(['ip', '-force', '-batch', '-'], { input }).catch(() => {}); // another run may remove them too
+    await runToEnd(['ip', '-force', '-batch', '-'], { input }).catch(() => {}); // another run may have removed them
   }
 }
 
 async function namespacesOf(prefix: string): Promise<readonly string[]> {
-  // The directory comes with the first namespace.
+  // The directory does not exist until the first namespace is created.
   return (await readdir(NAMESPACES).catch(() => [])).filter((name) => name.startsWith(prefix));
 }
 
 const KILL_TRIES = 100;
 
-/** Repeats SIGKILL, because a process may start another one before it dies. */
+/** Sends SIGKILL repeatedly, because a process can spawn a child before it dies. */
 async function killAllIn(names: readonly string[], clock: Clock): Promise<void> {
   for (let attempt = 0; attempt < KILL_TRIES; attempt += 1) {
     const pids = await processesIn(names);
@@ -86,9 +86,9 @@ async function killAllIn(names: readonly string[], clock: Clock): Promise<void> 
   throw new LoadTestError('STORM_PART_FAILED', `processes ${(await processesIn(names)).join(', ')} do not die`);
 }
 
-/** Reads /proc once for all namespaces. `ip netns pids` reads it for each. */
+/** Scans /proc once for all namespaces, whereas `ip netns pids` would scan it once per namespace. */
 async function processesIn(names: readonly string[]): Promise<readonly number[]> {
-  // A process may end, and a namespace may be removed meanwhile.
+  // A process can exit, or a namespace can be removed, during the scan.
   const inodeOf = async (path: string): Promise<number | undefined> => (await stat(path).catch(() => undefined))?.ino;
   const inodes = new Set(await Promise.all(names.map((name) => inodeOf(join(NAMESPACES, name)))));
   const pids: number[] = [];
@@ -100,7 +100,7 @@ async function processesIn(names: readonly string[]): Promise<readonly number[]>
   return pids;
 }
 
-/** Commands, and the Debian packages that contain them. */
+/** Maps each required command to the Debian package that provides it. */
 const NEEDED = {
   ip: 'iproute2',
   tc: 'iproute2',
@@ -116,7 +116,7 @@ const TRIAL = [
   'tc qdisc add dev va root tbf rate 1mbit burst 10kb limit 100kb',
 ].join(' && ');
 
-/** Why this machine cannot have a storm network, and what to do; undefined if it can. */
+/** Returns why this machine cannot create a test network and how to fix that, or undefined if it can. */
 export function whyNoTestNetwork(): string | undefined {
   if (process.platform !== 'linux') return 'network namespaces need Linux: use a Linux machine or a virtual machine';
   if (process.getuid?.() !== 0) return 'network namespaces need root: run it with sudo';

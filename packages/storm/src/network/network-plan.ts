@@ -1,36 +1,36 @@
 import type { Storm } from '@quarry/scenario';
 import { LoadTestError } from '../load-test-error.ts';
 
-/** The part of a storm that defines its network. */
+/** The fields of a scenario that define its network. */
 export type NetworkNeeds = Pick<Storm, 'hosts' | 'zones' | 'origin'>;
 
-/** A host, or the origin. It is connected to the switch of its rack, or to the spine. */
+/** A host or the origin, attached either to its rack's switch or to the spine. */
 export interface Machine {
   readonly name: string;
   readonly namespace: string;
   readonly address: string;
   readonly mac: string;
-  /** Interface at the switch. The interface in the namespace of the machine is `eth0`. */
+  /** The switch-side interface. Inside the machine's namespace, the interface is `eth0`. */
   readonly port: string;
-  /** Undefined: in no rack. */
+  /** Undefined if the machine is not in a rack. */
   readonly zone: number | undefined;
   readonly upBytesPerSecond: number;
   readonly downBytesPerSecond: number;
 }
 
-/** The cable between the switch of a rack and the spine. */
+/** The link between a rack switch and the spine. */
 export interface Uplink {
   readonly rackSwitch: string;
-  /** Interface at the switch of the rack. */
+  /** The interface on the rack switch. */
   readonly upPort: string;
-  /** Interface at the spine. */
+  /** The interface on the spine. */
   readonly downPort: string;
   readonly upBytesPerSecond: number;
   readonly downBytesPerSecond: number;
 }
 
 export interface NetworkPlan {
-  /** Namespace of all switches. */
+  /** The namespace that contains all switches. */
   readonly fabric: string;
   readonly hosts: readonly Machine[];
   readonly origin: Machine;
@@ -41,7 +41,10 @@ export const SPINE = 'spine';
 export const SUBNET = '10.88.0.0/16';
 const MAX_HOSTS = 2_000;
 
-/** Chooses names and addresses, the same in each run. @throws LoadTestError STORM_UNSUPPORTED */
+/**
+ * Assigns interface names and addresses, which are the same in every run.
+ * @throws LoadTestError STORM_UNSUPPORTED
+ */
 export function planNetwork({ hosts, zones, origin }: NetworkNeeds, prefix: string): NetworkPlan {
   if (hosts.length > MAX_HOSTS)
     throw new LoadTestError('STORM_UNSUPPORTED', `${hosts.length} hosts are too many: the maximum is ${MAX_HOSTS}`);
@@ -90,9 +93,12 @@ function hexByte(value: number): string {
 }
 
 /**
- * Shape of one direction of a link, for `tc qdisc … tbf`. All sizes are in bytes and include headers. Measured with 40
- * connections on two busy cores: links of 2 to 100 Mbit/s carry 99.9 to 100.3 % of their rate, and lose no packet. At 1
- * Gbit/s it is 98 %. htb with 32 classes was worse: some connections got half as much as others.
+ * Traffic shaping parameters for one direction of a link, for `tc qdisc … tbf`. All sizes are in bytes and include
+ * headers.
+ *
+ * Measured with 40 connections on two busy cores, links of 2 to 100 Mbit/s achieve 99.9% to 100.3% of their rate
+ * without packet loss, and 1 Gbit/s links achieve 98%. htb with 32 classes was less fair: some connections got half the
+ * throughput of others.
  */
 export interface LinkShape {
   readonly rateBytesPerSecond: number;
@@ -101,8 +107,8 @@ export interface LinkShape {
 }
 
 /**
- * For links without a limit. They use tbf too, so that a change of speed keeps counters and queued packets. Two veths
- * and a bridge carry less than 12.5 GB/s.
+ * The shape of an unlimited link. It still uses tbf, so that changing the rate preserves counters and queued packets.
+ * Two veths and a bridge cannot reach 12.5 GB/s.
  */
 export const UNLIMITED: LinkShape = Object.freeze({
   rateBytesPerSecond: 12.5e9,
@@ -110,7 +116,7 @@ export const UNLIMITED: LinkShape = Object.freeze({
   queueBytes: 32 << 20,
 });
 
-/** An Ethernet frame with an MTU of 1500 bytes, and its payload with TCP timestamps. */
+/** Size of an Ethernet frame with a 1500-byte MTU, and its TCP payload when timestamps are enabled. */
 export const FRAME_BYTES = 1514;
 export const FRAME_PAYLOAD_BYTES = 1448;
 export const FRAME_HEADER_BYTES: number = FRAME_BYTES - FRAME_PAYLOAD_BYTES;
@@ -119,12 +125,13 @@ export const FRAME_HEADER_BYTES: number = FRAME_BYTES - FRAME_PAYLOAD_BYTES;
 const FOUR_SEGMENTS_FROM = 2.5e6;
 
 /**
- * Maximum number of bytes that TCP passes to a link at once: 2 ms of the link, but at least four segments, or two below
- * 20 Mbit/s. With four segments at 2 and 5 Mbit/s, 40 connections did not fit into a queue: some got nothing, and
- * others twice their share.
+ * Returns the size of a segment run, the most bytes that TCP hands to a link in one batch. This is 2 ms at the link
+ * rate, but at least four segments, or two below 20 Mbit/s. With four segments at 2 and 5 Mbit/s, 40 connections
+ * overflowed the queue: some were starved while others got twice their share.
  *
- * A connection has at most two runs in all queues (TCP small queues). So short runs keep queues short and shares equal,
- * but need more CPU time: 4 to 5 s per GB with two segments, 1.6 s with four, 0.5 s with 64 KiB (on two busy cores).
+ * A connection has at most two runs queued in total (TCP small queues). Short runs therefore keep queues short and
+ * sharing fair, but cost more CPU time: on two busy cores, 4 to 5 s per GB with two segments, 1.6 s with four, and 0.5
+ * s with 64 KiB.
  */
 export function largestSegmentRun(rateBytesPerSecond: number): number {
   const least = rateBytesPerSecond < FOUR_SEGMENTS_FROM ? 2 : 4;
@@ -132,33 +139,34 @@ export function largestSegmentRun(rateBytesPerSecond: number): number {
 }
 
 /**
- * `runBytes`: result of `largestSegmentRun`. If a run does not fit into the bucket, tbf splits it, which needs CPU
- * time.
+ * `runBytes` is the result of `largestSegmentRun`. The bucket is sized to hold a full run, because tbf would otherwise
+ * spend CPU time splitting it.
  */
 export function shapeFor(rateBytesPerSecond: number, runBytes: number): LinkShape {
   if (rateBytesPerSecond === Infinity) return UNLIMITED;
   return {
     rateBytesPerSecond: Math.max(1, Math.round(rateBytesPerSecond)),
-    // At least 8 ms, because the timer can be that late when both cores are busy.
+    // At least 8 ms, because the timer can fire that late when both cores are busy.
     burstBytes: Math.round(Math.max(2 * 1.1 * runBytes, rateBytesPerSecond * 0.008)),
-    // Two runs for each of 42 connections, so that no packet is lost. At most 200 ms, but at least 256 KiB.
+    // Two runs for each of 42 connections, to avoid packet loss. Capped at 200 ms, but never less than 256 KiB.
     queueBytes: Math.round(Math.max(256 << 10, Math.min(84 * runBytes, rateBytesPerSecond * 0.2))),
   };
 }
 
-/** Length of the queue of a network card (Linux: txqueuelen). */
+/** Length of a network card's transmit queue (txqueuelen in Linux). */
 const CARD_RUNS = 1000;
 
 /**
- * Shape at the sender. If this queue is full, TCP tries again every 0.5 s, and closes the connection after at most 255
- * times. With the queue of a switch, a store that sent to 300 hosts lost a tenth of its downloads.
+ * Returns the shape for the sender's side, which has a longer queue. While this queue is full, TCP retries every 0.5 s
+ * and closes the connection after at most 255 attempts. With a switch-sized queue, a store serving 300 hosts lost a
+ * tenth of its downloads.
  */
 export function ownShapeFor(rateBytesPerSecond: number, runBytes: number): LinkShape {
   const shape = shapeFor(rateBytesPerSecond, runBytes);
   return { ...shape, queueBytes: Math.max(shape.queueBytes, CARD_RUNS * runBytes) };
 }
 
-/** For `tc qdisc replace dev NAME root`. */
+/** Formats the arguments for `tc qdisc replace dev NAME root`. */
 export function tbfWords(shape: LinkShape): string {
   return `handle 1: tbf rate ${shape.rateBytesPerSecond}bps burst ${shape.burstBytes}b limit ${shape.queueBytes}b`;
 }

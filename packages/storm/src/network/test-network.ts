@@ -18,38 +18,41 @@ import { FRAME_HEADER_BYTES, machinesOf, planNetwork } from './network-plan.ts';
 import type { Machine, NetworkNeeds, NetworkPlan } from './network-plan.ts';
 
 /**
- * More hosts than this share the processors so much that daemons answer late. With 200 hosts, seeders did not answer in
- * time, and downloads were given up and started again before they made progress.
+ * With more hosts than this, CPU contention makes the daemons slow to respond. With 200 hosts, requests to seeders
+ * timed out, and downloads were abandoned and restarted before they made any progress.
  */
 export const MAX_PROMPT_HOSTS = 20;
 
 /**
- * The network of a storm: each host is a network namespace with a link of limited speed. Each rack (zone) has a switch
- * with an uplink of limited speed. The origin has its own link and is outside of all racks. The harness itself is in no
- * namespace: it talks to daemons over unix sockets and pipes.
+ * The load test's network. Each host is a network namespace with a rate-limited link, and each rack (zone) has a switch
+ * with a rate-limited uplink. The origin has its own link and is outside all racks. The harness itself runs outside
+ * these namespaces and talks to the daemons over Unix sockets and pipes.
  */
 export interface TestNetwork {
-  /** In the order of the storm. */
+  /** In scenario order. */
   readonly hosts: readonly Place[];
-  /** Glance and the seeders. They share one link, like the link of the store. */
+  /** The machine that runs Glance and the seeders. They share one link, which represents the Glance store's link. */
   readonly origin: Place;
-  /** Limits the links as the storm says. Before the first call, and after `unshape`, they have no limit. */
+  /** Applies the scenario's rate limits. Links are unlimited before the first call and after `unshape`. */
   shape(options: Abortable): Promise<void>;
   unshape(options: Abortable): Promise<void>;
-  /** Sets the link of a host to this part of its speed, 0 to 1. Only after `shape`. */
+  /** Scales a host's link rate by a factor between 0 and 1. Valid only after `shape`. */
   setLinkFactor(host: number, factor: number, options: Abortable): Promise<void>;
-  /** Separates these hosts from all others and from the origin, or connects them again. Packets are lost silently. */
+  /** Partitions these hosts from all other hosts and the origin, or reconnects them. Packets are dropped silently. */
   setPartitioned(hosts: readonly number[], isPartitioned: boolean, options: Abortable): Promise<void>;
-  /** Payload that left the origin, in bytes: the counters of the kernel without the headers of packets. */
+  /** Payload bytes sent by the origin: the kernel's byte counter minus packet headers. */
   originOutBytes(options: Abortable): Promise<number>;
 }
 
 export interface Place {
-  /** As in the storm: `host-07`. */
+  /** The name used in the scenario, such as `host-07`. */
   readonly name: string;
-  /** IPv4 address for all other places. */
+  /** The IPv4 address at which the other machines reach this one. */
   readonly address: string;
-  /** Written before a command to run it here. The command ends when the harness ends, even if that is killed. */
+  /**
+   * Command prefix that runs a command on this machine. The command dies with the harness, even if the harness is
+   * killed.
+   */
   readonly prefix: readonly string[];
 }
 
@@ -62,14 +65,14 @@ export function placeOf({ hosts }: TestNetwork, host: number): Place {
 export interface TestNetworkDeps {
   readonly clock: Clock;
   readonly lifecycle: Lifecycle;
-  /** Prints a line. */
+  /** Prints a status line. */
   readonly note?: (line: string) => void;
 }
 
 /**
- * Removes what killed harnesses left, then creates namespaces, switches and cables. `shape` and `unshape` also connect
- * all hosts again and reset all link factors. The end of the lifecycle kills all processes in the network and removes
- * it, also if it is incomplete.
+ * Cleans up after killed harnesses, then creates the namespaces, switches and links. `shape` and `unshape` also heal
+ * all partitions and reset all link factors. Closing the lifecycle kills every process in the network and removes the
+ * network, even if it is only partly built.
  * @throws LoadTestError STORM_IMPOSSIBLE_HERE, STORM_UNSUPPORTED, STORM_PART_FAILED; the signal's reason
  */
 export async function createTestNetwork(
@@ -85,7 +88,7 @@ export async function createTestNetwork(
   const runBytes = segmentRunOf(plan);
   const building = buildNetwork(plan, runBytes, { signal: AbortSignal.any([signal, lifecycle.signal]) });
   lifecycle.onClose('the storm network', async () => {
-    await building.catch(() => {}); // commands that still run could create more
+    await building.catch(() => {}); // running commands could still create namespaces
     await removeNetwork(prefix, { clock });
   });
   await building;
@@ -134,7 +137,9 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): TestNetwork {
         for (const index of indexes) hostAt(index);
         await recable(isPartitioned ? islands.cutOff(indexes) : islands.heal(indexes), abortOptions);
       }, abortOptions),
-    /** A qdisc counts each segment on the wire with its headers, even if TCP passed many segments at once. */
+    /**
+     * A qdisc counts every segment on the wire with its headers, even if TCP handed over many segments in one batch.
+     */
     async originOutBytes({ signal }) {
       const words = ['nsenter', netOption(plan.origin.namespace), 'tc', '-s', '-j', 'qdisc', 'show', 'dev', 'eth0'];
       const [counted] = JSON.parse((await runToEnd(words, { signal })).stdout) as [{ bytes: number; packets: number }];
@@ -148,37 +153,40 @@ function toPlace({ name, address, namespace }: Machine): Place {
 }
 
 /**
- * A machine that serves many hosts has processors of its own in a real cluster, so it has priority here. With the share
- * of one host among 40, a tracker is silent for seconds, and all hosts look for another one. With few hosts there are
- * no priorities: a seeder that is faster than the hosts would send data that they could get from each other.
+ * Sets a machine's CPU priority. In a real cluster, a machine that serves many hosts has its own CPUs, so it gets a
+ * higher priority here. With only one host's share among 40, the tracker stalls for seconds and every host looks for
+ * another one. Priorities are not used with few hosts, because a seeder that is faster than the hosts would send data
+ * that they could fetch from each other.
  */
 function withPriority({ hosts }: NetworkPlan, place: Place, niceness: number): Place {
   return hosts.length > MAX_PROMPT_HOSTS ? { ...place, prefix: [...place.prefix, 'nice', `-n${niceness}`] } : place;
 }
 
-/** Commands for the switches. `links` come first. */
+/** Commands that reconfigure the switches. `links` must be applied first. */
 interface Recabling {
   readonly links: Batch;
   readonly forwarding: Batch;
 }
 
 /**
- * Hosts that are cut off together are connected to a separate switch: they reach only each other. Interfaces keep their
- * carrier and their neighbours when a cable moves to another switch, so TCP sees only silence. Within an island uplinks
- * have no limit.
+ * Implements network partitions. Hosts that are partitioned together are moved to a separate switch (an island), where
+ * they can reach only each other. Interfaces keep their carrier and neighbor entries when they move, so TCP sees only
+ * packet loss. Uplink rate limits do not apply within an island.
  */
 interface Islands {
-  /** Earlier cuts remain. A host in two cuts reaches only hosts that are in both. */
+  /**
+   * Adds a partition and keeps the existing ones. A host in two partitions can reach only hosts that are also in both.
+   */
   cutOff(hosts: readonly number[]): Recabling;
-  /** Ends the cut of exactly these hosts. */
+  /** Heals the partition that consists of exactly these hosts. */
   heal(hosts: readonly number[]): Recabling;
   healAll(): Recabling;
 }
 
 function createIslands(plan: NetworkPlan): Islands {
-  /** Keys are the sorted hosts, with commas. */
+  /** Keyed by the sorted, comma-separated host indexes. */
   const cuts = new Map<string, ReadonlySet<number>>();
-  /** Island of each host. Hosts at the switch of their rack are missing. */
+  /** Each partitioned host's island. Hosts attached to their rack switch have no entry. */
   const islandOf = new Map<number, string>();
   const switches = new Map<string, string>();
   const recable = (): Recabling => {
@@ -203,7 +211,7 @@ function createIslands(plan: NetworkPlan): Islands {
           `link set ${name} up`,
         );
       }
-      // This switch has no static entries, so it learns addresses.
+      // This switch has no static entries, so address learning must be enabled.
       links.push(
         `link set ${machine.port} master ${name}`,
         `link set ${machine.port} type bridge_slave learning on flood on mcast_flood on bcast_flood on`,

@@ -9,8 +9,9 @@ export type Via = 'gateway' | 'file';
 const EXPLAINED_HOSTS = 3;
 
 /**
- * Asks the daemons for their downloads since `startMs` (Unix time): where the data came from, and why the slowest hosts
- * needed their time. The slowest one explains it like `quarry explain`. Hosts that are dead at the end report nothing.
+ * Queries the daemons for their downloads since `startMs` (Unix time), and reports where the data came from and why the
+ * slowest hosts were slow. The slowest host gets a full explanation, as from `quarry explain`. Hosts that are down at
+ * the end report nothing.
  */
 export async function accountOf(
   { storm, network, glance, images }: Pick<Stage, 'storm' | 'network' | 'glance' | 'images'>,
@@ -30,7 +31,7 @@ export async function accountOf(
       return ended.filter(({ beganAtMs }) => beganAtMs >= startMs).map((fetch) => ({ ...fetch, host }));
     }),
   );
-  // The chunks that a host has of a base image were counted with the snapshot that it got before.
+  // A base image's locally cached chunks were already counted with the snapshot that the host downloaded first.
   const baseImages = new Set(images.files.map(({ baseImage }) => glance.id(baseImage ?? -1)));
   const sourcesOf = (some: readonly { readonly image: string; readonly bytesBySource: HostSources }[]): HostSources => {
     const sources = { local: 0, peer: 0, seeder: 0, origin: 0 };

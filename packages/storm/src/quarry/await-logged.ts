@@ -9,7 +9,7 @@ const POLL_MS = 500;
 const LOGGED_WITHIN_MS = 600_000;
 
 /**
- * Resolves when the daemon has logged the message for each of these image ids.
+ * Resolves once the daemon has logged `message` for each of the given image IDs.
  * @throws LoadTestError STORM_PART_FAILED after ten minutes, or if the daemon logs `refusal`
  */
 export async function awaitLogged(

@@ -15,17 +15,17 @@ import type { HoldingsPlan, PlannedRead } from './plan-holdings.ts';
 import type { LoadTestCluster, ClusterDaemon } from './start-cluster.ts';
 
 const HOSTS_AT_ONCE = 4;
-/** A prefetch may have at most 64 images. */
+/** A prefetch request accepts at most 64 images. */
 const IMAGES_PER_PREFETCH = 32;
 const POLL_MS = 200;
 const PRESENT_WITHIN_MS = 30_000;
-/** Each poll asks all hosts. */
+/** Each poll queries every host, so poll infrequently. */
 const REPLICAS_POLL_MS = 2000;
 const REPLICAS_WITHIN_MS = 600_000;
 
 /**
- * Gives hosts the data that they have when the storm begins, over links without limits, and checks the result.
- * @throws LoadTestError STORM_PART_FAILED if a host does not have it
+ * Preloads the hosts' caches with the scenario's initial data while links are unlimited, then verifies the result.
+ * @throws LoadTestError STORM_PART_FAILED if a host does not end up with the expected data
  */
 export async function bringHoldings(stage: Stage, cluster: LoadTestCluster, plan: HoldingsPlan): Promise<void> {
   const { storm, glance, note, signal } = stage;
@@ -56,8 +56,9 @@ export async function bringHoldings(stage: Stage, cluster: LoadTestCluster, plan
 }
 
 /**
- * Waits until a second host has each shelved snapshot, as it has in a cloud long before the unshelve. `shelvers` has
- * the peer id of the first host for each image id. Resolves to the size of the second copies by peer id.
+ * Waits until every shelved snapshot has a second replica, which in a real cloud exists long before the unshelve.
+ * `shelvers` maps each image ID to the peer ID of the host that shelved it. Resolves to the total size of the second
+ * replicas by peer ID.
  */
 async function awaitReplicas(
   { storm, clock, signal, note }: Stage,
@@ -79,7 +80,7 @@ async function awaitReplicas(
   return copiedBytes;
 }
 
-/** Uploads an image through the gateway of the host, as Nova does. Returns its id in Glance. */
+/** Uploads an image through the host's gateway, as Nova does, and returns its Glance ID. */
 export async function shelveImage(
   stage: Pick<Stage, 'storm' | 'network' | 'glance' | 'images'>,
   { host, image }: { readonly host: number; readonly image: number },
@@ -102,7 +103,7 @@ export async function shelveImage(
   return id;
 }
 
-/** Reads parts of images through the gateway of a host. */
+/** Reads byte ranges of images through a host's gateway. */
 async function readAll({ network, glance, signal }: Stage, reads: readonly PlannedRead[]): Promise<void> {
   for (const { host, image, ranges } of reads) {
     const request: NovaRequest = { method: 'GET', path: `/v2/images/${glance.requireId(image)}/file` };
@@ -127,7 +128,7 @@ async function prefetch(at: ClusterDaemon, images: readonly string[], { signal }
     );
 }
 
-/** A node caches chunks shortly after it has sent them to the client. */
+/** Verifies a node's cache size. It polls because a node caches chunks shortly after sending them to the client. */
 async function checkCached(
   { storm, clock, signal }: Stage,
   node: ClusterDaemon,
@@ -136,9 +137,9 @@ async function checkCached(
 ): Promise<void> {
   const chunks = storm.holdings.reduce((sum, stored) => (stored.host === host ? sum + stored.run.chunkCount : sum), 0);
   const wantedBytes = chunks * limits.fixedChunkBytes + (copiedBytes.get(node.nodeId) ?? 0);
-  // The storm counts all tables of a qcow2 file, but a node does not cache those that are empty or equal.
+  // The scenario counts all of a qcow2 file's tables, but a node does not cache empty or duplicate ones.
   const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
-  // A copy also brings the chunks of its base image, if the host lacks them.
+  // Replicating a snapshot also fetches any chunks of its base image that the host is missing.
   const hasReplicas = hasShelved || copiedBytes.has(node.nodeId);
   const bases = new Set(storm.images.map((_, image) => baseOf(storm, image)));
   const baseChunks = storm.images.reduce((sum, { runs }, image) => sum + (bases.has(image) ? chunksOf(runs) : 0), 0);

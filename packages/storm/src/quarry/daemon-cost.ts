@@ -1,7 +1,10 @@
 import type { WatchedProcess } from '../contestant.ts';
 import { memoryOf, usageOfTree } from '../toolkit/process-usage.ts';
 
-/** Call it before the storm. The result describes afterwards what the daemon of an average host has cost. */
+/**
+ * Call before the storm to take a baseline. The returned function then describes the mean CPU time and memory of a
+ * host's daemon.
+ */
 export async function watchDaemonCost(
   processes: () => readonly WatchedProcess[],
 ): Promise<() => Promise<readonly string[]>> {

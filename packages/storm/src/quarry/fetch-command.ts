@@ -9,8 +9,8 @@ import type { LoadTestCluster } from './start-cluster.ts';
 const SAMPLE_MS = 100;
 
 /**
- * Runs `quarry fetch` on a host, as an operator does. Resolves to the peak memory of that process in MiB, as far as it
- * was sampled before the process ended.
+ * Runs `quarry fetch` on a host, as an operator would. Resolves to the command's peak memory in MiB, as last sampled
+ * before it exited.
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function runFetch(

@@ -2,48 +2,51 @@ import type { Storm } from '@quarry/scenario';
 import { MAX_PROMPT_HOSTS } from '../network/test-network.ts';
 import { glanceSeederWords } from './glance-seeder.ts';
 
-/** Address of the gateway on each host: Nova's `[glance] endpoint_override`. */
+/** The gateway's address on every host, as set in Nova's `[glance] endpoint_override`. */
 const gatewayAddress = '127.0.0.1:9292';
 export const gatewayUrl: string = `http://${gatewayAddress}`;
 
-/** Maximum number of reads from Glance at the same time if the scenario has none, as in deploy/examples/seeder.toml. */
+/** Limit on concurrent Glance reads if the scenario does not set one. Matches deploy/examples/seeder.toml. */
 export const defaultReads = 8;
 
-/** The same for all daemons of a storm. */
+/** Settings shared by all daemons in a load test. */
 export interface ClusterPlan {
   readonly storm: Storm;
   readonly glanceUrl: string;
   readonly keyFile: string;
   readonly tokenFile: string;
-  /** Rules of the seeders. Undefined: the default rules. */
+  /** The seeders' policy file. If undefined, the default rules apply. */
   readonly policyFile?: string | undefined;
-  /** Nodes have Glance as their origin, with a token of their own. `quarry fetch` needs that. */
+  /** Whether nodes use Glance as their origin, with their own token. Required for `quarry fetch`. */
   readonly hasOrigin?: boolean | undefined;
 }
 
 export interface DaemonPlan {
-  /** Contains the data and the control socket. */
+  /** Holds the daemon's data and control socket. */
   readonly directory: string;
   readonly address: string;
-  /** Multiaddrs of peers to contact first. */
+  /** Multiaddrs of the bootstrap peers. */
   readonly bootstrap: readonly string[];
 }
 
 const PORT = 4747;
 /**
- * Time that a leaving seeder has to finish its uploads. The links are much slower than real ones, so 30 s are not
- * enough.
+ * How long a seeder that is shutting down can take to finish its uploads. 30 s is not enough, because the test links
+ * are much slower than real ones.
  */
 const DRAIN = '10m';
-/** All seeders have the same address. Each uses two ports. */
+/** All seeders share one address, so each gets its own port range, of which it uses two ports. */
 const PORTS_PER_SEEDER = 10;
 
-/** `gateway.stallMs` and `limits.giveUpMs` for hosts with a small share of a processor. Undefined: the defaults. */
+/**
+ * Returns a longer `gateway.stallMs` and `limits.giveUpMs`, in seconds, for hosts that get only a small share of a CPU.
+ * Returns undefined if the defaults suffice.
+ */
 export function stallSecondsFor({ hosts }: Storm): number | undefined {
   return hosts.length > MAX_PROMPT_HOSTS ? 4 * hosts.length : undefined;
 }
 
-/** Arguments of the daemon on a host. */
+/** Returns the command-line arguments of a host's node daemon. */
 export function nodeWords(
   cluster: ClusterPlan,
   { host, ...plan }: DaemonPlan & { readonly host: number },
@@ -64,7 +67,7 @@ export function nodeWords(
   ].flat();
 }
 
-/** Arguments of a seeder, which reads `images` (ids) from Glance. */
+/** Returns the command-line arguments of a seeder. `images` lists the IDs of the images to read from Glance. */
 export function seederWords(
   cluster: ClusterPlan,
   { index, images, ...plan }: DaemonPlan & { readonly index: number; readonly images: readonly string[] },
@@ -95,7 +98,7 @@ function commonWords(
   ].flat();
 }
 
-/** `parseRate` reads whole bits. */
+/** Rounds the rate, because `parseRate` expects a whole number of bits. */
 function rateText(bytesPerSecond: number): string {
   return bytesPerSecond === Infinity ? 'unlimited' : `${Math.round(bytesPerSecond * 8)}bit/s`;
 }

@@ -1,15 +1,15 @@
 /**
- * Plans how hosts get the data that they have at the start, with operations of a real cluster:
+ * Plans how to preload the hosts with their initial data, using only operations that a real cluster supports:
  *
- * - All hosts have the whole image: an operator copies it to them.
- * - The image was shelved: its host uploads it through the gateway.
- * - Hosts have other parts of an image: they read these ranges through their gateways.
+ * - If all hosts hold the entire image, an operator prefetches it.
+ * - If the image was shelved, its host uploads it through the gateway.
+ * - If hosts hold other parts of an image, they read those ranges through their gateways.
  */
 import { limits, type ByteRange } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';
 
 export interface HoldingsPlan {
-  /** Images for all hosts. */
+  /** Images to prefetch to all hosts. */
   readonly prefetches: readonly number[];
   readonly shelves: readonly PlannedShelve[];
   readonly reads: readonly PlannedRead[];
@@ -48,7 +48,7 @@ export function planHoldings(storm: Storm): HoldingsPlan {
   return { prefetches, shelves, reads };
 }
 
-/** Chunks as `pack/number`. */
+/** Returns the chunks as `pack/number` keys. */
 function keysOf(runs: readonly StormRun[]): Set<string> {
   const keys = new Set<string>();
   for (const { pack, firstChunk, chunkCount } of runs)
@@ -56,7 +56,7 @@ function keysOf(runs: readonly StormRun[]): Set<string> {
   return keys;
 }
 
-/** Chunks of each image that no earlier image has. */
+/** Returns, for each image, the chunks that do not appear in any earlier image. */
 function ownChunks(chunks: readonly ReadonlySet<string>[]): readonly ReadonlySet<string>[] {
   const seen = new Set<string>();
   return chunks.map((keys) => {
@@ -66,7 +66,7 @@ function ownChunks(chunks: readonly ReadonlySet<string>[]): readonly ReadonlySet
   });
 }
 
-/** Ranges that contain each chunk of `left` once. */
+/** Returns byte ranges that cover each chunk in `left` exactly once. */
 function readsOf({ images }: Storm, host: number, left: Set<string>): PlannedRead[] {
   const reads: PlannedRead[] = [];
   for (const [image, { runs }] of images.entries()) {

@@ -16,42 +16,42 @@ import { nodeWords, seederWords } from './node-flags.ts';
 import type { ClusterPlan } from './node-flags.ts';
 
 export interface ClusterDaemon extends RunningDaemon {
-  /** Contains its data, and `daemon.log`. */
+  /** Holds the daemon's data and `daemon.log`. */
   readonly directory: string;
   /** Undefined for a seeder. */
   readonly host: number | undefined;
 }
 
-/** The daemons of a storm. */
+/** The daemons in a load test. */
 export interface LoadTestCluster {
-  /** By host; undefined if it was killed. */
+  /** Indexed by host. Undefined for a node that was killed. */
   readonly nodes: (ClusterDaemon | undefined)[];
   readonly seeders: ClusterDaemon[];
-  /** The program `quarry.mjs`. */
+  /** Path of the `quarry.mjs` bundle. */
   readonly bundle: string;
   processes(): readonly WatchedProcess[];
-  /** Starts the daemon of a host, also again: it keeps its data. Resolves when it is ready. */
+  /** Starts or restarts a host's daemon, keeping any existing data. Resolves once the daemon is ready. */
   startNode(host: number, options: Abortable): Promise<ClusterDaemon>;
 }
 
 export interface ClusterOptions {
-  /** `quarry.mjs` of a finished bundle. Default: one is made. Liars always get their own. */
+  /** Path of a prebuilt `quarry.mjs`. By default, a bundle is built. Malicious nodes always use a separate bundle. */
   readonly bundle?: string | undefined;
   readonly seeders: number;
-  /** Ids of the images that seeders read. */
+  /** IDs of the images that the seeders read. */
   readonly seeded: readonly string[];
-  /** See `ClusterPlan`. */
+  /** See `ClusterPlan.hasOrigin`. */
   readonly hasOrigin?: boolean;
 }
 
-/** Each start takes half a second of one core. */
+/** Starting a daemon takes half a second of CPU time. */
 const STARTING_AT_ONCE = 4;
-/** Hosts that others contact first if there are no seeders. */
+/** Number of hosts that act as bootstrap peers if there are no seeders. */
 const MEETING_POINTS = 2;
 
 /**
- * Starts seeders and a node on every host. Resolves when they know each other and the seeders have read their images.
- * The lifecycle of the stage stops them.
+ * Starts the seeders, and a node on every host. Resolves once the daemons have discovered each other and the seeders
+ * have read their images. The context's lifecycle stops them.
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function startCluster(stage: Stage, options: ClusterOptions): Promise<LoadTestCluster> {
@@ -95,14 +95,14 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
       logFile: join(own, 'daemon.log'),
       onStart(started) {
         running.set(started, { pid: started.pid, host });
-        void started.ended.catch(() => {}).then(() => running.delete(started)); // only the end matters here
+        void started.ended.catch(() => {}).then(() => running.delete(started)); // the exit status is irrelevant here
       },
     });
     return { ...daemon, directory: own, host };
   };
   let isComplete = false;
   const bootstrap = (): readonly string[] => {
-    // Every node keeps a connection to its bootstrap peers, so nodes serve as such only if there is no seeder.
+    // Every node stays connected to its bootstrap peers, so use nodes as bootstrap peers only if there is no seeder.
     const isSeederEnough = seeders.length > 0 && !isComplete;
     const hosts = isSeederEnough ? [] : nodes.filter((node) => node !== undefined).slice(0, MEETING_POINTS);
     return [...seeders, ...hosts].map(({ address }) => address);
@@ -120,7 +120,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     return node;
   };
 
-  // The default size of a cache can be more than is free here. The console would then warn about it.
+  // The default cache size can exceed the free space here, which would trigger a warning in the console.
   const { bavail, bsize } = await statfs(directory);
   const cacheSize = ['--cache-size', `${Math.ceil((bavail * bsize) / 2 / 2 ** 20)}MiB`];
   for (let index = 0; index < options.seeders; index += 1) {
@@ -150,8 +150,8 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
 }
 
 /**
- * Keeps the seeders from reading images early that must be unread when the storm begins. Resolves to the file with
- * these rules, or to undefined if the storm has no such image.
+ * Writes a policy that stops the seeders from reading images in advance, for scenarios in which images must still be
+ * unread when the storm starts. Resolves to the policy file's path, or to undefined if the scenario has no such image.
  */
 async function writePolicy({ storm, directory }: Pick<Stage, 'storm' | 'directory'>): Promise<string | undefined> {
   if (!storm.images.some(({ isUnread }) => isUnread)) return undefined;
@@ -160,7 +160,10 @@ async function writePolicy({ storm, directory }: Pick<Stage, 'storm' | 'director
   return file;
 }
 
-/** Written before a command to give it a host name of its own. The console then shows the names of the storm. */
+/**
+ * Returns a command prefix that gives the command its own host name, so that the console shows the scenario's host
+ * names.
+ */
 function withHostName(name: string): readonly string[] {
   return ['unshare', '--uts', 'sh', '-c', 'hostname "$0"; exec "$@"', name];
 }
@@ -172,15 +175,18 @@ async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<voi
 }
 
 const POLLS_AT_ONCE = 4;
-/** A new tracker waits this long for its hosts before it sends one to the origin. */
+/** A new tracker waits this long for hosts to connect before it directs any of them to the origin. */
 const SETTLED_AFTER_MS = 3000;
 
-/** Whether a daemon knows all others, and its tracker is ready. */
+/** Whether a daemon has discovered all the others and its tracker is ready. */
 export function hasJoined({ members, uptimeMs }: Pick<DaemonStatus, 'members' | 'uptimeMs'>, daemons: number): boolean {
   return members >= daemons && uptimeMs >= SETTLED_AFTER_MS;
 }
 
-/** Resolves when all daemons have joined the cluster. @throws LoadTestError STORM_PART_FAILED */
+/**
+ * Resolves once all daemons have joined the cluster.
+ * @throws LoadTestError STORM_PART_FAILED
+ */
 async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Promise<void> {
   const { signal, note } = stage;
   const joined = new Set<RunningDaemon>();
@@ -190,7 +196,7 @@ async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Pr
     if (hasJoined(status, daemons.length)) return void joined.add(daemon);
     return `${daemon.name} knows ${status.members} members`;
   };
-  // Hundreds of daemons that are polled every second have no time for each other.
+  // Polling hundreds of daemons every second would leave them no CPU time to talk to each other.
   const times = { everyMs: Math.max(1000, 50 * daemons.length), limitMs: 180_000 + 3000 * daemons.length };
   await pollUntilSolved(stage, times, async () => {
     const late = (await Promise.all(daemons.filter((daemon) => !joined.has(daemon)).map(poll))).filter(Boolean);

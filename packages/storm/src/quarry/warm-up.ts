@@ -12,30 +12,39 @@ import { runFetch } from './fetch-command.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { LoadTestCluster } from './start-cluster.ts';
 
-/** With many hosts each image would take ten minutes, and the result depends mostly on this machine anyway. */
+/**
+ * Number of warm-up images. With many hosts the warm-up is skipped, because each image would take ten minutes and the
+ * result mostly depends on this machine anyway.
+ */
 const imagesFor = ({ hosts }: Storm): number => (hosts.length > MAX_PROMPT_HOSTS ? 0 : 2);
 const MAX_CHUNKS = 128;
-/** Packs of storms have small numbers. */
+/** Far above the pack numbers that scenarios use. */
 const FIRST_PACK = 1 << 30;
 const emptyWithinMs = (nodes: number): number => 60_000 + 1000 * nodes;
 const POLL_MS = 500;
-/** Time for the tracker to hear that the chunks are gone. */
+/** Gives the tracker time to learn that the chunks were evicted. */
 const QUIET_MS = 1000;
 
-/** A quarter of the largest image, up to 8 MiB. */
+/** Size of a warm-up image in chunks: a quarter of the largest image, up to 8 MiB. */
 function chunksFor({ images }: Storm): number {
   const sizes = images.map(({ runs }) => chunksOf(runs));
   return Math.min(MAX_CHUNKS, Math.ceil(Math.max(...sizes) / 4));
 }
 
-/** Resolves to the ids of the images for `warmUp`. @throws LoadTestError STORM_PART_FAILED */
+/**
+ * Uploads the images for `warmUp` and resolves to their IDs.
+ * @throws LoadTestError STORM_PART_FAILED
+ */
 export async function uploadWarmUpImages(stage: Stage): Promise<readonly string[]> {
   const ids: string[] = [];
   while (ids.length < imagesFor(stage.storm)) ids.push(await uploadSmallImage(stage, ids.length));
   return ids;
 }
 
-/** Uploads the n-th small public image to Glance, and returns its id. @throws LoadTestError STORM_PART_FAILED */
+/**
+ * Uploads the nth small public image to Glance and returns its ID.
+ * @throws LoadTestError STORM_PART_FAILED
+ */
 async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
   const { storm, network, glance, directory, signal } = stage;
   const file = join(directory, `warm-up-${image}.img`);
@@ -52,10 +61,12 @@ async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
 }
 
 /**
- * All hosts unshelve these images, which are then deleted. In a real cluster daemons have run for weeks, but a new
- * daemon needs 3 s of CPU time to compile its code; 40 of them on two cores need a minute. The links have their limits
- * meanwhile, because the tracker remembers the speeds that it has measured.
- * Resolves when no host has chunks of these images.
+ * Warms up the JIT compiler by having every host download these images, which are then deleted. Daemons in a real
+ * cluster have been running for weeks, whereas a fresh daemon spends 3 s of CPU time compiling its code, so 40 of them
+ * take a minute on two cores. Links are rate-limited during the warm-up, because the tracker remembers the throughput
+ * that it measures.
+ *
+ * Resolves once no host holds any chunks of these images.
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function warmUp(stage: Stage, cluster: LoadTestCluster, ids: readonly string[], via: Via): Promise<void> {
@@ -76,7 +87,7 @@ export async function warmUp(stage: Stage, cluster: LoadTestCluster, ids: readon
   const [first] = network.hosts;
   if (!first) return;
   for (const id of ids) await curl(first, curlArguments([deleteRequest(id)], options), { signal });
-  // A node that was still writing when the image was deleted may have kept some chunks.
+  // A node that was still writing when the image was deleted may have retained some chunks.
   const holders = new Set(cluster.nodes.filter((node) => node !== undefined));
   await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: emptyWithinMs(holders.size) }, async () => {
     for (const node of holders) {

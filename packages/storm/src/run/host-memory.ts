@@ -3,8 +3,8 @@ import { peaksOfTree } from '../toolkit/process-usage.ts';
 import type { ProcessPeak } from '../toolkit/process-usage.ts';
 
 /**
- * Peak memory of the host that needed the most, in MiB, since its processes started. The kernel records the peak of
- * each process, so nothing is sampled and no short peak is missed.
+ * Returns the highest peak memory of any host since its processes started, in MiB. It reads the per-process peaks that
+ * the kernel records, so no sampling is needed and short spikes are not missed.
  */
 export async function measureHostMemory(processes: readonly WatchedProcess[]): Promise<number> {
   const hosts = Map.groupBy(processes, ({ host }) => host);
@@ -16,7 +16,10 @@ export async function measureHostMemory(processes: readonly WatchedProcess[]): P
   return Math.max(0, ...(await Promise.all(peaks)));
 }
 
-/** Adds peaks as if they came at the same time. The processes run the same program, whose pages count once. */
+/**
+ * Sums the peaks as if they had occurred simultaneously. The processes run the same program, so its pages are counted
+ * once.
+ */
 export function sumOfPeaks(peaks: readonly ProcessPeak[]): number {
   const ownMiB = peaks.reduce((sum, { peakRssMiB, programMiB }) => sum + peakRssMiB - programMiB, 0);
   return ownMiB + Math.max(0, ...peaks.map(({ programMiB }) => programMiB));

@@ -2,36 +2,36 @@ import type { ShelvedBytes } from '@quarry/scenario';
 import type { Bottleneck } from '@quarry/summaries';
 import type { HostSources } from '../contestant.ts';
 
-/** The result of `npm run storm`, as `--json` prints it. There may be more fields. */
+/** The results of `npm run storm`, as printed by `--json`. The output may contain additional fields. */
 export interface LoadTestResult {
   readonly scenario: string;
   readonly about: string;
-  /** What was played: the work, the files, and the data on the hosts at the start. */
+  /** Describes the workload: the unshelves, the image files and the hosts' initial data. */
   readonly played: readonly string[];
-  /** Plain bytes that have to leave the origin once. */
+  /** Uncompressed bytes that must be read from the origin at least once. */
   readonly uniqueBytes: number;
-  /** Undefined if no host has shelved an image before the start. */
+  /** Undefined if no host shelved an image before the storm. */
   readonly shelved?: ShelvedBytes | undefined;
   readonly seed: number;
   readonly hosts: number;
   readonly linkBytesPerSecond: number;
   readonly originBytesPerSecond: number;
   readonly imageBytes: { readonly count: number; readonly smallest: number; readonly largest: number };
-  /** T* of Quarry. */
+  /** T*, the lower bound on completion time, for Quarry. */
   readonly boundSeconds: number;
-  /** What determines T*, such as `the origin’s link`. */
+  /** The constraint that determines T*, such as the origin's link. */
   readonly boundBy: string;
-  /** The same storm in the simulator. */
+  /** The simulator's results for the same scenario. */
   readonly simulated: LoadTestStats;
   readonly contestants: readonly (ContestantResult | SkippedContestant)[];
 }
 
 export interface LoadTestStats {
-  /** Time until the last image was complete. */
+  /** Time until the last download completed. */
   readonly makespanSeconds: number;
   readonly p50Seconds: number;
   readonly p99Seconds: number;
-  /** Payload that left the origin during the storm. */
+  /** Payload bytes that the origin sent during the storm. */
   readonly originBytes: number;
 }
 
@@ -42,54 +42,63 @@ export interface SkippedContestant {
 
 export interface ContestantResult extends LoadTestStats {
   readonly name: string;
-  /** Programs and settings, in one line. */
+  /** One-line description of the programs and settings used. */
   readonly about: string;
   readonly finished: number;
   readonly expectedToFinish: number;
-  /** Number of finished unshelves without a wrong byte. */
+  /** Number of finished unshelves without any corrupt bytes. */
   readonly right: number;
-  /** The contestant's own T*. It is shorter than that of Quarry if the contestant need not keep the origin budget. */
+  /**
+   * T* for this download method. It is shorter than Quarry's if the method does not have to observe the origin rate
+   * limit.
+   */
   readonly boundSeconds: number;
-  /** Makespan divided by T*. Infinity (in JSON: null) if an unshelve that T* includes did not finish. */
+  /** Makespan divided by T*. Infinity (null in JSON) if an unshelve that is included in T* did not finish. */
   readonly ratio: number;
-  /** Bytes from the store in the whole day, with the evening's shelves. A seeder's cache does not count. */
+  /**
+   * Bytes read from the Glance store over the whole cycle, including the shelves. Data served from a seeder's cache is
+   * not counted.
+   */
   readonly dayStoreBytes: number;
-  /** `originBytes` as it would be without compression. */
+  /** What `originBytes` would be without compression. */
   readonly originPlainBytes: number;
-  /** `originPlainBytes` divided by the unique bytes. */
+  /** Read amplification: `originPlainBytes` divided by the unique bytes. */
   readonly originAmplification: number;
   readonly wrongBytes: number;
-  /** CPU time of the processes that the storm started, for each GB (1e9 bytes) of images. */
+  /** CPU time of the processes that the load test started, per GB (1e9 bytes) of image data. */
   readonly cpuSecondsPerGb: number;
-  /** Peak memory of a host: the peaks of all its processes together, with the pages of the program counted once. */
+  /** Peak memory of a host: the sum of its processes' peaks, counting the program's pages once. */
   readonly peakRssMiB: number;
-  /** Of the whole machine. Below 15 the machine was the limit, and not the network. */
+  /** Idle CPU time of the whole machine. Below 15, the bottleneck was the machine rather than the network. */
   readonly cpuIdlePercent: number;
   readonly unshelves: readonly UnshelveResult[];
   /** Unshelves that did not finish. */
   readonly failures: readonly { readonly host: number; readonly failure: string; readonly isExpected: boolean }[];
-  /** Where the data of all hosts came from, if that is known. */
+  /** Bytes by source, summed over all hosts, if known. */
   readonly sources?: HostSources | undefined;
-  /** Reasons for the time of the slowest hosts, the slowest first, one or more sentences per line. */
+  /** Explains why the slowest hosts took as long as they did, slowest first. Each entry is one or more sentences. */
   readonly explanation: readonly string[];
-  /** For example, faults that were not possible. */
+  /** Other remarks, such as faults that could not be injected. */
   readonly notes: readonly string[];
 }
 
-/** One host that got one image. Hosts and images have the same names in each run of a scenario. */
+/** One host's download of one image. Host and image names are stable across runs of a scenario. */
 export interface UnshelveResult {
   readonly host: string;
   readonly image: string;
-  /** Since the start of the storm. */
+  /** Relative to the start of the storm. */
   readonly startedSeconds: number;
-  /** Duration. Undefined: it did not finish. */
+  /** Duration, or undefined if the unshelve did not finish. */
   readonly seconds: number | undefined;
-  /** What took most of the time, if that is known. */
+  /** The dominant cause of the duration, if known. */
   readonly cause: string | undefined;
   readonly bottleneck?: Bottleneck | undefined;
 }
 
-/** Whether Quarry brought each image that it could, and no contestant a wrong byte. */
+/**
+ * Whether the load test passed: Quarry finished every unshelve that was expected to finish, and no download method
+ * delivered corrupt data.
+ */
 export function isGood({ contestants }: LoadTestResult): boolean {
   const ran = contestants.filter((each) => 'finished' in each);
   const quarry = ran.find(({ name }) => name === 'quarry');

@@ -13,9 +13,9 @@ export interface PlayDeps {
 }
 
 export interface PlayOptions {
-  /** File for the image of an unshelve. */
+  /** Returns the output file for an unshelve. */
   readonly fileOf: (index: number) => string;
-  /** Unshelves that take longer have failed. */
+  /** Unshelves that have not finished by this time fail. */
   readonly limitMs: number;
   readonly signal: AbortSignal;
   readonly onEnded: (finished: number) => void;
@@ -25,7 +25,7 @@ export interface PlayedUnshelve {
   readonly host: number;
   readonly image: number;
   readonly atMs: number;
-  /** From the storm's start. */
+  /** Relative to the start of the storm. */
   readonly endedMs: number | undefined;
   readonly failure: string | undefined;
 }
@@ -36,8 +36,8 @@ export interface PlayedStorm {
 }
 
 /**
- * Starts every unshelve, shelve and fault at its time. Resolves when all unshelves have ended, or after `limitMs`.
- * Faults without an end remain, so the caller resets links and Glance.
+ * Starts every unshelve, shelve and fault at its scheduled time. Resolves when all unshelves have ended, or after
+ * `limitMs`. Faults without an end time remain in effect, so the caller must reset the links and Glance.
  * @throws the signal's reason
  */
 export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptions): Promise<PlayedStorm> {
@@ -61,9 +61,9 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
   const played: PlayedUnshelve[] = storm.unshelves.map(({ host, image, atMs }) => {
     return { host, image, atMs, endedMs: undefined, failure: 'it never began' };
   });
-  /** Whether each shelve succeeded. */
+  /** Resolves to whether each image was shelved successfully. */
   const shelved = new Map(storm.shelves.map(({ image }) => [image, Promise.withResolvers<boolean>()]));
-  /** Aborts when all unshelves have ended. Later faults are then omitted. */
+  /** Aborted once all unshelves have ended, so that any later faults are skipped. */
   const over = new AbortController();
   let finished = 0;
   let ended = 0;
@@ -81,7 +81,7 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
     };
     if (isDead(host)) return end('its host is dead');
     const life = AbortSignal.any([running, lifeOf(host).signal]);
-    // An image that is still being shelved is unshelved when Glance has it.
+    // If the image is still being shelved, wait until it is in Glance.
     const shelving = glance.id(image) === undefined ? shelved.get(image) : undefined;
     try {
       if (shelving) {
@@ -114,7 +114,7 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
     if (!(await attempt.fault(fault, { signal: running }))) notes.add(`the fault "${fault.kind}" is not possible here`);
   };
 
-  // At the same time, faults come first.
+  // The sort is stable, so faults run before other events that are scheduled for the same time.
   const events: readonly StormEvent[] = [
     ...storm.faults.flatMap((fault) => eventsOfFault(fault, { ...deps, inflict }, storm.limitMs, { signal: running })),
     ...storm.shelves.map((each) => ({ kind: 'shelve', atMs: each.atMs, run: () => shelve(each) })),
@@ -150,7 +150,10 @@ interface StormEvent {
   run(): Promise<void>;
 }
 
-/** The harness itself changes links and Glance, and restores them. `inflict` applies all other faults. */
+/**
+ * Returns the events for a fault. The harness injects and clears link and Glance faults itself, and passes all other
+ * faults to `inject`.
+ */
 function eventsOfFault(
   fault: StormFault,
   { network, glance, inflict }: PlayDeps & { readonly inflict: (fault: ProcessFault) => Promise<void> },

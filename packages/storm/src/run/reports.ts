@@ -2,14 +2,14 @@ import { formatBytes } from '@quarry/runtime';
 import { describeShelved } from '@quarry/scenario';
 import type { ContestantResult, LoadTestResult } from './load-test-result.ts';
 
-/** If less of the machine is idle, the processors may have been the limit instead of the network. */
+/** Below this percentage of idle CPU time, the bottleneck may have been the CPUs rather than the network. */
 export const IDLE_LIMIT_PERCENT = 15;
 
 export function textReport(result: LoadTestResult): string {
   return [...factLines(result), '', table(tableRows(result)), '', ...remarkLines(result)].join('\n').trimEnd();
 }
 
-/** What was played. */
+/** Describes the scenario and the workload. */
 function factLines(result: LoadTestResult): readonly string[] {
   const { count, smallest, largest } = result.imageBytes;
   const sizes = smallest === largest ? formatBytes(smallest) : `${formatBytes(smallest)} to ${formatBytes(largest)}`;
@@ -21,13 +21,13 @@ function factLines(result: LoadTestResult): readonly string[] {
   ];
 }
 
-/** The headings, the simulator, and each contestant that ran. */
+/** Returns the header row, the simulator's row, and one row per download method that ran. */
 function tableRows(result: LoadTestResult): readonly (readonly string[])[] {
   const ran = result.contestants.filter((contestant) => 'finished' in contestant);
   return [headings, simulatedRow(result), ...ran.map(row)];
 }
 
-/** The explanation of the result. Each line begins with the name of a contestant. */
+/** Returns the notes below the table. Each line starts with the name of a download method. */
 function remarkLines(result: LoadTestResult): readonly string[] {
   const { contestants } = result;
   const ran = contestants.filter((contestant) => 'finished' in contestant);
@@ -91,7 +91,7 @@ function ratioText(ratio: number): string {
   return Number.isFinite(ratio) ? ratio.toFixed(2) : '–';
 }
 
-/** Explains the figures of a contestant in the table. */
+/** Explains a download method's row in the table. */
 function summary(contestant: ContestantResult, { boundSeconds, shelved }: LoadTestResult): string[] {
   const { right, finished, expectedToFinish, originBytes, originPlainBytes, dayStoreBytes } = contestant;
   const wire = formatBytes(originBytes);

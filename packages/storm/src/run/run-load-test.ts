@@ -17,7 +17,10 @@ import { playStorm } from './play-storm.ts';
 import type { PlayedUnshelve } from './play-storm.ts';
 import type { ContestantResult, LoadTestResult, UnshelveResult } from './load-test-result.ts';
 
-/** Plays a storm with one contestant after the other, on one network and with the same images. @throws LoadTestError */
+/**
+ * Runs the scenario with each download method in turn, on the same network and with the same images.
+ * @throws LoadTestError
+ */
 export async function runLoadTest(
   site: Site,
   { contestants, logs }: { readonly contestants: readonly Contestant[]; readonly logs: string | undefined },
@@ -59,8 +62,8 @@ export async function runLoadTest(
 }
 
 /**
- * Reduces all links by the part that headers take. The harness counts headers in its rates, but the simulator does not,
- * and would be 4 % too fast.
+ * Reduces every link rate by the packet header overhead. The harness's rates include headers, but the simulator does
+ * not model them and would otherwise be 4% too fast.
  */
 export function onPayloadLinks(storm: Storm): Storm {
   const payload = (bytesPerSecond: number): number => (bytesPerSecond * FRAME_PAYLOAD_BYTES) / FRAME_BYTES;
@@ -78,8 +81,8 @@ export function onPayloadLinks(storm: Storm): Storm {
 }
 
 /**
- * Prepares a contestant, plays the storm, and compares the images. Rejects only if the preparation fails. `logs` is a
- * directory for the logs of all processes.
+ * Prepares a download method, runs the storm, and verifies the downloaded images. Rejects only if the preparation
+ * fails. `logs` is the directory that receives the logs of all processes.
  */
 async function runContestant(contestant: Contestant, site: Site, logs: string | undefined): Promise<ContestantResult> {
   const { storm, images, clock, network, signal, note } = site;
@@ -116,7 +119,7 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
       signal.throwIfAborted();
       return { explanation: [`There is no explanation: ${messageOf(error)}`] };
     });
-    await cleanUp(lifecycle, () => {}); // the call below reports failures
+    await cleanUp(lifecycle, () => {}); // failures are reported by the second call below
     note(`${contestant.name}: comparing the images with their sources, byte by byte`);
     const done = played.unshelves.filter(({ endedMs }) => endedMs !== undefined);
     const wrong = await countWrongBytes(site, played.unshelves, fileOf);
@@ -185,13 +188,13 @@ function unshelveResult(
 }
 
 const MIN_LIMIT_MS = 120_000;
-/** All hosts share the processors of this machine. */
+/** Extra time per host, because all hosts share this machine's CPUs. */
 const LIMIT_MS_PER_HOST = 10_000;
 const LIMIT_MS_PER_UNSHELVE = 1000;
 
 /**
- * Maximum duration: that of the scenario, but at least twice the time to send each image to each host over the link of
- * the origin, which is what most contestants do.
+ * Returns the storm's time limit: the scenario's own limit, but at least twice the time needed to send every download
+ * over the origin's link, which is what most download methods do.
  */
 function limitOf(site: Site): number {
   const { storm, images } = site;
@@ -204,8 +207,9 @@ function limitOf(site: Site): number {
 }
 
 /**
- * Indexes of the unshelves that must finish. For Quarry the simulator decides. For all others: those on hosts that
- * survive, and none if a host or Glance is cut off or fails.
+ * Returns the indexes of the unshelves that must finish. For Quarry, the simulator determines them. For other download
+ * methods, they are the unshelves on hosts that are not killed, or none if the scenario has a network partition or a
+ * Glance failure.
  */
 function expectedOf(storm: Storm, contestant: string): ReadonlySet<number> {
   if (contestant === 'quarry') return expectedToFinish(storm);
@@ -216,7 +220,7 @@ function expectedOf(storm: Storm, contestant: string): ReadonlySet<number> {
 
 const COMPARED_AT_ONCE = 4;
 
-/** The number of wrong bytes of each finished unshelve. */
+/** Returns the number of corrupt bytes in each finished unshelve. */
 async function countWrongBytes(
   { images, signal, progress }: Site,
   unshelves: readonly PlayedUnshelve[],
@@ -250,7 +254,7 @@ async function copyLogs(from: string, to: string): Promise<void> {
   }
 }
 
-/** The smallest value that `part` of all values do not exceed; 0 if there are none. */
+/** Returns the smallest value that at least `fraction` of the values do not exceed, or 0 if there are no values. */
 function quantile(sorted: readonly number[], part: number): number {
   return sorted[Math.max(0, Math.ceil(part * sorted.length) - 1)] ?? 0;
 }

@@ -3,12 +3,13 @@ import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
 
-// Below the range of outgoing connections, so that none of them takes the port.
+// Below the ephemeral port range, so that an outgoing connection cannot take the port.
 const FIRST_PORT = 12_000;
 const END_PORT = 32_000;
 
 /**
- * A port on 127.0.0.1 that is free now, for a program that needs a port number. Another program may take it first.
+ * Returns a port on 127.0.0.1 that is currently free, for programs that require an explicit port number. Another
+ * program can still take it before the caller does.
  */
 export async function findFreePort(): Promise<number> {
   for (let attempt = 0; attempt < 50; attempt += 1) {
@@ -29,7 +30,7 @@ export async function findFreePort(): Promise<number> {
   );
 }
 
-/** Number of sockets that listen on an IPv4 port. */
+/** Returns the number of IPv4 sockets listening on a port. */
 export async function listenerCount(port: number): Promise<number> {
   const listening = new RegExp(`^\\s*\\d+: [0-9A-F]{8}:${port.toString(16).toUpperCase().padStart(4, '0')} \\S+ 0A `);
   const table = await readFile('/proc/net/tcp', 'utf8');

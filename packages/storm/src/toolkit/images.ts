@@ -5,36 +5,42 @@ import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 
 export interface MakeImagesOptions {
-  /** Created if missing. Images of the same names in it are replaced. */
+  /** Created if missing. Existing images with the same names are overwritten. */
   readonly dir: string;
-  /** The same numbers give the same bytes on every machine. */
+  /** The same options produce the same bytes on every machine. */
   readonly seed: number;
-  /** Data of the base image. Its virtual disk is twice as large, and the rest of it is zeros. */
+  /** Amount of data in the base image. Its virtual size is twice as large, and the remainder is zeros. */
   readonly baseBytes: number;
-  /** Number of snapshots of the base. */
+  /** Number of snapshots to derive from the base image. */
   readonly snapshots: number;
   readonly format?: 'qcow2' | 'raw';
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface MadeImage {
-  /** The file name: `base.qcow2`, `vm-01.qcow2`… */
+  /** The file name, such as `base.qcow2` or `vm-01.qcow2`. */
   readonly name: string;
   readonly path: string;
   readonly sizeBytes: number;
 }
 
-/** A virtual disk: one number per cluster. 0 is a cluster of zeros, any other number names a content. */
+/**
+ * A virtual disk with one entry per cluster. 0 is an all-zero cluster, and any other value identifies the cluster's
+ * contents.
+ */
 type Disk = Uint32Array;
 
 const CLUSTER_BYTES = 64 * 1024;
 const WRITE_BYTES = 16 * CLUSTER_BYTES;
-/** Part of its data that a snapshot shares with no other image: half changed files, half new ones. */
+/**
+ * Fraction of a snapshot's data that is unique to it. Half of that stands for modified files, and half for new ones.
+ */
 const OWN_PART = 0.05;
 
 /**
- * Makes disk images as Nova shelves them: a base, and snapshots that differ from it in a few clusters.
- * @throws RangeError if a qcow2 image would have more than 2 GiB of data
+ * Generates disk images like those that Nova shelves: a base image, and snapshots that differ from it in a few
+ * clusters.
+ * @throws RangeError if a qcow2 image would contain more than 2 GiB of data
  */
 export async function makeImages(options: MakeImagesOptions): Promise<MadeImage[]> {
   const { dir, seed, baseBytes, snapshots, format = 'qcow2', signal } = options;
@@ -50,7 +56,7 @@ export async function makeImages(options: MakeImagesOptions): Promise<MadeImage[
   return images;
 }
 
-/** Runs of 512 KiB with data, and free space of the same size between them. */
+/** Alternates 512 KiB of data with 512 KiB of free space. */
 function baseDisk(dataClusters: number): Disk {
   const disk = new Uint32Array(Math.ceil(dataClusters / 8) * 16);
   for (let i = 0; i < dataClusters; i += 1) disk[Math.floor(i / 8) * 16 + (i % 8)] = i + 1;
@@ -67,7 +73,7 @@ function snapshotOf(base: Disk, number: number, seed: number): Disk {
   return disk;
 }
 
-/** Returns the size of the file in bytes. */
+/** Writes the image and returns its file size in bytes. */
 async function writeImage(
   path: string,
   disk: Disk,
@@ -88,7 +94,7 @@ async function writeImage(
       fillCluster(buffer.subarray(filled, filled + CLUSTER_BYTES), seed, content);
       filled += CLUSTER_BYTES;
     }
-    // A raw image has a hole where the disk is free. A qcow2 image has nothing there.
+    // Free clusters are holes in a raw image, and take up no space in a qcow2 file.
     const isHole = content === 0 && format === 'raw';
     if (!isHole && filled < WRITE_BYTES && at < disk.length - 1) continue;
     signal?.throwIfAborted();
@@ -104,7 +110,8 @@ const RANDOM_BYTES = 22 * 1024;
 const zeros = Buffer.alloc(RANDOM_BYTES);
 
 /**
- * Random bytes, then copies of parts of them: zstd compresses them about 2.5 times, like the files of a Linux guest.
+ * Fills a cluster with random bytes followed by repeats of them. zstd compresses the result about 2.5x, like a Linux
+ * guest's files.
  */
 function fillCluster(target: Buffer, seed: number, content: number): void {
   const key = Buffer.alloc(16);
@@ -120,12 +127,12 @@ function fillCluster(target: Buffer, seed: number, content: number): void {
 
 const L2_ENTRIES = CLUSTER_BYTES / 8;
 const MAX_FILE_CLUSTERS = CLUSTER_BYTES / 2;
-/** In a table entry: exactly one reference exists. */
+/** The qcow2 table entry flag for a cluster whose refcount is exactly one. */
 const COPIED = 1n << 63n;
 
 /**
- * The first clusters of a qcow2 file: header, refcount table, refcount block, L1 table and L2 tables. The data follows
- * in the order of the disk. The format is described in qemu's docs/interop/qcow2.txt, version 3.
+ * Builds the leading clusters of a qcow2 file: the header, refcount table, refcount block, L1 table and L2 tables. The
+ * data clusters follow in disk order. See QEMU's docs/interop/qcow2.txt, version 3.
  */
 function qcow2Tables(disk: Disk): Buffer {
   const l2Tables = Math.ceil(disk.length / L2_ENTRIES);
@@ -151,19 +158,19 @@ function qcow2Tables(disk: Disk): Buffer {
   bytes.writeUInt32BE(3, 4); // version
   bytes.writeUInt32BE(16, 20); // cluster size: 2^16
   bytes.writeBigUInt64BE(BigInt(disk.length * CLUSTER_BYTES), 24);
-  bytes.writeUInt32BE(l2Tables, 36); // entries of the L1 table
+  bytes.writeUInt32BE(l2Tables, 36); // L1 table entries
   bytes.writeBigUInt64BE(BigInt(l1), 40);
   bytes.writeBigUInt64BE(BigInt(refcountTable), 48);
-  bytes.writeUInt32BE(1, 56); // clusters of the refcount table
-  bytes.writeUInt32BE(4, 96); // size of a refcount: 2^4 bits
-  bytes.writeUInt32BE(112, 100); // length of the header
+  bytes.writeUInt32BE(1, 56); // refcount table size in clusters
+  bytes.writeUInt32BE(4, 96); // refcount width: 2^4 bits
+  bytes.writeUInt32BE(112, 100); // header length
   return bytes;
 }
 
 const BLOCK_BYTES = 1 << 20;
 
 /**
- * Compares two files and returns how many bytes differ. Bytes that only one file has count as wrong. This function
+ * Compares two files and returns the number of bytes that differ, including bytes past the end of the shorter file. It
  * shares no code with the programs that write the files.
  */
 export async function countWrongBytes(

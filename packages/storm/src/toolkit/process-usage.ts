@@ -1,15 +1,18 @@
 import { readdir, readFile } from 'node:fs/promises';
 
-/** Unit of CPU times in /proc (USER_HZ), the same on every Linux that Node.js supports. */
+/** The unit of CPU times in /proc (USER_HZ), which is the same on every Linux platform that Node.js supports. */
 const TICKS_PER_SECOND = 100;
 
 export interface Usage {
   readonly cpuSeconds: number;
-  /** Of the largest process. */
+  /** Peak RSS of the largest process. */
   readonly peakRssMiB: number;
 }
 
-/** CPU time and memory of a process and all its descendants that run now. Precise to 10 ms. Ended processes have 0. */
+/**
+ * Returns the CPU time and memory of a process and its running descendants, with 10 ms resolution. Processes that have
+ * exited count as 0.
+ */
 export async function usageOfTree(pid: number): Promise<Usage> {
   const usages = await Promise.all((await treeOf(pid)).map(usageOf));
   return {
@@ -23,20 +26,26 @@ async function usageOf(pid: number): Promise<Usage> {
   return { cpuSeconds: (user + system) / TICKS_PER_SECOND, peakRssMiB };
 }
 
-/** The CPU time and the bytes of one thread since it began. */
+/** A thread's CPU time and I/O since it started. */
 export interface ThreadUsage {
   readonly id: number;
-  /** `main` for the first thread. Otherwise the name in the kernel, which has at most 15 characters. */
+  /** `main` for the first thread, and otherwise the kernel's thread name of at most 15 characters. */
   readonly name: string;
   readonly cpuSeconds: number;
-  /** From files and sockets, also from the page cache. A clone or `sendfile` counts as a read and as a write. */
+  /**
+   * Bytes read from files and sockets, including page cache hits. A file clone or `sendfile` counts as both a read and
+   * a write.
+   */
   readonly readBytes: number;
   readonly writtenBytes: number;
 }
 
-/** The threads of a process that run now. See proc_pid_io(5), and `schedstat` in the kernel's sched-stats.rst. */
+/**
+ * Returns the usage of each running thread of a process. See proc_pid_io(5), and `schedstat` in the kernel's
+ * sched-stats.rst.
+ */
 export async function usageOfThreads(pid: number): Promise<readonly ThreadUsage[]> {
-  const ids = await readdir(`/proc/${pid}/task`).catch(() => []); // the process has ended
+  const ids = await readdir(`/proc/${pid}/task`).catch(() => []); // the process has exited
   const reading = ids.map(async (id) => {
     const read = (file: string): Promise<string> => readUnlessEnded(`/proc/${pid}/task/${id}/${file}`);
     const [name, times, io] = await Promise.all([read('comm'), read('schedstat'), read('io')]);
@@ -51,18 +60,18 @@ export async function usageOfThreads(pid: number): Promise<readonly ThreadUsage[
   return await Promise.all(reading);
 }
 
-/** The most memory that a process has used so far. 0 if it has ended. */
+/** Returns the peak RSS of a process so far, or 0 if it has exited. */
 export async function peakRssMiBOf(pid: number): Promise<number> {
   return fieldOf(await readUnlessEnded(`/proc/${pid}/status`), 'VmHWM') / 1024;
 }
 
 export interface ProcessPeak {
   readonly peakRssMiB: number;
-  /** The part that is mapped from files: the program and its libraries. Other processes share these pages. */
+  /** The file-backed portion: the program and its libraries. These pages are shared with other processes. */
   readonly programMiB: number;
 }
 
-/** The peaks of a process and all its descendants that run now. */
+/** Returns the peak memory of a process and of each of its running descendants. */
 export async function peaksOfTree(pid: number): Promise<readonly ProcessPeak[]> {
   const reading = (await treeOf(pid)).map((each) => readUnlessEnded(`/proc/${each}/status`));
   return (await Promise.all(reading)).map((status) => ({
@@ -71,27 +80,29 @@ export async function peaksOfTree(pid: number): Promise<readonly ProcessPeak[]> 
   }));
 }
 
-/** Fields of /proc/PID/stat (proc_pid_stat(5)) from field 3 on. Empty if there is no such process. */
+/**
+ * Returns the fields of /proc/PID/stat (proc_pid_stat(5)), starting at field 3. Empty if the process does not exist.
+ */
 async function statOf(pid: number): Promise<readonly string[]> {
   const text = await readUnlessEnded(`/proc/${pid}/stat`);
   return text.slice(text.lastIndexOf(')') + 2).split(' '); // the name in parentheses may contain spaces
 }
 
-/** Fields 14 to 17: user and system time of the process, and of its children that have ended. */
+/** Returns fields 14 to 17: the user and system time of the process and of its exited children. */
 async function cpuTicksOf(pid: number): Promise<readonly number[]> {
   return (await statOf(pid)).slice(11, 15).map(Number);
 }
 
 /**
- * Field 22: when the process started, in clock ticks since the machine started. Undefined if it has ended. Together
- * with the pid it identifies a process, because a pid can be used again.
+ * Returns field 22, the process's start time in clock ticks since boot, or undefined if it has exited. PIDs can be
+ * reused, but a PID and a start time together identify a process.
  */
 export async function startTicksOf(pid: number): Promise<string | undefined> {
   const fields = await statOf(pid);
   return fields[0] === 'Z' ? undefined : fields[19];
 }
 
-/** CPU time of all descendants of a process since it began, with those that have ended. In seconds. */
+/** Returns the total CPU time in seconds of all descendants of a process, including those that have exited. */
 export async function cpuSecondsOfChildren(pid: number): Promise<number> {
   const [, ...descendants] = await treeOf(pid);
   const [, , ...ended] = await cpuTicksOf(pid);
@@ -100,23 +111,26 @@ export async function cpuSecondsOfChildren(pid: number): Promise<number> {
 }
 
 async function treeOf(pid: number): Promise<readonly number[]> {
-  const threads = await readdir(`/proc/${pid}/task`).catch(() => []); // the process has ended
+  const threads = await readdir(`/proc/${pid}/task`).catch(() => []); // the process has exited
   const lists = await Promise.all(threads.map((thread) => readUnlessEnded(`/proc/${pid}/task/${thread}/children`)));
   const children = lists.join(' ').split(/\s+/).filter(Boolean).map(Number);
   return [pid, ...(await Promise.all(children.map((child) => treeOf(child)))).flat()];
 }
 
-/** Memory of a process now, in MiB. */
+/** The current memory usage of a process, in MiB. */
 export interface ProcessMemory {
-  /** All pages in memory, including those of the program file, which other processes use too. */
+  /** All resident pages, including the program's pages that are shared with other processes. */
   readonly rssMiB: number;
-  /** The same, with each shared page divided by the number of its users. */
+  /** Like `rssMiB`, but each shared page is divided by the number of processes that map it. */
   readonly pssMiB: number;
-  /** Memory that is freed when the process ends. */
+  /** Memory that is freed when the process exits. */
   readonly privateMiB: number;
 }
 
-/** Takes the kernel a millisecond or more. @throws if the process has ended */
+/**
+ * Reading smaps_rollup takes the kernel a millisecond or more.
+ * @throws if the process has exited
+ */
 export async function memoryOf(pid: number): Promise<ProcessMemory> {
   const text = await readFile(`/proc/${pid}/smaps_rollup`, 'utf8');
   return {
@@ -130,15 +144,15 @@ function fieldOf(text: string, name: string): number {
   return Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(text)?.[1] ?? 0);
 }
 
-/** Time of all cores together since the machine started. */
+/** CPU time since boot, summed over all cores. */
 export interface MachineTime {
   readonly busySeconds: number;
   readonly idleSeconds: number;
 }
 
 /**
- * Reads the first line of /proc/stat (proc(5)). Waiting for a disk is busy time, because all hosts of a storm share the
- * disk of this machine. So is time that a hypervisor took away.
+ * Reads the first line of /proc/stat (proc(5)). I/O wait counts as busy time, because all hosts in a load test share
+ * this machine's disk. Time stolen by a hypervisor also counts as busy.
  */
 export async function readMachineTime(): Promise<MachineTime> {
   const fields = (/^cpu +(.*)$/m.exec(await readFile('/proc/stat', 'utf8'))?.[1] ?? '').split(' ').map(Number);
@@ -148,5 +162,5 @@ export async function readMachineTime(): Promise<MachineTime> {
 }
 
 function readUnlessEnded(path: string): Promise<string> {
-  return readFile(path, 'utf8').catch(() => ''); // the files of a process disappear when it ends
+  return readFile(path, 'utf8').catch(() => ''); // a process's files disappear when it exits
 }

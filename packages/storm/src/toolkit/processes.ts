@@ -8,52 +8,55 @@ import { usageOfTree } from './process-usage.ts';
 import type { Usage } from './process-usage.ts';
 import { within } from './timeouts.ts';
 
-/** A process that runs until it is stopped: a server, a BitTorrent client, a daemon. */
+/** A long-running process, such as a server, a BitTorrent client or a daemon. */
 export interface RunningProcess {
   readonly name: string;
   readonly pid: number;
-  /** CPU time and memory since its start, with its children. */
+  /** CPU time and memory since the process started, including its children. */
   usage(): Promise<Usage>;
   /** Writes a line to standard input. */
   write(line: string): void;
-  /** Resolves with the first line of standard output that matches, also an earlier one. Rejects if the process ends. */
+  /**
+   * Resolves with the first matching line of standard output, including lines printed before the call. Rejects if the
+   * process exits first.
+   */
   findLine(matches: (line: string, index: number) => boolean, options?: Partial<Abortable>): Promise<string>;
-  /** Resolves when the process was stopped or ended with code 0. Otherwise rejects with its last output. */
+  /** Resolves when the process is stopped or exits with code 0. Otherwise it rejects with the process's last output. */
   readonly ended: Promise<void>;
-  /** Never resolves. Rejects when the process has ended for any reason: for Promise.race. */
+  /** Never resolves, and rejects when the process exits for any reason. Intended for Promise.race. */
   readonly fails: Promise<never>;
-  /** Sends SIGTERM, and SIGKILL after 5 s. Rejects if the process has not ended after a minute. */
+  /** Sends SIGTERM, then SIGKILL after 5 s. Rejects if the process has not exited after a minute. */
   stop(): Promise<void>;
-  /** Sends SIGKILL. Rejects like `stop`. */
+  /** Sends SIGKILL. Rejects if the process has not exited after a minute. */
   kill(): Promise<void>;
-  /** Returns false if the process has ended. */
+  /** Sends a signal. Returns false if the process has already exited. */
   signal(name: NodeJS.Signals): boolean;
 }
 
 export interface StartProcessOptions {
-  /** Stops the process. */
+  /** Aborting this signal stops the process. */
   readonly signal?: AbortSignal;
-  /** The whole environment. Default: that of this process. */
+  /** The complete environment. Defaults to that of the current process. */
   readonly env?: NodeJS.ProcessEnv;
-  /** Written before the command, such as `ip netns exec NAME`. */
+  /** Prepended to the command, for example `ip netns exec NAME`. */
   readonly prefix?: readonly string[];
   /** Standard error is appended to this file. */
   readonly logFile?: string;
-  /** Descriptors of this process, which the child gets from number 3 on. */
+  /** File descriptors that the child inherits, numbered from 3. */
   readonly descriptors?: readonly number[];
 }
 
 const KILL_AFTER_MS = 5000;
-/** A process survives SIGKILL while it waits for a disk that hangs. */
+/** A process survives SIGKILL while it is blocked on a hung disk. */
 const END_WITHIN_MS = 60_000;
 const LAST_CHARACTERS = 4000;
 
-/** The command that runs a TypeScript file or a bundle with this Node.js. */
+/** Returns the command that runs a TypeScript file or a bundle with the current Node.js executable. */
 export function nodeCommand(script: string, ...args: readonly string[]): readonly string[] {
   return [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', script, ...args];
 }
 
-/** Starts a process in the same process group, so that Ctrl-C reaches it too. The caller stops it. */
+/** Starts a process in the same process group, so that Ctrl-C reaches it too. The caller must stop it. */
 export function startProcess(
   name: string,
   command: readonly string[],
@@ -74,7 +77,7 @@ export function startProcess(
       nextLine.resolve();
       nextLine = Promise.withResolvers();
     });
-  child.stdin?.on('error', () => {}); // the process has ended: its exit code counts
+  child.stdin?.on('error', () => {}); // the process has exited; its exit code reports the failure
   let isStopping = false;
   let hasEnded = false;
   const closed = new Promise<string | undefined>((resolve) => {
@@ -89,11 +92,11 @@ export function startProcess(
     const lastOutput = `${output}${logged}`.trim() || 'none';
     throw new LoadTestError('STORM_PART_FAILED', `${name} ${how}. Its last output:\n${lastOutput}`);
   });
-  ended.catch(() => {}); // for callers that do not wait
+  ended.catch(() => {}); // callers do not have to await this promise
   const fails = ended.then(() => {
     throw new LoadTestError('STORM_PART_FAILED', `${name} has ended`);
   });
-  fails.catch(() => {}); // for callers that do not wait
+  fails.catch(() => {}); // callers do not have to await this promise
   const end = async (by: 'SIGTERM' | 'SIGKILL'): Promise<void> => {
     isStopping = true;
     if (!hasEnded) child.kill(by);
@@ -104,12 +107,12 @@ export function startProcess(
       );
     } finally {
       cancel();
-      // A process that does not end must not keep this one alive.
+      // A child that fails to exit must not keep this process alive.
       for (const stream of child.stdio) stream?.destroy();
       child.unref();
     }
   };
-  const onAbort = (): void => void end('SIGTERM').catch(() => {}); // `stop` and `kill` report it
+  const onAbort = (): void => void end('SIGTERM').catch(() => {}); // `stop` and `kill` report this error
   signal?.addEventListener('abort', onAbort, { once: true });
   void closed.then(() => signal?.removeEventListener('abort', onAbort));
   return {
@@ -133,20 +136,21 @@ export function startProcess(
 }
 
 export interface RunProgramOptions {
-  /** Kills the command with SIGKILL. */
+  /** Aborting this signal kills the command with SIGKILL. */
   readonly signal?: AbortSignal | undefined;
-  /** Exit codes that are no failure. Default: 0. */
+  /** Exit codes that count as success. Defaults to 0 only. */
   readonly fine?: readonly number[];
-  /** Written before the command, such as `ip netns exec NAME`. */
+  /** Prepended to the command, for example `ip netns exec NAME`. */
   readonly prefix?: readonly string[];
   readonly onStart?: (pid: number) => void;
-  /** Standard input of the command. Default: empty. */
+  /** The command's standard input. Empty by default. */
   readonly input?: string | Promise<string>;
 }
 
 /**
- * Runs a command until it ends.
- * @throws LoadTestError STORM_PART_FAILED with its output, unless its exit code is in `fine`; the signal's reason
+ * Runs a command to completion.
+ * @throws LoadTestError STORM_PART_FAILED with the command's output, unless its exit code is in `okExitCodes`; the
+ *   signal's reason
  */
 export function runToEnd(
   command: readonly string[],
@@ -161,7 +165,7 @@ export function runToEnd(
     let stderr = '';
     child.stdout?.setEncoding('utf8').on('data', (text: string) => (stdout += text));
     child.stderr?.setEncoding('utf8').on('data', (text: string) => (stderr += text));
-    child.stdin?.on('error', () => {}); // the command has ended: its exit code counts
+    child.stdin?.on('error', () => {}); // the command has exited; its exit code reports the failure
     void Promise.resolve(input).then((text) => child.stdin?.end(text));
     let failure: Error | undefined;
     child.on('error', (error) => (failure = error));
@@ -177,7 +181,7 @@ export function runToEnd(
   });
 }
 
-/** Path of a command in PATH or, for commands of root, in /usr/sbin and /sbin. */
+/** Looks up a command in PATH, and then in /usr/sbin and /sbin for administrative commands. */
 export function findCommand(name: string): string | undefined {
   for (const directory of [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin', '/sbin']) {
     const path = join(directory, name);

@@ -1,4 +1,4 @@
-/** A network link of limited speed between local processes, which counts the bytes that cross it. */
+/** A rate-limited TCP proxy that emulates a network link between local processes and counts the bytes that cross it. */
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Server, Socket } from 'node:net';
@@ -8,14 +8,14 @@ import { createTokenBucket } from '@quarry/runtime';
 import type { Clock, TokenBucket } from '@quarry/runtime';
 
 export interface ShapedLinkOptions {
-  /** Limit for each direction, for all connections together. */
+  /** Rate limit per direction, shared by all connections. */
   readonly rateBytesPerSecond: number;
   /** Ports of the local servers behind the link. */
   readonly targets: readonly number[];
 }
 
 export interface ShapedLink {
-  /** Where clients connect, in the order of `targets`. */
+  /** The ports that clients connect to, in the same order as `targets`. */
   readonly ports: readonly number[];
   stats(): LinkStats;
   /** Resets all connections and stops listening. */
@@ -23,10 +23,10 @@ export interface ShapedLink {
 }
 
 export interface LinkStats {
-  /** Accepted so far. */
+  /** Total number of connections accepted so far. */
   readonly connections: number;
   readonly openConnections: number;
-  /** Bytes that the servers behind the link sent. */
+  /** Bytes sent by the servers behind the link. */
   readonly downstreamBytes: number;
 }
 
@@ -75,7 +75,7 @@ export async function createShapedLink(
         client,
       ),
     ];
-    // The relay resets both ends of a broken connection, so that error needs no handling here.
+    // The relay resets both ends of a broken connection, so the error needs no further handling.
     Promise.all(ended).catch(() => {});
   };
 
@@ -97,11 +97,11 @@ export async function createShapedLink(
   };
 }
 
-/** If `socket` breaks off, `other` is reset, so that a part of a file does not look complete. */
+/** Resets `other` if `socket` closes abnormally, so that a truncated file does not look complete. */
 function resetTogether(socket: Socket, other: Socket): void {
   const reset = (): void => {
     if (other.destroyed || (socket.readableEnded && socket.writableFinished)) return;
-    // libuv cannot reset a socket that is about to end.
+    // libuv cannot reset a socket that is already shutting down.
     if (other.writableEnded || other.connecting) other.destroy();
     else other.resetAndDestroy();
   };

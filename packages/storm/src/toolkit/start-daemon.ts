@@ -7,27 +7,30 @@ import { nodeCommand, runToEnd, startProcess } from './processes.ts';
 import type { RunningProcess, StartProcessOptions } from './processes.ts';
 import { within } from './timeouts.ts';
 
-/** A node or seeder that is ready: it accepts peers, and its control socket answers. */
+/** A node or seeder that is ready: it accepts peers and responds on its control socket. */
 export interface RunningDaemon extends RunningProcess {
   readonly nodeId: string;
-  /** For the `--bootstrap` of other daemons. */
+  /** The address to pass to other daemons with `--bootstrap`. */
   readonly address: string;
   readonly socket: string;
   readonly client: ControlClient;
-  /** Resolves with the first JSON object on its standard output that has this key, also an earlier one. */
+  /**
+   * Resolves with the first JSON object on standard output that contains `key`, including objects printed before the
+   * call.
+   */
   report(key: string, options?: Abortable): Promise<Readonly<Record<string, unknown>>>;
 }
 
 export interface StartDaemonOptions extends StartProcessOptions {
-  /** Called as soon as the process runs, so that the caller can stop a daemon that is not ready yet. */
+  /** Called as soon as the process is spawned, so that the caller can stop a daemon that is not ready yet. */
   readonly onStart?: (process: RunningProcess) => void;
 }
 
 const READY_WITHIN_MS = 120_000;
 
 /**
- * Runs a daemon, whose command must have `--json`, and resolves when it is ready.
- * @throws LoadTestError STORM_PART_FAILED with its last output
+ * Starts a daemon and resolves once it is ready. The command must include `--json`.
+ * @throws LoadTestError STORM_PART_FAILED with the daemon's last output
  */
 export async function startDaemon(
   name: string,
@@ -59,14 +62,14 @@ export async function startDaemon(
 }
 
 /**
- * Flags of Node.js for a daemon, as in deploy/systemd: a young generation of 1 MiB instead of 16, and a heap that is
- * collected before it grows. Image data lies outside the heap.
+ * Node.js flags for a daemon, matching deploy/systemd: a 1 MiB young generation instead of 16 MiB, and garbage
+ * collection in preference to heap growth. Image data is allocated outside the heap.
  */
 export const daemonFlags: readonly string[] = ['--max-semi-space-size=1', '--optimize-for-size'];
 
 /**
- * Settings of glibc's allocator for a daemon, as in deploy/systemd: one arena for all threads, and free memory at its
- * end is returned to the system.
+ * glibc allocator settings for a daemon, matching deploy/systemd: all threads share one arena, and free memory at the
+ * top of the arena is returned to the system.
  */
 export const daemonEnvironment: Readonly<Record<string, string>> = {
   MALLOC_ARENA_MAX: '1',
@@ -76,7 +79,7 @@ export const daemonEnvironment: Readonly<Record<string, string>> = {
 const root = join(import.meta.dirname, '../../../..');
 const liar = 'packages/storm/src/quarry/liar';
 
-/** Modules of the product, and what replaces them in a daemon that lies. */
+/** The Quarry modules that are replaced in a malicious daemon, as `original=replacement` pairs. */
 const lies: readonly string[] = [
   `packages/transfer/src/thread/read-record.ts=${liar}/read-record.ts`,
   `packages/transfer/src/thread/send-answer.ts=${liar}/send-answer.ts`,
@@ -84,8 +87,8 @@ const lies: readonly string[] = [
 ];
 
 /**
- * Bundles the daemon into `directory`, like `npm run bundle`, and returns the file to run. A liar lies after SIGUSR2;
- * the environment variable QUARRY_LIE says how.
+ * Bundles the daemon into `directory`, like `npm run bundle`, and returns the file to run. A malicious daemon starts
+ * misbehaving when it receives SIGUSR2, in the way that the QUARRY_MISBEHAVIOR environment variable selects.
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function makeDaemonBundle(
@@ -93,7 +96,7 @@ export async function makeDaemonBundle(
   { isLiar = false, signal }: Abortable & { readonly isLiar?: boolean },
 ): Promise<string> {
   await runToEnd(nodeCommand(join(root, 'tools/bundle.ts'), directory, ...(isLiar ? lies : [])), { signal });
-  // The bundle looks for native modules in this directory.
+  // The bundle resolves native modules from this directory.
   await symlink(join(root, 'node_modules'), join(dirname(directory), 'node_modules')).catch((error: unknown) => {
     if (errorCode(error) !== 'EEXIST') throw error;
   });

@@ -4,7 +4,7 @@ import { LoadTestError } from '../load-test-error.ts';
 
 /**
  * Runs `work` with a signal that also aborts after `limitMs`.
- * @throws LoadTestError STORM_PART_FAILED with `failure` if the time is over; the signal's reason; errors of `work`
+ * @throws LoadTestError STORM_PART_FAILED with `failure` on timeout; the signal's reason; any error from `work`
  */
 export async function within<T>(
   limitMs: number,

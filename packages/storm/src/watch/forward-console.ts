@@ -7,14 +7,20 @@ import { summaryPaths } from '@quarry/summaries';
 import type { SessionSummary } from '@quarry/summaries';
 import type { Lifecycle } from '@quarry/runtime';
 
-/** The page and what it reads. The socket gives every caller all rights, so nothing else may pass. */
+/**
+ * Allows only the console page and the endpoints that it reads. The control socket grants full privileges to every
+ * caller, so nothing else must be forwarded.
+ */
 const READ_ONLY = /^\/(page\.js|look\.css|v1\/(images|audit|summary(\/[\w-]+)+)(\?.*)?)?$/;
-/** With these headers, the daemon refuses requests of other web sites. Some others would make `send` throw. */
+/**
+ * The daemon uses these headers to reject cross-site requests. Other headers are dropped, because some would make
+ * `send` throw.
+ */
 const SITE_HEADERS = ['host', 'origin', 'sec-fetch-site'];
 
 /**
- * Serves the console of a daemon on loopback, because a browser cannot reach the daemon's network namespace. The
- * console shows only the invented images of a storm, so it needs no token. Resolves to its address.
+ * Proxies a daemon's console to the loopback interface, because a browser cannot reach the daemon's network namespace.
+ * No token is required, since the console shows only the load test's synthetic images. Resolves to the proxy's URL.
  */
 export async function forwardConsole(socketPath: string, lifecycle: Lifecycle): Promise<string> {
   const server = createServer(({ method, url: path = '', headers: all }, response) => {

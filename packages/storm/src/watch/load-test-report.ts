@@ -1,4 +1,4 @@
-/** Makes the data of `--report` from the result of a storm and its recordings. */
+/** Builds the data for `--report` from a load test's results and recordings. */
 import type { HostProgress, Savings } from '@quarry/summaries';
 import type { Problem, StormOutcome, LoadTestReport } from '@quarry/console/build-page';
 import { counted, moveToFront } from '@quarry/runtime';
@@ -7,7 +7,7 @@ import type { ContestantResult, LoadTestResult } from '../run/load-test-result.t
 import type { Course } from './record-course.ts';
 import type { Recording } from './watch-storm.ts';
 
-/** Maximum number of samples in a line of the store's chart. */
+/** Maximum number of samples per series in the store throughput chart. */
 const MAX_SAMPLES = 180;
 const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
 
@@ -25,7 +25,7 @@ export function loadTestReport(
   const samplesOf = (each: ContestantResult | undefined): readonly number[] =>
     resample(recordings.get(each?.name ?? '')?.points ?? [], everyMs);
   const frames = (recording?.frames ?? []).filter(({ hosts }) => hosts.some(({ downloads }) => downloads.running > 0));
-  // The first frame can contain downloads from before the storm.
+  // The first frame can include downloads from before the storm.
   const before = sum(recording?.frames[0]?.hosts.map(arrivedBytes) ?? []);
   const delivered = frames.map(({ atMs, hosts }) => ({ atMs, bytes: sum(hosts.map(arrivedBytes)) - before }));
   const finite = (rate: number): number | null => (rate < Infinity ? rate : null);
@@ -54,7 +54,10 @@ const sum = (values: readonly number[]): number => values.reduce((total, each) =
 const arrivedBytes = ({ bytesBySource }: Pick<HostProgress, 'bytesBySource'>): number =>
   sum(Object.values(bytesBySource));
 
-/** Bytes in each full interval since the start of the storm. Between two points the counter grows evenly. */
+/**
+ * Returns the bytes transferred in each full interval since the start of the storm, interpolating linearly between
+ * points.
+ */
 function resample(points: Course['points'], everyMs: number): readonly number[] {
   const countAt = (ms: number): number => {
     const index = points.findIndex(({ atMs }) => atMs >= ms);
@@ -68,8 +71,9 @@ function resample(points: Course['points'], everyMs: number): readonly number[] 
 }
 
 /**
- * Compares with the measured traffic of Glance alone, if both did the same work. The bytes that hosts report would
- * overstate it: they count the raw form of an image that Glance stores compressed.
+ * Compares Quarry's traffic with the measured traffic of direct Glance downloads, provided that both did the same work.
+ * The bytes that hosts report would overstate the baseline, because they count the raw size of images that Glance
+ * stores compressed.
  */
 function savingsOf(quarry: ContestantResult | undefined, alone: ContestantResult | undefined): Savings | null {
   if (!quarry?.sources || alone?.finished !== quarry.finished) return null;
@@ -82,7 +86,10 @@ function outcomeOf(result: ContestantResult | undefined): StormOutcome {
   return { durationMs, storeBytes: originBytes, unshelves: unshelves.length, finished, wrongBytes };
 }
 
-/** The hosts by the clock of the harness, which needs no seeder. The cause is that of the longest unshelve. */
+/**
+ * Returns each host's final state from the harness's own timings, so no seeder is required. The reported cause is that
+ * of the host's longest unshelve.
+ */
 function hostsAtEnd(
   result: ContestantResult | undefined,
   recording: Recording | undefined,

@@ -1,17 +1,17 @@
 import type { Overview } from '@quarry/summaries';
 import type { Abortable, Clock } from '@quarry/runtime';
 
-/** What was measured while a contestant played. Times are milliseconds since the start of the storm. */
+/** Time series recorded during one download method's run. Times are in milliseconds since the start of the storm. */
 export interface Course {
-  /** Bytes that have left the store since the first point. */
+  /** Cumulative bytes that the Glance store has sent since the first point. */
   readonly points: readonly { readonly atMs: number; readonly bytes: number }[];
-  /** The hosts as the seeder showed them. Empty without a seeder. */
+  /** Host progress as reported by the seeder. Empty if there is no seeder. */
   readonly frames: readonly { readonly atMs: number; readonly hosts: Overview['hosts'] }[];
 }
 
 export interface CourseSources {
   readonly clock: Clock;
-  /** A counter of the bytes that left the store. */
+  /** Reads the cumulative number of bytes that the Glance store has sent. */
   readonly readOriginBytes: (options: Abortable) => Promise<number>;
   readonly readOverview?: ((options: Abortable) => Promise<Overview>) | undefined;
 }
@@ -20,10 +20,13 @@ const FIRST_EVERY_MS = 1000;
 const MAX_POINTS = 180;
 const MAX_FRAMES = 48;
 
-/** Samples the store and the seeder until the signal aborts. A sample that fails is left out. Never rejects. */
+/**
+ * Samples the store's byte counter and the seeder's overview until the signal aborts. Failed samples are skipped, so it
+ * never rejects.
+ */
 export async function recordCourse(sources: CourseSources, startMs: number, options: Abortable): Promise<Course> {
   const { clock, readOriginBytes, readOverview } = sources;
-  // One loop for each source, so that a seeder that hangs does not stop the samples of the store.
+  // Sample each source in its own loop, so that a hung seeder does not stop the sampling of the store.
   const [counts, overviews] = await Promise.all([
     sample(clock, MAX_POINTS, readOriginBytes, options),
     readOverview ? sample(clock, MAX_FRAMES, async (late) => (await readOverview(late)).hosts, options) : [],
@@ -35,7 +38,10 @@ export async function recordCourse(sources: CourseSources, startMs: number, opti
   };
 }
 
-/** When there are more than `max` samples, every second one is dropped and the interval doubles. */
+/**
+ * Samples `read` periodically. Whenever there are more than `max` samples, it drops every other one and doubles the
+ * interval.
+ */
 async function sample<T>(
   clock: Clock,
   max: number,
@@ -45,14 +51,14 @@ async function sample<T>(
   let samples: { atMs: number; value: T }[] = [];
   let everyMs = FIRST_EVERY_MS;
   while (!signal.aborted) {
-    const atMs = clock.now(); // a busy harness may see the answer much later
-    const value = await read({ signal }).catch(() => undefined); // a daemon that does not answer leaves a gap
+    const atMs = clock.now(); // a busy harness may process the response much later
+    const value = await read({ signal }).catch(() => undefined); // an unresponsive daemon leaves a gap
     if (value !== undefined) samples.push({ atMs, value });
     if (samples.length > max) {
       samples = samples.filter((_, index) => index % 2 === 0);
       everyMs *= 2;
     }
-    await clock.sleep(everyMs, { signal }).catch(() => {}); // the loop condition sees the signal
+    await clock.sleep(everyMs, { signal }).catch(() => {}); // the loop condition handles the abort
   }
   return samples;
 }

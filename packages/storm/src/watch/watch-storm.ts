@@ -8,12 +8,12 @@ import type { Course } from './record-course.ts';
 
 const showOverview = { method: 'GET', path: summaryPaths.overview, role: 'read', isWork: false } as const;
 
-/** Measurements for the report that the result of a contestant lacks. */
+/** Measurements that the report needs in addition to a download method's results. */
 export type Recording = Course & Pick<AttemptAccount, 'sourcesByHost'>;
 
 /**
- * The same contestant, but it prints the address of its seeder's console. With `recordings` it also records the storm
- * from the first unshelve, and adds the recording under its name.
+ * Wraps a download method so that it prints the URL of its seeder's console. If `recordings` is given, it also records
+ * the storm from the first unshelve and stores the recording under the method's name.
  */
 export function watched(contestant: Contestant, recordings: Map<string, Recording> | undefined): Contestant {
   return {
@@ -42,7 +42,7 @@ export function watched(contestant: Contestant, recordings: Map<string, Recordin
         async account(options) {
           over.abort();
           const course = { points: [], frames: [], ...(await recording) };
-          recordings.set(contestant.name, course); // also if the account fails
+          recordings.set(contestant.name, course); // kept even if collecting stats fails
           const account = await attempt.account(options);
           recordings.set(contestant.name, { ...course, sourcesByHost: account.sourcesByHost });
           return account;

@@ -47,7 +47,7 @@ it('stops old and new processes on a stalled host until it continues', async ({ 
   await clients.kill(0);
 });
 
-/** Brings image 0 to host 1, into a file of this name. */
+/** Returns a function that fetches image 0 on host 1 into the named file and returns the file's contents. */
 async function createBringing(): Promise<(name: string, fetch?: () => Promise<void>) => Promise<string>> {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-held-'));
   onTestFinished(() => rm(directory, { recursive: true }));

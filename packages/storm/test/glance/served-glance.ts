@@ -15,12 +15,15 @@ type Requesting = Omit<RequestInit, 'headers'> & { readonly headers?: Readonly<R
 export interface ServedGlance {
   readonly glance: EmbeddedGlance;
   readonly url: string;
-  /** Sends a request with the token. */
+  /** Sends a request with a valid token. */
   request(path: string, init?: Requesting): Promise<Response>;
   stop(): Promise<void>;
 }
 
-/** On a free port of loopback, with one image of these bytes, named `base`, under ID. */
+/**
+ * Starts the embedded Glance on a free loopback port, with one image named `base` that has the ID `ID` and contains
+ * `bytes`.
+ */
 export async function serveGlance(
   bytes: Uint8Array,
   { clock = systemClock, workers }: { readonly clock?: Clock; readonly workers?: number } = {},

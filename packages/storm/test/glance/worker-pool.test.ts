@@ -4,7 +4,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { MAX_WAIT_MS } from '../../src/glance/worker-pool.ts';
 import { ID, serveGlance } from './served-glance.ts';
 
-/** Larger than the buffers of a connection, so that a transfer lasts until it is read. */
+/** Larger than the socket buffers, so that a transfer stays open until the client reads it. */
 const BYTES = new Uint8Array(32 * 2 ** 20);
 
 test.for([1, 3])(

@@ -18,7 +18,7 @@ const unshelve: UnshelveResult = {
 const goodDay = { events: [], shelves: 1, unshelves: [unshelve], storeBytes: 0, aloneBytes: 100, cpuSeconds: 1 };
 const nothing = { leftBytes: 0, files: [], sharedBytes: 0, livingBytes: 1 };
 
-/** Fifteen good days, of which one is changed. */
+/** Returns fifteen passing days, with `change` applied to one of them. */
 function monthWith(changedDay: number, change: Partial<DayResult>, atEnd = nothing): MonthResult {
   const days = Array.from({ length: 15 }, (_, index) => ({
     ...goodDay,

@@ -9,7 +9,7 @@ const living = guestWrite(1, 0).bytes;
 const deleted = guestWrite(2, 0).bytes;
 const BASE_FILE = `instances/_base/${'a'.repeat(40)}`;
 
-/** Glance has the living snapshot. */
+/** Searches the given files for private data. The snapshot `living` still exists in Glance. */
 async function search(files: Readonly<Record<string, Buffer>>) {
   const root = await mkdtemp(join(tmpdir(), 'quarry-private-'));
   onTestFinished(() => rm(root, { recursive: true }));

@@ -64,7 +64,7 @@ describeWithNetwork('cleaning up', () => {
     const [command = '', ...prefix] = network.origin.prefix;
     const forgotten = spawn(command, [...prefix, 'sh', '-c', 'echo here; exec sleep 1000'], { stdio: 'pipe' });
     const ended = once(forgotten, 'close');
-    await once(forgotten.stdout, 'data'); // it is in the namespace
+    await once(forgotten.stdout, 'data'); // the process is now inside the namespace
     expect((await namespacesOf(process.pid)).length).toBe(5); // switches, origin, three hosts
     await lifecycle.close();
     await ended;
@@ -98,7 +98,7 @@ describeWithNetwork('cleaning up', () => {
     const [data] = (await once(harness.stdout, 'data')) as [Buffer];
     const { own, shell, grandchild } = JSON.parse(data.toString());
     await removeStaleNetworks({ clock: systemClock }, () => {});
-    expect([own, shell, grandchild].map(isRunning)).toEqual([true, true, true]); // its harness runs
+    expect([own, shell, grandchild].map(isRunning)).toEqual([true, true, true]); // their harness is still running
     harness.kill('SIGKILL');
     await once(harness, 'exit');
     await vi.waitFor(() => expect([own, shell].map(isRunning)).toEqual([false, false]), {

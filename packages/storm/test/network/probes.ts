@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import type { Readable } from 'node:stream';
 import type { Place } from '../../src/network/test-network.ts';
 
-/** Runs a line of JavaScript in a place. Its arguments start at `process.argv[1]`. */
+/** Runs a JavaScript snippet on a machine in the test network. Its arguments start at `process.argv[1]`. */
 export function startScript(
   place: Place,
   script: string,
@@ -14,7 +14,7 @@ export function startScript(
   return spawn(command, [...rest, process.execPath, '-e', script, ...args], { stdio: ['ignore', 'pipe', 'inherit'] });
 }
 
-/** Resolves with its output when it ends. */
+/** Resolves with the child's standard output once it exits. */
 export async function wordsOf(child: ChildProcessByStdio<null, Readable, null>): Promise<string> {
   let words = '';
   child.stdout.on('data', (data: Buffer) => (words += data.toString()));
@@ -22,7 +22,10 @@ export async function wordsOf(child: ChildProcessByStdio<null, Readable, null>):
   return words.trim();
 }
 
-/** Connects to a port on which no process listens: a reachable place refuses the connection, others do not answer. */
+/**
+ * Tests reachability by connecting to a closed port: a reachable machine refuses the connection, and an unreachable one
+ * does not respond.
+ */
 export async function canReach(from: Place, to: Place): Promise<boolean> {
   const script = `
     const socket = require('node:net').connect(9, process.argv[1]);
@@ -34,7 +37,7 @@ export async function canReach(from: Place, to: Place): Promise<boolean> {
   return word === 'ECONNREFUSED';
 }
 
-/** Sends `bytes` over one connection, and resolves with the number of received bytes. */
+/** Sends `bytes` bytes over one connection and resolves with the number of bytes received. */
 export async function transfer(from: Place, to: Place, bytes: number): Promise<number> {
   const receiver = startScript(
     to,
@@ -56,7 +59,10 @@ export async function transfer(from: Place, to: Place, bytes: number): Promise<n
   return Number(found.split('\n').at(-1));
 }
 
-/** Sends over four connections to each place until it is stopped. Resolves when each has received something. */
+/**
+ * Sends data continuously over four connections to each machine. Resolves with a stop function once every machine has
+ * received data.
+ */
 export async function sendWithoutEnd(from: Place, to: readonly Place[]): Promise<() => Promise<void>> {
   const receivers = to.map((place) =>
     startScript(

@@ -1,14 +1,14 @@
 import type { NetworkNeeds } from '../../src/network/network-plan.ts';
 
-/** In bytes per second. */
+/** 1 Mbit/s in bytes per second. */
 export const MBIT: number = 1e6 / 8;
 
 export interface SmallStorm {
-  /** Number of hosts in each. */
+  /** Number of hosts in each zone. */
   readonly zones: readonly number[];
   readonly mbit: number;
   readonly originMbit: number;
-  /** Default: Infinity. */
+  /** Unlimited by default. */
   readonly uplinkMbit?: number;
 }
 

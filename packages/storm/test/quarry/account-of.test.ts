@@ -11,7 +11,7 @@ const stage = {
   glance: { id: () => 'id-of-image' },
 } as unknown as Parameters<typeof accountOf>[0];
 
-/** A node with downloads that took these times. */
+/** Returns a fake node that reports downloads with the given durations. */
 function nodeWith(...durations: readonly number[]): object {
   const fetches = durations.map((durationMs) => ({
     fetch: `f${durationMs}`,

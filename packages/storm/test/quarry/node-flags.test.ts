@@ -8,7 +8,7 @@ const root = join(import.meta.dirname, '../../../..');
 const of = { glanceUrl: 'http://10.0.0.1:9292', keyFile: '/r/key', tokenFile: '/r/token' };
 const at = { directory: '/r/n3', address: '10.0.1.4', bootstrap: ['/ip4/10.0.0.1/tcp/4747/p2p/A'] };
 
-/** `--flag value` pairs, in order. */
+/** Returns the `--flag value` pairs in order. */
 const pairs = (words: readonly string[]): string[] =>
   words.flatMap((word, i) => (word.startsWith('--') ? [`${word} ${words[i + 1]}`] : []));
 

@@ -7,7 +7,7 @@ import type { HoldingsPlan } from '../../src/quarry/plan-holdings.ts';
 const small = { seed: 5, scale: 1 / 64, link: 2.5e6 };
 const storm = (name: string, nodes: number): Storm => expandScenario(loadScenario(name), { ...small, nodes });
 
-/** Bytes that each host has after all steps of the plan. */
+/** Returns the bytes that each host holds after the plan has been carried out. */
 function bytesAfter({ images, hosts }: Storm, plan: HoldingsPlan): number[] {
   const bytes = (image: number): number =>
     (images[image]?.runs ?? []).reduce((sum, { chunkCount }) => sum + chunkCount * 65_536, 0);

@@ -8,11 +8,11 @@ import { smallStorm } from '../support/small-storm.ts';
 
 interface Played {
   readonly storm: PlayedStorm;
-  /** Calls of network, Glance and contestant, with the time in ms. */
+  /** Calls made to the network, Glance and the download method, each prefixed with its time in ms. */
   readonly told: readonly string[];
 }
 
-/** Plays it in virtual time with a contestant that takes `takesMs` for each unshelve and each shelve. */
+/** Runs the storm in virtual time with a fake download method that takes `takesMs` for each unshelve and shelve. */
 async function play(
   storm: Storm,
   {

@@ -5,10 +5,10 @@ import { baseOf, chunksOf } from '../../src/source-images.ts';
 import type { SourceImage } from '../../src/source-images.ts';
 
 const CHUNK = 65_536;
-/** Clusters of a qcow2 file that have no data of the guest. */
+/** Number of clusters in a qcow2 file that hold metadata rather than guest data. */
 const TABLES = 5;
 
-/** A scenario until the disks are ready. `change` gives the files other properties. */
+/** Returns the `--until disk` workload for a scenario. `change` modifies the properties of each image file. */
 function play(name: string, change = (file: SourceImage): SourceImage => file): Parameters<typeof boundFor>[0] {
   const storm = expandScenario(loadScenario(name), { seed: 1, nodes: 6, scale: 1 / 64 });
   const files = storm.images.map(({ name, runs }, image) => {

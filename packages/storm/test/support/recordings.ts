@@ -1,7 +1,7 @@
 import type { UnshelveResult } from '../../src/run/load-test-result.ts';
 import type { Recording } from '../../src/watch/watch-storm.ts';
 
-/** One unshelve on each of the hosts `h0`, `h1`, … with these durations. */
+/** Returns one unshelve for each of the hosts `h0`, `h1`, …, with the given durations. */
 export function unshelved(...durations: readonly (number | undefined)[]): readonly UnshelveResult[] {
   return durations.map((seconds, i) => ({
     host: `h${i}`,
@@ -12,7 +12,10 @@ export function unshelved(...durations: readonly (number | undefined)[]): readon
   }));
 }
 
-/** A store that sends at a steady rate, sampled every 1.5 s, and one frame with a running host. */
+/**
+ * Returns a recording of a store that sends at a constant rate, sampled every 1.5 s, with one frame that shows a
+ * running download.
+ */
 export function recorded(seconds: number, bytesPerSecond: number): Recording {
   const bytesBySource = { local: 0, peer: 90, seeder: 10, origin: 0 };
   const downloads = { running: 1, done: 0, failed: 0 };

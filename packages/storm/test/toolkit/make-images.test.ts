@@ -15,7 +15,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(root, { recursive: true }));
 
-/** Digests of the clusters that are not all zeros. */
+/** Returns the digests of a file's non-zero clusters. */
 async function clustersOf(path: string): Promise<Set<string>> {
   const bytes = await readFile(path);
   const clusters = Array.from({ length: bytes.length / CLUSTER.length }, (_, i) =>

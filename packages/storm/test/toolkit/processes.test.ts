@@ -46,7 +46,7 @@ it('finds the path of a command', () => {
 });
 
 it('does not wait for ever for a process that does not end', async () => {
-  // Its child survives, and keeps the output open.
+  // The shell's child survives the kill and keeps the output pipe open.
   const shell = startProcess('the shell', ['sh', '-c', 'sleep 1000 & echo $!; wait']);
   const survivor = Number(await shell.findLine(() => true));
   vi.useFakeTimers();

@@ -1,4 +1,4 @@
-// Checks the images of the demo with qemu's own tool.
+// Validates the demo's generated images with qemu-img.
 import { execFileSync } from 'node:child_process';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -43,7 +43,7 @@ describeWith(['qemu-utils'], 'qemu-img', () => {
       expect(converted.equals(await readFile(join(dir, `${name}.raw`)))).toBe(true);
     });
 
-    // Behind the header, whose extensions differ from version to version of qemu.
+    // Skip the header, because its extensions vary between QEMU versions.
     test('has the same bytes as the output of qemu-img convert', async () => {
       qemuImg('convert', '-f', 'raw', '-O', 'qcow2', `${name}.raw`, `${name}.converted.qcow2`);
       const converted = await readFile(join(dir, `${name}.converted.qcow2`));

@@ -13,7 +13,7 @@ afterEach(async () => {
   for (const close of closers.splice(0).reverse()) await close();
 });
 
-/** A server of the test's own; the returned sockets are those it accepted. */
+/** Starts a test server. The returned `sockets` array collects the connections that it accepts. */
 async function listen(serve: (socket: Socket) => void): Promise<{ port: number; sockets: Socket[]; server: Server }> {
   const sockets: Socket[] = [];
   const server = createServer({ allowHalfOpen: true }, (socket) => {
@@ -53,7 +53,7 @@ async function until(isTrue: () => boolean): Promise<void> {
   while (!isTrue()) await setImmediate();
 }
 
-/** Bytes that differ at every place, so that lost, doubled or swapped ones show. */
+/** Returns bytes that vary with their position, so that lost, duplicated or reordered bytes are detected. */
 function pattern(bytes: number): Buffer {
   const words = new Uint32Array(Math.ceil(bytes / 4));
   for (let i = 0; i < words.length; i += 1) words[i] = Math.imul(i, 2654435761);
@@ -132,7 +132,7 @@ describe('a shaped link', () => {
     const bodies = await Promise.all(sockets.map(readAll));
     const tookMs = performance.now() - startedAtMs;
     expect(bodies.map((body) => body.length)).toEqual([size, size]);
-    // An idle link saves up 10 ms of its rate.
+    // An idle link allows a burst of 10 ms at its rate.
     expect(tookMs).toBeGreaterThan(((2 * size) / rate) * 1000 - 11);
     expect(link.stats().downstreamBytes).toBe(2 * size);
   });

@@ -15,7 +15,7 @@ beforeEach(async () => {
 });
 afterEach(() => void tracker.close());
 
-/** Announces from one of loopback's addresses, of which there are many. */
+/** Sends an announce request from the given loopback address. */
 async function announce(
   from: string,
   fields: Readonly<Record<string, string | number>>,

@@ -25,7 +25,7 @@ test('forwards only what the console reads, and survives the end of the daemon',
   for (const path of ['/v1/tokens', '/v1/summary/..%2ftokens', '/v1/images/a'])
     expect((await request(path)).status).toBe(403);
   expect((await request('/v1/images', 'POST')).status).toBe(403);
-  // Node refuses to send the header "trailer" without a body.
+  // Node.js refuses to send a "trailer" header without a body.
   const stranger = connect(Number(new URL(url).port), '127.0.0.1');
   stranger.write('GET /v1/summary/session HTTP/1.0\r\nhost: a\r\norigin: b\r\nsec-fetch-site: c\r\ntrailer: d\r\n\r\n');
   expect(JSON.parse((await text(stranger)).split('\r\n\r\n')[1] ?? '')).toMatchObject({

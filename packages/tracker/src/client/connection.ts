@@ -9,21 +9,21 @@ import { createOutbox } from '../outbox.ts';
 import { batchMessage, memberChannel } from '../stream-messages.ts';
 import type { MemberNotice, Part } from '../stream-messages.ts';
 
-/** A tracker is lost after three seconds without a message. */
+/** The tracker is considered lost after three seconds without a message. */
 const SILENT_TICKS = 12;
-/** Updates that follow each other more closely than this leave together. */
+/** Updates sent less than this far apart are batched into one message. */
 const MIN_GAP_MS = 5;
-/** This many urgent updates do not wait for the gap. More would use up the host's credit at the tracker. */
+/** Rate limit for urgent updates that bypass batching. A higher rate would exhaust the host's credit at the tracker. */
 const URGENT_UPDATES = { tokensPerSecond: 200, burst: 2000 };
 
-/** A session with one tracker, from the side of the host. */
+/** The host's side of a session with one tracker. */
 export interface Connection {
   readonly peer: PeerId;
-  /** Without this host. */
+  /** The connected members, excluding this host. */
   readonly members: ReadonlyMap<PeerId, Member>;
-  /** The hosts that belonged to the cluster but were not connected when the session began. */
+  /** The hosts that belonged to the cluster but were offline when the session started. */
   readonly absent: ReadonlyMap<PeerId, Member>;
-  /** By how many milliseconds the clock of this host is ahead of the tracker's. */
+  /** How far this host's clock is ahead of the tracker's, in milliseconds. */
   clockAheadMs(): number;
   send(part: Part, options?: { readonly isUrgent: boolean }): void;
   /** Sends heartbeats, and closes the connection if the tracker is silent. */
@@ -32,11 +32,11 @@ export interface Connection {
 }
 
 export interface ConnectionEvents {
-  /** The tracker has accepted this host, and has sent all members. */
+  /** Called when the tracker has accepted this host and sent the complete member list. */
   onReady(): void;
-  /** Called after `onReady`, when a member has joined or changed. */
+  /** Called when a member joins or changes, but never before `onReady`. */
   onJoined(member: Member): void;
-  /** Called after `onReady`. An error closes the connection. */
+  /** Called for each service notice after `onReady`. Throwing closes the connection. */
   onPart(part: Part): void;
   onClose(): void;
 }
@@ -44,9 +44,9 @@ export interface ConnectionEvents {
 export interface TrackerLink {
   readonly peer: PeerId;
   readonly stream: MessageStream;
-  /** Bounds the time that an untrusted tracker takes of this host. */
+  /** Limits the processing time that an untrusted tracker can consume on this host. */
   readonly credit: Credit | undefined;
-  /** Returns what this host believes of a member that the tracker names. */
+  /** Corrects a member entry from the tracker, whose claim about the member's role may not be trustworthy. */
   readonly verify: (member: Member) => Member;
 }
 
@@ -145,7 +145,7 @@ export function openConnection(
       silentTicks += 1;
       if (silentTicks > SILENT_TICKS) return close();
       ticks += 1;
-      if (ticks % 20 === 0) sendHello(); // the addresses of a host can change
+      if (ticks % 20 === 0) sendHello(); // the host's addresses can change
       outbox.tick();
     },
     close,

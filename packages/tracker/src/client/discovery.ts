@@ -9,11 +9,11 @@ const FIRST_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 16_000;
 const MAX_RUNNING = 8;
 const MAX_ANSWER_BYTES = 16_384;
-/** Hosts that know where the seeder is come back within this time. */
+/** Hosts that know the seeder's address reconnect on their own within this time. */
 const CALL_EVERY_MS = 5000;
 const MAX_CALLED = 32;
 
-/** The last statement of a connected host about itself and its tracker. */
+/** What a connected peer last reported about itself and its tracker. */
 interface Neighbour {
   found: readonly Member[];
   queryAtMs: number;
@@ -21,13 +21,14 @@ interface Neighbour {
 }
 
 /**
- * Finds trackers. A connected host that is not in the member list uses another tracker, or none yet, so this host asks
- * it. That finds the first seeder through `network.bootstrap`, and it joins the halves of a split cluster.
+ * Discovers trackers. A connected peer that is missing from the member list uses a different tracker, or none yet, so
+ * this host queries it. This is how a host finds its first seeder through `network.bootstrap`, and how the two sides of
+ * a network partition merge again.
  */
 export interface Discovery {
-  /** Asks the hosts that are due. */
+  /** Queries the connected peers that are due for a query. */
   sendQuery(members: ReadonlyMap<PeerId, Member>): void;
-  /** The hosts that neighbours have named. Their roles are not verified. */
+  /** The hosts that neighbors have reported. Their roles are unverified. */
   found(): readonly Member[];
 }
 
@@ -49,12 +50,12 @@ export function createDiscovery(deps: {
       const answer = await network.call(peer, DESCRIBE_CALL, new Uint8Array(), { signal, maxBytes: MAX_ANSWER_BYTES });
       const { member, tracker } = descriptionMessage.decode(answer);
       neighbour.found = [...(tracker ? [tracker] : []), { ...member, peer }];
-      // Only its certificate proves that a host is a seeder.
+      // Connect to the reported seeder, because only its certificate proves its role.
       if (tracker?.role === 'seeder' && !isSeeder(tracker.peer)) dialQuietly(network, tracker, signal);
       neighbour.pauseMs = Math.min(MAX_PAUSE_MS, 2 * neighbour.pauseMs);
       deps.onFound();
     } catch {
-      // The host is starting or has left. It is asked again while it is connected.
+      // The peer is starting up or has left. The query is retried for as long as the peer is connected.
     } finally {
       running -= 1;
       neighbour.queryAtMs = clock.now() + neighbour.pauseMs;
@@ -68,7 +69,9 @@ export function createDiscovery(deps: {
         if (members.has(peer) && !isSeeder(peer)) continue;
         const neighbour = neighbours.get(peer) ?? { found: [], queryAtMs: 0, pauseMs: FIRST_PAUSE_MS / 4 };
         neighbours.set(peer, neighbour);
-        // A hostile tracker can list a seeder that does not use it, and other hosts can keep all calls waiting.
+        // Query seeders even if they are listed as members, because a malicious tracker can list a seeder that does not
+        // use it. Seeders are also exempt from the concurrency limit, which other peers could exhaust by not
+        // responding.
         const mayRequest = isSeeder(peer) ? !members.has(peer) || neighbour.found.length === 0 : running < MAX_RUNNING;
         if (mayRequest && clock.now() >= neighbour.queryAtMs) void describe(peer, neighbour);
       }
@@ -78,8 +81,8 @@ export function createDiscovery(deps: {
 }
 
 /**
- * Returns a function that connects to some saved members that are missing, all of them in turn. They may not know the
- * new address of this seeder, and ask it like any connected host. Call it on each tick.
+ * Returns a function, to be called on each tick, that dials saved members that are not connected, a batch at a time.
+ * They may not know this seeder's new address. Once connected, they query it as they would any other peer.
  */
 export function createMissingCaller(deps: {
   readonly network: Pick<Network, 'dial'>;
@@ -100,7 +103,8 @@ export function createMissingCaller(deps: {
 }
 
 function dialQuietly(network: Pick<Network, 'dial'>, { peer, addresses }: Member, signal: AbortSignal): void {
-  // A hostile member could list names whose lookups hang, and so delay those of Glance.
+  // Dial only IP addresses. A malicious member could list hostnames whose DNS lookups hang and delay lookups for
+  // Glance.
   const numeric = addresses.filter((address) => address.startsWith('/ip'));
   network.dial(peer, numeric, { signal }).catch(() => {}); // the host is down or banned
 }

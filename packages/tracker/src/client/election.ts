@@ -1,42 +1,45 @@
-/** The only election: all hosts put the possible trackers in the same order, and each uses the first that answers. */
+/** Tracker election: every host ranks the candidates in the same order and uses the first one that responds. */
 import type { PeerId } from '@quarry/content';
 import type { Member } from '../members/member.ts';
 
 export interface Candidate extends Pick<Member, 'peer' | 'role' | 'addresses'> {
-  /** This host, while no other host uses its tracker. The others may not know it, so it goes to them. */
+  /**
+   * True for this host while no other host uses its tracker. It then ranks last, since the others may not know about
+   * it.
+   */
   readonly isUnused?: boolean;
 }
 
-/** Seeders come first, then nodes. Each group is ordered by peer id. */
+/** Ranks seeders before nodes, and orders each group by peer ID. */
 export function compareCandidates(a: Candidate, b: Candidate): number {
   const group = ({ role, isUnused = false }: Candidate): number => (role === 'seeder' ? 0 : 1 + Number(isUnused));
   return group(a) - group(b) || Number(a.peer > b.peer) - Number(a.peer < b.peer);
 }
 
-/** The last attempt to use a candidate. `retryAtMs` is undefined while the attempt runs. */
+/** The most recent attempt to connect to a candidate. `retryAtMs` is undefined while the attempt is in progress. */
 export interface Attempt {
   readonly beganAtMs: number;
   readonly retryAtMs: number | undefined;
-  /** Attempts and sessions that have ended since the candidate last worked. */
+  /** The number of failed attempts and lost sessions since the candidate last worked. */
   readonly failures: number;
 }
 
 export interface ElectionState {
   readonly self: PeerId;
   readonly current: PeerId | undefined;
-  /** All candidates in their order, this host among them. */
+  /** All candidates in rank order, including this host. */
   readonly ranked: readonly Candidate[];
   readonly attempts: ReadonlyMap<PeerId, Attempt>;
-  /** Without a tracker, the host uses its own one not before the first time, and at the latest at the second. */
+  /** The earliest and the latest time at which a host without a tracker falls back to its own. */
   readonly aloneNotBeforeMs: number;
   readonly aloneAtLatestMs: number;
 }
 
-/** A candidate that has not answered after this time no longer delays the next one. */
+/** If a candidate has not responded within this time, the next candidate is tried in parallel. */
 const STAGGER_MS = 750;
 const MAX_RUNNING = 4;
 
-/** The candidate to try now, if any. Only candidates before the current tracker are tried. */
+/** Returns the candidate to try now, if any. Only candidates that outrank the current tracker are tried. */
 export function nextCandidate(state: ElectionState, nowMs: number): Candidate | undefined {
   const { self, current, ranked, attempts } = state;
   const own = ranked.find(({ peer }) => peer === self);
@@ -47,7 +50,7 @@ export function nextCandidate(state: ElectionState, nowMs: number): Candidate | 
     if (candidate.peer === current || running >= MAX_RUNNING) return undefined;
     const attempt = attempts.get(candidate.peer);
     if (attempt && attempt.retryAtMs === undefined) {
-      if (attempt.failures > 0) continue; // it will probably fail again
+      if (attempt.failures > 0) continue; // likely to fail again, so do not wait for it
       if (nowMs - attempt.beganAtMs < STAGGER_MS) return undefined;
       running += 1;
     } else if (candidate === own) {
@@ -57,7 +60,10 @@ export function nextCandidate(state: ElectionState, nowMs: number): Candidate | 
   return undefined;
 }
 
-/** Seeders are tried again each second. A node that was lost may be gone for good, and many hosts would dial it. */
+/**
+ * Seeders are retried every second. Nodes get exponential backoff, because a lost node may never return and many hosts
+ * would keep dialing it.
+ */
 export function retryAfterMs({ role }: Pick<Candidate, 'role'>, failures: number): number {
   return role === 'seeder' ? 1000 : Math.min(30_000, 500 * 2 ** failures);
 }

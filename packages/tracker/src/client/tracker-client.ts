@@ -1,4 +1,4 @@
-/** Keeps this host connected to the best tracker that it can reach. `election.ts` decides which one that is. */
+/** Keeps this host connected to the highest-ranked reachable tracker. The ranking is defined in `election.ts`. */
 import type { PeerId } from '@quarry/content';
 import type { MessageStream, Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -16,9 +16,11 @@ import { createDiscovery, createMissingCaller } from './discovery.ts';
 import { compareCandidates, nextCandidate, retryAfterMs } from './election.ts';
 import type { Attempt, Candidate } from './election.ts';
 
-/** A node that starts waits this long for its bootstrap connections before it works alone. */
+/** How long a node waits at startup for its bootstrap connections before it falls back to its own tracker. */
 const JOIN_MS = 3000;
-/** A host that has lost its tracker works alone if it finds no other one in this time. It keeps looking. */
+/**
+ * After losing its tracker, a host falls back to its own if it finds no other within this time. The search continues.
+ */
 const ALONE_AFTER_MS = 3000;
 const ATTEMPT_MS = 10_000;
 
@@ -27,9 +29,9 @@ export interface ClientDeps {
   readonly server: TrackerServer;
   readonly roster: Roster;
   readonly self: () => Member;
-  /** Called at each tick. See `followHostList`. */
+  /** Called on every tick. See `followHostList`. */
   readonly updateRoster: () => void;
-  /** Whether the configuration names other hosts. */
+  /** Whether the configuration lists other hosts. */
   readonly expectsPeers: boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -51,7 +53,7 @@ export class Client implements TrackerClient {
   readonly #callMissing;
   #current: { readonly connection: Connection; readonly candidate: Candidate } | undefined;
   #members: ReadonlyMap<PeerId, Member> = new Map();
-  /** Listing the addresses of this host is slow, and the election does not need them. */
+  /** This host as a candidate. It omits the addresses, which are slow to list and not needed for the election. */
   #own: Pick<Member, 'peer' | 'role' | 'addresses'>;
   #aloneNotBeforeMs = 0;
   #aloneAtLatestMs = Infinity;
@@ -120,7 +122,7 @@ export class Client implements TrackerClient {
     this.#aloneAtLatestMs = clock.now() + JOIN_MS;
     this.#own = { ...this.#own, role: self().role };
     if (expectsPeers && this.#own.role === 'node') this.#aloneNotBeforeMs = this.#aloneAtLatestMs;
-    // A tracker hears from its members by itself.
+    // A host that is the tracker does not need to query a new peer, because its members contact it on their own.
     const peerConnected = (): void => {
       if (this.current()?.peer !== this.self) this.#discovery.sendQuery(this.#members);
     };
@@ -144,7 +146,10 @@ export class Client implements TrackerClient {
     this.#elect();
   }
 
-  /** While a cluster has lost its seeders, its member list stays as it is. A tracker divides the limit by that list. */
+  /**
+   * The saved member list is frozen while the cluster has lost its seeders, because trackers use it to divide the
+   * origin limit.
+   */
   #admitsMembers(): boolean {
     const tracker = this.#current?.candidate;
     return tracker !== undefined && (tracker.role === 'seeder' || !this.#knowsSeeder());
@@ -174,7 +179,7 @@ export class Client implements TrackerClient {
     const current = this.#current && this.#candidateOf(this.#current.candidate);
     const known = new Map<PeerId, Candidate>();
     for (const { peer, role, addresses } of [...found, ...roster.members.values(), this.#own]) {
-      if (current?.role === 'seeder' && role === 'node') continue; // saves sorting all members
+      if (current?.role === 'seeder' && role === 'node') continue; // avoids sorting all members
       known.set(peer, this.#candidateOf({ peer, addresses: [...(known.get(peer)?.addresses ?? []), ...addresses] }));
     }
     if (current) known.set(current.peer, current);
@@ -244,11 +249,11 @@ export class Client implements TrackerClient {
     const late = new AbortController();
     const cancel = clock.after(ATTEMPT_MS, () => {
       late.abort(new Error('the host did not answer'));
-      network.hangUp(peer); // the connection may be dead without a sign
+      network.hangUp(peer); // the connection may have died silently
     });
     try {
       const signal = AbortSignal.any([late.signal, this.#closing.signal]);
-      // A neighbour can name false addresses, so every other attempt uses only the saved ones.
+      // A neighbor can report false addresses, so every other attempt uses only the saved ones.
       const saved = failures % 2 === 0 ? this.roster().get(peer)?.addresses : undefined;
       await network.dial(peer, saved ?? addresses, { signal });
       return await network.openMessages(peer, TRACKER_PROTOCOL, { ...streamLimits, signal });
@@ -281,7 +286,10 @@ export class Client implements TrackerClient {
     for (const listener of this.#listeners.values()) listener.onDisconnect?.();
   }
 
-  /** A node takes the list of a seeder as it is. A seeder may know more hosts, and tells the tracker. */
+  /**
+   * Merges the tracker's member list into the roster. A node adopts a seeder's list as is. A seeder may know additional
+   * hosts, which it reports to the tracker.
+   */
   #copyRoster(connection: Connection, trackerRole: Member['role']): void {
     const { members, absent } = connection;
     const { roster } = this.#deps;

@@ -1,21 +1,21 @@
-/** What a host and the tracker send each other about images. A topic is a locator, or the digest of a public name. */
+/** Image messages between a host and the tracker. A topic is an image locator or the digest of a public image name. */
 import type { ImageLocator, PeerId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import { channelNumbers } from '../service.ts';
 import type { Channel } from '../service.ts';
 
-/** The most items in each list of one update or notice. */
+/** Maximum number of items in each list of an update or notice. */
 export const MAX_IMAGE_ITEMS = 1024;
-/** The most hosts in each list of an answer, and the most tombstones. */
+/** Maximum number of hosts in each list of a lookup response, and of tombstones in it. */
 export const MAX_ANSWERED = 128;
 
 export interface Announcement {
   readonly topic: string;
-  /** Whether the host has a record of the image that a seeder has signed. */
+  /** Whether the host has a seeder-signed record for the image. */
   readonly hasRecord: boolean;
 }
 
-/** Only a host with the key of the image can verify `signed`. The tracker does not read it. */
+/** `signed` is opaque to the tracker, because only a host that has the image's key can verify it. */
 export interface RelayedTombstone {
   readonly locator: ImageLocator;
   readonly signed: Uint8Array;
@@ -24,7 +24,9 @@ export interface RelayedTombstone {
 export interface Lookup {
   readonly id: number;
   readonly topic: string;
-  /** `few` holders and a parent, `many` holders, only the `parent` for a pack, or only `tombstones`. */
+  /**
+   * What to return: a `few` holders and a parent, `many` holders, only the `parent` (for a pack), or only `tombstones`.
+   */
   readonly wants: 'few' | 'many' | 'parent' | 'tombstones';
 }
 
@@ -34,12 +36,12 @@ export interface LookupAnswer {
   readonly seeders: readonly PeerId[];
   /** Other hosts that have announced the image. */
   readonly holders: readonly PeerId[];
-  /** An earlier requester. It is fetching the same manifest and descriptors. */
+  /** A host that made this lookup earlier and is fetching the same manifest and descriptors. */
   readonly parent: PeerId | undefined;
   readonly tombstones: readonly Uint8Array[];
-  /** A lookup of `many` would return further hosts. */
+  /** Whether there are more holders than listed. A `many` lookup returns more of them. */
   readonly hasMore: boolean;
-  /** The tracker is settling, or the host asks too often. It should ask again. */
+  /** True if the tracker is still settling or the host is being rate limited. The host should retry. */
   readonly isIncomplete: boolean;
 }
 

@@ -6,12 +6,15 @@ import { createRequesterTrees, createTombstoneTable } from './image-tables.ts';
 import { imageChannel, MAX_ANSWERED } from './image-messages.ts';
 import type { Announcement, ImageNotice, ImageUpdate, Lookup, LookupAnswer } from './image-messages.ts';
 
-/** A node may announce `guaranteed` topics. More need room within `total`. Topics of seeders have no limit. */
+/**
+ * A node can always announce `guaranteed` topics, and up to `perNode` while all nodes together stay below `total`.
+ * Seeders are unlimited.
+ */
 const TOPICS = { guaranteed: 1024, perNode: 65_536, total: 2 ** 19 } as const;
-/** Number of holders in the answer to a lookup of `few`. */
+/** Number of holders returned for a `few` lookup. */
 const FEW = 4;
 
-/** Adds the service that knows which host has, or has deleted, which image. */
+/** Registers the service that tracks which hosts have an image, and which images have been deleted. */
 export function serveImages(tracker: Tracker): void {
   tracker.serve(imageChannel, createImageService);
 }
@@ -70,7 +73,7 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
       const affords = (cost: number): boolean => session.role === 'seeder' || host.budget.tryTake(clock.now(), cost);
       for (const { locator, signed } of update.tombstones) {
         if (!tombstones.add(session, { locator, signed }, clock.now())) continue;
-        // Each holder verifies the signature.
+        // The cost grows with the number of holders, because each of them verifies the signature.
         if (!affords(holders.has(locator) ? 4 + (holders.get(locator)?.size ?? 0) / 4 : 0)) continue;
         const concerned = new Set([...(holders.get(locator)?.keys() ?? []), ...trees.requesters(locator)]);
         for (const peer of concerned) if (peer !== session.peer) notify(peer, locator, [signed]);

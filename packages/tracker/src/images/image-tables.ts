@@ -5,18 +5,18 @@ import type { Session } from '../service.ts';
 import { MAX_ANSWERED } from './image-messages.ts';
 import type { RelayedTombstone } from './image-messages.ts';
 
-/** A sender that exceeds one of its limits loses its own oldest tombstone. Only `perImage` limits seeders. */
+/** When a sender exceeds one of its limits, its own oldest tombstone is dropped. Only `perImage` applies to seeders. */
 const TOMBSTONES = { perImage: 4, perNode: 2048, total: 2 ** 18 } as const;
 
 interface TombstoneTable {
   /** Returns whether the tombstone is new. */
   add(sender: Session, tombstone: RelayedTombstone, nowMs: number): boolean;
-  /** The tombstones from seeders come first, then the oldest. */
+  /** Returns the image's tombstones: those from seeders first, then the oldest first. */
   find(locator: string): readonly Uint8Array[];
   expire(nowMs: number): void;
 }
 
-/** The tracker cannot verify tombstones, so it keeps those of each sender apart. */
+/** The tracker cannot verify tombstones, so it stores and limits them separately for each sender. */
 export function createTombstoneTable(): TombstoneTable {
   type Entry = { locator: string; sender: string; isTrusted: boolean; hex: string; untilMs: number };
   const entries = new Set<Entry>();
@@ -58,18 +58,21 @@ export function createTombstoneTable(): TombstoneTable {
   };
 }
 
-/** The first `roots` requesters of a topic within `ms` get no parent. Each later one gets an earlier requester. */
+/**
+ * The first `roots` requesters of a topic within `ms` have no parent. Later ones are assigned an earlier requester as
+ * their parent.
+ */
 const TREES = { roots: 24, children: 8, ms: 10_000, max: 65_536 } as const;
 
 interface RequesterTrees {
-  /** Returns the requester's parent. */
+  /** Adds the requester to the topic's tree and returns its parent. */
   join(topic: string, requester: Session, nowMs: number): PeerId | undefined;
   requesters(topic: string): Iterable<PeerId>;
   expire(nowMs: number): void;
 }
 
 export function createRequesterTrees(sessions: ReadonlyMap<PeerId, Session>): RequesterTrees {
-  /** `open` has the requesters that can take more children, with the number of their children. */
+  /** `open` maps each requester that can accept more children to its current number of children. */
   type Tree = {
     untilMs: number;
     parents: Map<PeerId, PeerId | undefined>;
@@ -87,7 +90,7 @@ export function createRequesterTrees(sessions: ReadonlyMap<PeerId, Session>): Re
       const { parents, open } = tree;
       if (trees.size < TREES.max) trees.set(topic, tree);
       if (parents.has(requester.peer)) return parents.get(requester.peer);
-      // The requester is already connected to its last parent.
+      // Prefer the requester's previous parent, to which it is already connected.
       const last = lastParents.get(requester);
       const choose = () =>
         last && open.has(last) && sessions.has(last) ? last : open.keys().find((p) => sessions.has(p));

@@ -4,7 +4,7 @@ import type { Message, Role } from '@quarry/network/messages';
 
 export type { Role };
 
-/** Why data does not move to or from a host as it should. The order is part of the protocol. */
+/** Connectivity problems that affect data transfer to or from a host. The order is part of the wire protocol. */
 export const dataProblems = [
   'receives-nothing',
   'sends-nothing',
@@ -15,62 +15,65 @@ export const dataProblems = [
 export type DataProblem = (typeof dataProblems)[number];
 
 /**
- * Why a running node only passes Nova's requests on to Glance: its gateway does not serve Nova, or its cache disk fails.
- * The order is part of the protocol.
+ * Why a running node is in passthrough mode, only forwarding Nova's requests to Glance: its gateway is not serving
+ * Nova, or its cache disk is failing. The order is part of the wire protocol.
  */
 const passthroughReasons = ['gateway', 'cache'] as const;
 export type PassthroughReason = (typeof passthroughReasons)[number];
 
-/** A host, as it describes itself. The tracker takes `peer`, `role`, `host` and `zone` from its certificate. */
+/**
+ * A host's description of itself. The tracker overwrites `peer`, `role`, `host` and `zone` with the values from its
+ * certificate.
+ */
 export interface Member {
   readonly peer: PeerId;
   readonly role: Role;
-  /** Name of the host, for people. Empty: unknown. */
+  /** Human-readable host name. Empty if unknown. */
   readonly host: string;
-  /** Rack or availability zone. Empty: unknown. */
+  /** Rack or availability zone. Empty if unknown. */
   readonly zone: string;
   readonly version: string;
-  /** Multiaddrs of libp2p. Empty if the host accepts no connections. */
+  /** libp2p multiaddrs. Empty if the host does not accept connections. */
   readonly addresses: readonly string[];
   /** See `Transfer.addresses`. */
   readonly dataAddresses: readonly string[];
-  /** By how many milliseconds the host's clock is ahead of the tracker's. */
+  /** How far the host's clock is ahead of the tracker's, in milliseconds. */
   readonly clockAheadMs: number;
-  /** The result of the host's last probes, for operators. */
+  /** The problem found by the host's latest connectivity probes. Shown to operators. */
   readonly dataProblem?: DataProblem | undefined;
-  /** For operators. An older host does not send it, and drops it as the tracker. */
+  /** Shown to operators. Hosts with an older version do not send this field, and drop it when they are the tracker. */
   readonly passthroughReason?: PassthroughReason | undefined;
 }
 
-/** A certificate in the list of hosts. */
+/** The entry for one certificate in the host list. */
 export interface HostEntry {
   readonly peer: PeerId;
   readonly role: Role;
   readonly name: string;
   readonly zone: string;
   readonly hasClusterKey: boolean;
-  /** The IP address from which the host has joined. Empty: unknown. */
+  /** The IP address from which the host joined. Empty if unknown. */
   readonly address: string;
-  /** The host's version of Quarry. Empty: the host has never connected. */
+  /** The host's Quarry version. Empty if the host has never connected. */
   readonly version: string;
 }
 
 export const MAX_ADDRESSES = 16;
 
-/** Whether a host has lost its first address, which is the one in use. Its connections are then dead without a sign. */
+/** Whether a host has lost its first address, which is the one in use. If so, its connections have died silently. */
 export function hasMoved(before: Pick<Member, 'addresses'> | undefined, now: Pick<Member, 'addresses'>): boolean {
   const hostOf = (address: string): string | undefined => address.split('/')[2];
   const [first] = before?.addresses ?? [];
   return first !== undefined && !now.addresses.some((address) => hostOf(address) === hostOf(first));
 }
 
-/** A signed number in zigzag form. */
+/** A zigzag-encoded signed integer. */
 const signed = pb.mapped<number, number>(pb.uint(), {
   encode: (value) => (value < 0 ? -2 * Math.floor(value) - 1 : 2 * Math.floor(value)),
   decode: (value) => (value % 2 === 1 ? -(value + 1) / 2 : value / 2),
 });
 
-/** 0 means none. Unknown values of a later version do too. */
+/** An optional enum field. Both 0 and unknown values from a later version decode to undefined. */
 function noneOrOneOf<Name extends string>(names: readonly Name[]) {
   return pb.mapped<Name | undefined, number>(pb.uint(), {
     encode: (name) => (name ? names.indexOf(name) + 1 : 0),

@@ -3,21 +3,21 @@ import type { Clock } from '@quarry/runtime';
 import { hasMoved } from './member.ts';
 import type { HostEntry, Member } from './member.ts';
 
-/** Many members change at once, for example when a cluster starts. */
+/** Saves are batched because many members can change together, for example at cluster startup. */
 const SAVE_AFTER_MS = 2000;
 export const MAX_MEMBERS = 4096;
 
 /**
- * The saved member list: the other hosts that belong to the cluster, connected or not. A host looks here for the next
- * tracker, and a tracker divides the limit by it. An absent host may run in another part of a split cluster, so no
- * entry expires.
+ * The saved list of the other hosts in the cluster, whether connected or not. A host uses it to find the next tracker,
+ * and a tracker uses it to divide the origin limit. Entries never expire, because an absent host may still be running
+ * on the other side of a network partition.
  */
 export interface Roster {
   readonly members: ReadonlyMap<PeerId, Member>;
   add(member: Member): void;
   /** Removes the members for which `belongs` returns false. */
   retain(belongs: (peer: PeerId) => boolean): void;
-  /** Saves changes now. */
+  /** Saves pending changes immediately. */
   close(): void;
 }
 
@@ -52,8 +52,9 @@ export function createRoster(
 }
 
 /**
- * Drops the expelled hosts, and adds the listed nodes that have ever connected. So an absent node keeps its share also
- * under a restored seeder. Listed seeders are not added, because one of them is the restored seeder's former identity.
+ * Syncs the roster with the signed host list: drops banned or removed hosts, and adds listed nodes that have connected
+ * at least once. An offline node therefore keeps its share of the origin limit even after a seeder is restored. Listed
+ * seeders are not added, because one of them is the restored seeder's former identity.
  */
 export function followHostList(
   roster: Roster,
@@ -68,7 +69,7 @@ export function followHostList(
   }
 }
 
-/** The connected hosts, divided by all hosts: 0 to 1. */
+/** The fraction of all known hosts that are connected, from 0 to 1. */
 export function shareOf(connected: readonly PeerId[], roster: ReadonlyMap<PeerId, Member>, self: PeerId): number {
   return connected.length / new Set([...connected, self, ...roster.keys()]).size;
 }

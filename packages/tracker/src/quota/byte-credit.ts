@@ -1,31 +1,31 @@
-/** The bytes that a tracker has granted to this host, and the calculation of how many more to request. */
+/** Tracks the byte quota that the tracker has granted to this host, and calculates how much more to request. */
 export interface ByteCredit {
-  /** Call it before the other methods. Drops expired grants. The rate must be finite. */
+  /** Advances the time and drops expired grants. Call this before the other methods. The rate must be finite. */
   advance(nowMs: number, bytesPerSecond: number): void;
-  /** Adds a grant. Returns how much of it is accepted: over time never more than the limit. */
+  /** Adds a grant and returns the number of bytes accepted, which over time never exceeds the rate limit. */
   add(bytes: number, isFromTracker: boolean): number;
-  /** Removes up to `maxBytes`, and returns how many. */
+  /** Consumes up to `maxBytes` and returns the number of bytes consumed. */
   take(maxBytes: number): number;
   /**
-   * Like `take`, but spreads a grant over time. If a seeder spent it at once, each waiting connection would get a turn,
-   * and a peer would gain by opening more of them.
+   * Like `take`, but paces a grant over time. If a seeder spent each grant in one burst, every waiting connection would
+   * be served, so a peer could increase its share by opening more connections.
    */
   takeEvenly(maxBytes: number): number;
-  /** The time until which `takeEvenly` returns 0. Infinity: it does not wait. */
+  /** The time until which `takeEvenly` returns 0, or Infinity if it is not currently throttling. */
   evenAtMs(): number;
-  /** The value for `QuotaUpdate.totalBytes`. Undefined: the last request is still good. */
+  /** Returns the new value for `QuotaUpdate.totalBytes`, or undefined if the previous request is still adequate. */
   request(waitingBytes: number, isActive: boolean): number | undefined;
-  /** A new tracker counts from zero. */
+  /** Resets the running totals, because a new tracker counts from zero. */
   restart(): void;
   recentBytesPerSecond(): number;
 }
 
 const EXPIRY_MS = 500;
-/** Grants that arrive within this time count as one. */
+/** Grants that arrive within this interval are merged. */
 const MERGE_MS = 50;
-/** A host requests ahead what it has taken in about this time, so a slow reader wastes little of the limit. */
+/** A host requests in advance only what it consumed in roughly this much time, so a slow reader wastes little quota. */
 const AHEAD_MS = 200;
-/** `takeEvenly` spends at this multiple of the limit. It waits, or catches up after a delay, for at most `maxMs`. */
+/** `takeEvenly` paces at `factor` times the limit. It waits, or catches up after a delay, for at most `maxMs`. */
 const EVEN = { factor: 1.5, maxMs: 250 } as const;
 
 export function createByteCredit(): ByteCredit {
@@ -36,7 +36,7 @@ export function createByteCredit(): ByteCredit {
   let recentBytes = 0;
   let acceptableBytes = 0;
   let rate = 0;
-  /** Undefined: the credit has run out, so there is nothing to catch up. */
+  /** Undefined once the credit has run out, because there is then nothing to catch up on. */
   let evenAtMs: number | undefined;
   const take = (maxBytes: number): number => {
     let taken = 0;

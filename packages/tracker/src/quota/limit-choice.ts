@@ -3,11 +3,11 @@ import type { TrackerClient } from '../service.ts';
 import { isLimit, isSameLimit } from './quota-messages.ts';
 import type { OriginLimit } from './quota-messages.ts';
 
-/** Chooses between this host's limit and the one that a seeder has signed. */
+/** Chooses between this host's own origin limit and the one signed by a seeder. */
 export interface LimitChoice {
-  /** The limit that applies now. A tracker on this host grants it. */
+  /** The limit currently in effect. If this host is the tracker, it issues grants from this limit. */
   current(): OriginLimit;
-  /** While no seeder is the tracker, a changed limit wins over the signed one. */
+  /** Sets this host's own limit. While no seeder is the tracker, a changed value overrides the signed limit. */
   setOwn(limit: OriginLimit): void;
   setSigned(limit: OriginLimit): void;
 }

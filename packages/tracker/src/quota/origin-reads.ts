@@ -1,17 +1,21 @@
-/** Shares this host's slots among its callers. */
+/** Shares this host's origin read slots among its callers. */
 import type { ImageReads } from '@quarry/content';
 import { abortable, createKeyedSemaphore } from '@quarry/runtime';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import type { Demand, Read } from './quota-requests.ts';
 
 /**
- * A read loses its slot when its consumer is `MAX_LAG_MS` behind one that uses `MIN_BYTES_PER_MS`, but only while
- * another caller of this host waits: the read stays open at the origin. The tracker shares the slots among hosts.
+ * A read loses its slot when its consumer falls `MAX_LAG_MS` behind a rate of `MIN_BYTES_PER_MS`. This only happens
+ * while another caller on this host is waiting, because the read remains open at the origin. Fairness between hosts is
+ * up to the tracker.
  */
 const MAX_LAG_MS = 3000;
 const MIN_BYTES_PER_MS = 2000;
 const LOOK_MS = 500;
-/** The speed of such a read until it has a slot again. Glance and its proxies close a connection that is not read. */
+/**
+ * The rate at which a read that lost its slot continues until it gets a new one. It cannot stop entirely, because
+ * Glance and its proxies close connections that are not being read.
+ */
 const TRICKLE_BYTES_PER_MS = 100;
 
 interface Requests {
@@ -21,7 +25,7 @@ interface Requests {
 
 export function createReadOpener(clock: Clock, demand: Demand, requests: Requests): ImageReads['openOriginRead'] {
   const callers = new WeakMap<Read, string | undefined>();
-  // Each caller has one new read and one that continues in the queue of the tracker, so callers take turns.
+  // For fairness, each caller can have only one new read and one resuming read in the tracker's queue.
   const newReads = createKeyedSemaphore(1);
   const continuing = createKeyedSemaphore(1);
   let lastId = 0;
@@ -63,7 +67,7 @@ export function createReadOpener(clock: Clock, demand: Demand, requests: Request
     return {
       async take(bytes, options = {}) {
         if (!demand.reads.has(read)) {
-          if (!isRequesting) requestAgain().catch(() => wake()); // the read has ended, or `take` rejects too
+          if (!isRequesting) requestAgain().catch(() => wake()); // the read was released, or `take` also rejects
           let stop = (): void => {};
           await abortable(options.signal, (resolve) => {
             wake = resolve;

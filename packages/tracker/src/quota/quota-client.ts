@@ -12,25 +12,25 @@ import { isLimit } from './quota-messages.ts';
 import type { OriginLimit } from './quota-messages.ts';
 import type { QuotaStatus } from './quota-state.ts';
 
-/** This host's part of the limit on the link of the image store. */
+/** This host's share of the cluster-wide limit on the Glance store's link. */
 export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
-  /** For `createTransfer`. It never limits a node. */
+  /** The send quota to pass to `createTransfer`. It only limits seeders, never nodes. */
   readonly sendQuota: SendQuota;
-  /** The limit that applies now. A tracker on this host grants it. */
+  /** The limit currently in effect. If this host is the tracker, it issues grants from this limit. */
   readonly limit: () => OriginLimit;
   /** Replaces the configured limit. */
   setLimit(limit: OriginLimit): void;
-  /** Follows the limit that the seeder which is the tracker has signed. */
+  /** Applies the limit signed by the seeder that is acting as the tracker. */
   setSignedLimit(limit: OriginLimit): void;
-  /** While the host is paused, its reads from the origin wait, and a seeder sends only urgent chunks. */
+  /** While the host is paused, its origin reads wait, and a seeder sends only urgent chunks. */
   setPaused(isPaused: boolean): void;
-  /** Bytes that this host has read from the origin since its start, with or without a limit. */
+  /** Bytes read from the origin since startup, whether or not a limit applied. */
   originBytes(): number;
-  /** Time since the start in which at least one read from the origin waited for the limit or for a pause. */
+  /** Total time since startup during which at least one origin read was blocked by the limit or by a pause. */
   originWaitMs(): number;
-  /** Undefined: there is no limit. */
+  /** Returns undefined if there is no limit. */
   status(): QuotaStatus | undefined;
-  /** Waiting and later calls reject with SWARM_CLOSED. */
+  /** Makes pending and future calls reject with SWARM_CLOSED. */
   close(): void;
 }
 
@@ -55,7 +55,10 @@ export function createQuotaClient(
   const requests = createQuotaRequests(client, { ...deps, onRefresh }, limits, demand);
   isSendLimited = limitsSending();
 
-  /** Without `read` the bytes are for sending, and the first grant is enough. */
+  /**
+   * If `read` is undefined, the bytes are for sending, and the call resolves with the first grant even if it is
+   * smaller.
+   */
   const take = async (
     read: Read | undefined,
     bytes: number,
@@ -90,7 +93,7 @@ export function createQuotaClient(
     openOriginRead: createReadOpener(deps.clock, demand, {
       refresh: () => requests.refresh(),
       async take(read, bytes, abortOptions) {
-        // Without a limit, the answer is late only because the thread has other work.
+        // Without a limit or a pause, any delay comes from a busy thread and does not count as waiting.
         const reads = demand.isPaused || isLimit(limits.current()) ? 1 : 0;
         countWaiting(reads);
         await take(read, bytes, abortOptions).finally(() => countWaiting(-reads));

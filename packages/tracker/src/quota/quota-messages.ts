@@ -1,12 +1,12 @@
-/** What a host and the tracker send each other about the limit on the link of the image store. */
+/** Messages between a host and the tracker about the limit on the Glance store's link. */
 import { pb } from '@quarry/network/messages';
 import { channelNumbers } from '../service.ts';
 import type { Channel } from '../service.ts';
 
-/** The limit on the link of the image store, for all hosts together. Infinity: no limit. */
+/** The cluster-wide limit on the Glance store's link. A value of Infinity means unlimited. */
 export interface OriginLimit {
   readonly bytesPerSecond: number;
-  /** Maximum number of simultaneous reads from the origin. */
+  /** Maximum number of concurrent origin reads. */
   readonly reads: number;
 }
 
@@ -14,21 +14,21 @@ export const isLimit = ({ bytesPerSecond, reads }: OriginLimit): boolean => Math
 export const isSameLimit = (a: OriginLimit, b: OriginLimit): boolean =>
   a.bytesPerSecond === b.bytesPerSecond && a.reads === b.reads;
 
-/** Maximum number of reads that a host reports. Further reads wait in the host. */
+/** Maximum number of reads that a host reports to the tracker. Additional reads are queued locally. */
 export const MAX_READS = 256;
 
-/** All that a host wants. It replaces the earlier update. */
+/** A host's complete demand. Each update replaces the previous one. */
 export interface QuotaUpdate {
-  /** The sum of all bytes that this tracker has granted to the host, and of those that the host wants now. */
+  /** All bytes that this tracker has granted to the host so far, plus the bytes that the host is requesting now. */
   readonly totalBytes: number;
-  /** The reads that have a slot or wait for one. A host never uses an id twice. */
+  /** The reads that hold a slot or are waiting for one. A host never reuses an ID. */
   readonly reads: readonly { readonly id: number; readonly hasSlot: boolean }[];
 }
 
 export interface QuotaNotice {
-  /** The host may take this many more bytes. */
+  /** Additional bytes granted to the host. */
   readonly bytes: number;
-  /** All reads of the host that have a slot. The others must wait. */
+  /** All of the host's reads that hold a slot. Its other reads must wait. */
   readonly slots: readonly { readonly id: number }[];
 }
 

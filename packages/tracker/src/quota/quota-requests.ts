@@ -1,4 +1,4 @@
-/** Requests bytes and slots from the tracker, and passes them to the callers that wait. */
+/** Requests byte quota and read slots from the tracker, and distributes them to waiting callers. */
 import { createAlarm } from '@quarry/runtime';
 import type { Clock, Logger, TurnOptions, TurnQueue } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
@@ -13,7 +13,7 @@ export interface Read {
   hasSlot: boolean;
 }
 
-/** What the callers want. Call `refresh` after each change. */
+/** The outstanding requests of this host's callers. Call `refresh` after every change. */
 export interface Demand {
   isPaused: boolean;
   readonly reads: Set<Read>;
@@ -21,7 +21,7 @@ export interface Demand {
 }
 
 interface Taker extends TurnOptions {
-  /** A taker without a read is a sender. It gets the bytes that are there, and does not wait for all. */
+  /** Undefined for a sender. A sender accepts whatever quota is available instead of waiting for the full amount. */
   readonly read: Read | undefined;
   readonly isUrgent: boolean;
   bytes: number;
@@ -29,14 +29,20 @@ interface Taker extends TurnOptions {
 }
 
 const POLL_MS = 50;
-/** A seeder that has sent nothing for this time requests nothing ahead. */
+/** A seeder that has not sent anything for this long stops requesting quota in advance. */
 const SENDING_MS = 250;
-/** Among more takers, the connections of one peer are less than a quarter. Even spending would only cost CPU time. */
+/**
+ * With more takers than this, one peer's connections are less than a quarter of them, so pacing would only waste CPU
+ * time.
+ */
 const MAX_EVEN_TAKERS = 48;
-/** If an untrusted tracker withholds the host's share for this time, the host uses its own share for `FALLBACK_MS`. */
+/**
+ * If an untrusted tracker withholds the host's share for this long, the host grants itself an equal share for
+ * `FALLBACK_MS`.
+ */
 const STARVED_MS = 10_000;
 const FALLBACK_MS = 300_000;
-/** A tracker that grants this part of a fair share does not count as withholding. */
+/** A tracker that grants at least this fraction of a fair share is not considered to be withholding it. */
 const MIN_PART = 0.25;
 
 export function createQuotaRequests(
@@ -54,7 +60,7 @@ export function createQuotaRequests(
   let takenBytes = 0;
   let totalBytes = 0;
   let reported = '';
-  /** `starvedMs` changes by `starving` in each millisecond, and falls with each grant. */
+  /** `starvedMs` changes by `starving` every millisecond, and decreases with each grant. */
   let starvedMs = 0;
   let starving = 0;
   let lacksSlot = false;
@@ -74,15 +80,16 @@ export function createQuotaRequests(
     const { bytesPerSecond } = limits.current();
     if (bytesPerSecond < Infinity) credit.advance(atMs, bytesPerSecond / (isFallback() ? hostCount() : 1));
   };
-  /** A guest waits for an urgent chunk, so a pause does not hold that back. */
+  /** Pausing does not block the sending of urgent chunks, because a guest is waiting for them. */
   const isServed = ({ read, isUrgent }: Taker): boolean => !demand.isPaused || (isUrgent && !read);
   const takeCredit = (taker: Taker): number => {
     if (!taker.read) sentAtMs = atMs;
-    // While this host sends, its reads keep the same pace. Otherwise they would take each grant before the senders.
+    // While this host is sending, pace its origin reads too. Otherwise they would consume every grant before the
+    // senders.
     const isEven = isSending() && demand.takers.size <= MAX_EVEN_TAKERS;
     return isEven ? credit.takeEvenly(taker.bytes) : credit.take(taker.bytes);
   };
-  /** Returns the number of bytes for which callers still wait. */
+  /** Distributes the available quota and returns the number of bytes that callers are still waiting for. */
   const serveTakers = (isPaced: boolean): number => {
     let waitingBytes = 0;
     for (const taker of demand.takers) {
@@ -117,7 +124,7 @@ export function createQuotaRequests(
       send({ totalBytes, reads: reads.map((read) => ({ ...read })) });
     }
     lacksSlot = slots < Math.min(reads.length, Math.max(1, ownSlots()));
-    // With fewer slots than members, an honest tracker can have a long queue.
+    // With fewer slots than members, even a well-behaved tracker can have a long queue, so allow it more time.
     if (lacksSlot) starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
     else starving = isActive && waitingBytes > 0 ? 1 : -1;
     const isBusy = isLimit(limit) && !isStopped && (demand.takers.size > 0 || isSending());

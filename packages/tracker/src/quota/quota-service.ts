@@ -5,11 +5,14 @@ import type { OriginLimit, QuotaUpdate } from './quota-messages.ts';
 import { createQuotaTable } from './quota-table.ts';
 
 export interface QuotaService {
-  /** The hosts that read or wait, their reads, and the part of the limit (0 to 1) that this tracker may grant. */
+  /**
+   * The number of hosts that are reading or waiting, their running reads, and the fraction of the limit (0 to 1) that
+   * this tracker can grant.
+   */
   status(): { readonly hosts: number; readonly reads: number; readonly share: number };
 }
 
-/** `limit` returns the limit that this tracker grants: pass `QuotaClient.limit`. */
+/** Registers the quota service. `limit` returns the limit to grant from: pass `QuotaClient.limit`. */
 export function serveQuota(tracker: Tracker, options: { readonly limit: () => OriginLimit }): QuotaService {
   return tracker.serve(quotaChannel, (context): TrackerService<QuotaUpdate> & QuotaService => {
     const { clock, sessions } = context;

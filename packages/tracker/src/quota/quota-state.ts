@@ -12,12 +12,15 @@ export interface QuotaState {
 }
 
 export interface QuotaStatus {
-  /** The limit that applies: the one that a seeder has signed, or else this host's own. */
+  /** The limit in effect: the one signed by a seeder, or otherwise this host's own. */
   readonly limit: OriginLimit;
-  /** The tracker that grants. Undefined: there is none, or this host uses its own share. */
+  /**
+   * The tracker that issues the grants. Undefined if there is no tracker, or if this host has fallen back to its own
+   * share.
+   */
   readonly grantor: PeerId | undefined;
-  /** The rate at which this host has recently taken bytes, and its running reads. */
+  /** This host's recent rate of quota use, and its number of running reads. */
   readonly current: OriginLimit;
-  /** Bytes that this host has read or sent under a limit since its start. */
+  /** Bytes that this host has read or sent under a limit since startup. */
   readonly takenBytes: number;
 }

@@ -1,4 +1,4 @@
-/** Decides which host may take bytes, and which reads have a slot. It has no I/O and no timers. */
+/** Allocates byte quota to hosts and slots to reads. It performs no I/O and has no timers. */
 import type { PeerId } from '@quarry/content';
 import type { Session } from '../service.ts';
 import type { QuotaNotice, QuotaUpdate } from './quota-messages.ts';
@@ -8,25 +8,27 @@ import { createReadSlots } from './read-slots.ts';
 export interface QuotaTable {
   update(host: Pick<Session, 'peer' | 'role'>, update: QuotaUpdate, nowMs: number): void;
   leave(peer: PeerId): void;
-  /** Call it after updates, every 250 ms, and at `wakeAtMs`. */
+  /** Call this after updates, every 250 ms, and at `wakeAtMs`. */
   decide(state: QuotaState): { readonly notices: Map<PeerId, QuotaNotice>; readonly wakeAtMs: number | undefined };
-  /** The number of hosts that wait for bytes or have reads, and the number of slots in use. */
+  /** The number of hosts that are waiting for quota or have reads, and the number of slots in use. */
   counts(): { readonly hosts: number; readonly reads: number };
 }
 
-/** The bucket saves at most this much unused time. */
+/** The token bucket accumulates at most this much time's worth of unused quota. */
 const BURST_MS = 100;
-/** A grant is worth this much time of the limit. It is smaller if a round of all hosts would exceed `ROUND_MS`. */
+/**
+ * Size of one grant, as time at the full rate. Grants are smaller if serving every host once would exceed `ROUND_MS`.
+ */
 const GRANT_MS = 50;
 const ROUND_MS = 1000;
-/** Small grants are made in batches, which saves processor time. */
+/** Small grants are issued in batches to save CPU time. */
 const MIN_WAIT_MS = 20;
 const MAX_GRANT_BYTES = 16 * 2 ** 20;
 const MAX_WANTED_BYTES = 2 ** 30;
 
 interface Host {
   readonly peer: PeerId;
-  /** The peer id, or `SEEDERS`. All hosts of one group have one turn together. */
+  /** The peer ID, or `SEEDERS`. Each group is scheduled as a single flow in the fair queue. */
   readonly group: string;
   grantedBytes: number;
   wantedBytes: number;
@@ -34,17 +36,22 @@ interface Host {
 }
 
 const SEEDERS = '';
-/** Seeders work for all hosts. With this weight, one node cannot take more than a quarter of the limit from them. */
+/**
+ * Seeders serve all hosts. With this minimum weight, one node can take at most a quarter of the limit away from them.
+ */
 const MIN_SEEDER_WEIGHT = 3;
 
-/** Bytes are shared by start-time fair queueing (Goyal et al., SIGCOMM 1996), behind a token bucket. */
+/** Shares the bytes of a token bucket using start-time fair queueing (Goyal et al., SIGCOMM 1996). */
 export function createQuotaTable(): QuotaTable {
   const hosts = new Map<PeerId, Host>();
   const waiting = new Set<Host>();
-  /** The virtual time of the next turn of each group. It outlives the hosts, so a new session gains nothing. */
+  /**
+   * The virtual start time of each group's next grant. Entries outlive sessions, so a host gains nothing by
+   * reconnecting.
+   */
   const turns = new Map<string, number>();
   const slots = createReadSlots();
-  /** The hosts that get a notice, with their new bytes. */
+  /** The hosts that are due a notice, and their newly granted bytes. */
   const due = new Map<PeerId, number>();
   let virtualTime = 0;
   let bucket: { bytes: number; atMs: number } | undefined;

@@ -1,10 +1,10 @@
-/** Decides which reads from the origin may run. A read that loses its slot stays open, but takes no bytes. */
+/** Decides which origin reads are allowed to run. A read that loses its slot stays open but receives no quota. */
 import type { PeerId } from '@quarry/content';
 import type { QuotaUpdate } from './quota-messages.ts';
 import type { QuotaState } from './quota-state.ts';
 
 export interface ReadSlots {
-  /** Replaces the reads of a host. Returns whether one of them is new. */
+  /** Replaces a host's list of reads. Returns whether any of them is new. */
   update(peer: PeerId, reads: QuotaUpdate['reads'], nowMs: number): boolean;
   /** Returns the hosts whose slots have changed. */
   decide(state: QuotaState): Set<PeerId>;
@@ -14,17 +14,20 @@ export interface ReadSlots {
 
 interface Read {
   readonly peer: PeerId;
-  /** The host says that an earlier tracker gave the read a slot. */
+  /** Whether the host claims that a previous tracker gave this read a slot. */
   readonly hadSlot: boolean;
-  /** When the read got its slot, or began to wait. */
+  /** When the read acquired its slot or started waiting. */
   sinceMs: number;
 }
 
-/** A read that has waited this long takes a slot from a host that has at least two more than its own. */
+/** After waiting this long, a read preempts a slot from a host that holds at least two more slots than its own host. */
 const UNFAIR_MS = 5000;
-/** A read that has waited this long takes the only slot. */
+/** If there is only one slot, a read preempts it after waiting this long. */
 const ONLY_SLOT_MS = 600_000;
-/** If the share is less than one slot, one read at a time runs after this wait. This exceeds the limit on reads. */
+/**
+ * If this tracker's share is less than one slot, one read at a time is allowed after this wait (`ALONE_MS` for an
+ * isolated host, otherwise `NO_SLOT_MS`). This exception exceeds the limit on concurrent reads.
+ */
 const ALONE_MS = 10_000;
 export const NO_SLOT_MS = 300_000;
 
@@ -32,7 +35,7 @@ export function createReadSlots(): ReadSlots {
   const byHost = new Map<PeerId, Map<number, Read>>();
   const running = new Set<Read>();
   const waiting = new Set<Read>();
-  /** The read that runs although the share is less than one slot. */
+  /** The read that is running even though this tracker's share is less than one slot. */
   let exception: Read | undefined;
 
   const decide = ({ nowMs, limit, share, isSettling, isAlone }: QuotaState): Set<PeerId> => {
@@ -51,7 +54,7 @@ export function createReadSlots(): ReadSlots {
       for (const read of waiting) if (read.hadSlot && running.size < limit.reads) move(read, running);
       return changed;
     }
-    // Only one part of a split cluster can have the majority, so only one rounds up.
+    // Only one side of a network partition can have the majority, so only one tracker rounds up.
     const slots = share > 0.5 ? Math.ceil(limit.reads * share - 1e-9) : Math.floor(limit.reads * share + 1e-9);
     const newestOfRichest = (): Read => [...running].reduce((a, b) => (countOf(b) >= countOf(a) ? b : a));
     while (running.size > (running.has(exception as Read) ? Math.max(1, slots) : slots))

@@ -1,16 +1,18 @@
-/** Decides when the packs in a host's backlog become needs that the scheduler looks at. */
+/** Decides when the packs in a host's backlog become active needs that the scheduler considers. */
 import type { Host } from './model.ts';
 import { MAX_ACTIVE_NEEDS } from './stream-table.ts';
 import type { StreamTable } from './stream-table.ts';
 
-/** Packs leave the backlog until the host has this many needs. Unavailable ones count only for the maximum. */
+/** Packs are activated until the host has this many needs. Unavailable needs count only toward `MAX_ACTIVE_NEEDS`. */
 const ACTIVE_NEEDS = 192;
 
-/** Nodes are the best source, then seeders, then the origin: the later ones wait for the limit or can be paused. */
+/**
+ * Nodes are the best source, then seeders, then the origin, because the latter two are rate limited or can be paused.
+ */
 const BEST_GRADE = 2;
 const gradeOf = (nodes: number, seeders: number): number => (nodes > 0 ? BEST_GRADE : Math.min(seeders, 1));
 
-/** The number of waiting needs that can be met, and the grade of the best source that one of them has. */
+/** Counts the host's queued needs that can be satisfied, and finds the grade of the best source among them. */
 function surveyQueue({ queue }: Host): { readonly count: number; readonly grade: number } {
   let count = 0;
   let grade = 0;
@@ -23,8 +25,9 @@ function surveyQueue({ queue }: Host): { readonly count: number; readonly grade:
 }
 
 /**
- * Takes packs from the backlog until the host has enough to do. It also takes a later pack that has a better source
- * than all waiting needs, so a download that waits for a paused seeder or for the origin does not block another one.
+ * Activates packs from the backlog until the host has enough work. A later pack is also activated if it has a better
+ * source than all queued needs, so that a download waiting for a paused seeder or the origin does not block other
+ * downloads.
  */
 export function refill(table: StreamTable, host: Host): void {
   let queue: { readonly count: number; readonly grade: number } | undefined;

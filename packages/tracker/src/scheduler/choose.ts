@@ -1,33 +1,40 @@
-/** Chooses the next segment of a host, and its source. */
+/** Chooses the next segment that a host fetches, and its source. */
 import { PARTIAL, STREAMS, canFeed, holds, isBehind, isFree, trusts } from './model.ts';
 import type { Choice, Host, Need, Pool, Segment } from './model.ts';
 import { fromSoleHolder } from './sole-holders.ts';
 
-/** A host reads one of this many next segments from other nodes, so that an image arrives roughly in order. */
+/**
+ * A host chooses only among this many upcoming segments when reading from nodes, so an image arrives roughly in order.
+ */
 const AHEAD = 16;
-/** A search compares this many sources. */
+/** Number of sources compared in one search. */
 const CANDIDATES = 8;
-/** A host that needs this share of a segment takes all of it, and can then pass it on. */
+/** A host that needs at least this fraction of a segment fetches all of it, so that it can relay the segment. */
 const NEARLY_ALL = 0.75;
-/** A host tries this many holders of a part of a segment before it reads from a seeder or the origin. */
+/** Number of partial holders of a segment to try before falling back to a seeder or the origin. */
 const PARTIAL_TRIES = 3;
-/** A host that has neither tries this many. */
+/** Number of partial holders to try if neither a seeder nor the origin is available. */
 export const MAX_TRIED = 64;
 
-/** Maximum number of streams from the origin for one group of hosts. They cannot be relayed before they end. */
+/** Maximum number of origin streams for one group of hosts. An origin stream cannot be relayed until it finishes. */
 const ORIGIN_STREAMS = 6;
-/** A host that has just begun does not read through more relays than this while they have received nothing. */
+/** Maximum relay depth for a host that has just started, while the relay has not received any data yet. */
 const MAX_NEW_DEPTH = 6;
-/** After this time without a stream a host may read from a busy source, whose slots slow readers may have taken. */
+/**
+ * After this long without a stream, a host can read from a busy source, whose slots may be occupied by slow readers.
+ */
 const STARVED_MS = 1000;
-/** A source sends this many streams above its slots to such hosts. */
+/** Number of streams that a source sends to starved hosts in addition to its slots. */
 const STARVED_SLOTS = 2 * STREAMS;
-/** A host waits for a source that it may try again within this time. */
+/** A host keeps waiting for a failed source if it is allowed to retry the source within this time. */
 const SOON_MS = 1000;
 
 const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAside && host.slots > STREAMS / 2;
 
-/** Each segment leaves a root once and enters each zone once. Otherwise the rarest one in the zone comes first. */
+/**
+ * Ensures that each segment is read from a root (a seeder or the origin) once and enters each zone once. Beyond that,
+ * the segment that is rarest in the host's zone comes first.
+ */
 export function choose(host: Host, origin: Host | undefined): Choice | undefined {
   const rare: Need[] = [];
   let shared: Choice | undefined;
@@ -39,8 +46,8 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
     if (source?.isRoot === true && !isUrgent) fromRoots += 1;
     if (need.segment.fromRoot !== undefined && need.segment.isShared) flowing += 1;
   }
-  // One slot stays free for other segments, because a root can be paused.
-  // A seeder may take it if all others wait for the origin.
+  // Keep one slot free for segments from nodes, because a root can be paused. A seeder can use that slot if all the
+  // other streams are waiting for the origin.
   const isOriginFull = [...host.receiving].filter(({ from }) => from === undefined).length >= STREAMS - 1;
   let tries = fromRoots < STREAMS - 1 || isOriginFull ? CANDIDATES : 0;
   for (const need of host.queue) {
@@ -58,7 +65,8 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
       else own = { need, source };
     }
   }
-  // A stream from a root sets the pace of all hosts that relay it. More streams than they can take would slow each.
+  // A stream from a root sets the pace for every host that relays it, so starting more streams than the relays can
+  // handle would slow all of them down.
   const maxFlowing = shared?.source === origin ? ORIGIN_STREAMS : STREAMS;
   const first = shared !== undefined && (flowing < maxFlowing || !shared.source.isRoot) ? shared : own;
   if (first !== undefined && fromRoots === 0) return first;
@@ -74,7 +82,10 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
   return need && source && { need, source };
 }
 
-/** The nodes from which the host may read the segment: those of its zone, or else all. Undefined: there are none. */
+/**
+ * The source nodes that the host can use for the segment: those in its zone if possible, otherwise all. Undefined if
+ * there are none.
+ */
 function poolFor(need: Need): Pool | undefined {
   if (hasAny(need.zonePool.sources, need)) return need.zonePool;
   return hasAny(need.segment.all.sources, need) ? need.segment.all : undefined;
@@ -82,14 +93,15 @@ function poolFor(need: Need): Pool | undefined {
 
 function hasAny(sources: Set<Host>, need: Need): boolean {
   if (sources.size === 0) return false;
-  // A seeder can be among the sources of a segment that it needs.
+  // The shortcut does not apply to seeders, because a seeder can be listed as a source of a segment that it needs
+  // itself.
   if (need.host.avoided.size === 0 && !need.host.isRoot) return true;
   return sources.values().some((source) => trusts(need, source));
 }
 
 const hasSeeder = (need: Need): boolean => hasAny(need.segment.seeders, need);
 
-/** The free source with the least load that is nearest to the root of the segment's tree. */
+/** Returns the free source with the lowest load that is closest to the root of the segment's distribution tree. */
 function cheapest(pool: Pool, need: Need): Host | undefined {
   let best: Host | undefined;
   let bestCost = Infinity;
@@ -108,12 +120,12 @@ function cheapest(pool: Pool, need: Need): Host | undefined {
     if (bestCost === 0 || (best !== undefined && --left <= 0)) break;
   }
   if (best === undefined || !canFeed(best, need)) return undefined;
-  // The last free slot of a segment goes to a host that can pass the segment on.
+  // Reserve a segment's last free upload slot for a host that can relay the segment.
   const isLastSlot = pool.waiting.size > 2 && spareSlots(best, need.segment) <= 1 && isLastSource(best, pool);
   return isLastSlot && spareSlots(need.host) <= 0 ? undefined : best;
 }
 
-/** The free slots of a host, without one for each other arriving segment that only this host can pass on. */
+/** The host's free upload slots, minus one reserved for each other incoming segment that only this host can relay. */
 function spareSlots(host: Host, except?: Segment): number {
   let spare = host.slots - host.usedSlots;
   for (const { need, isWhole } of host.receiving)
@@ -130,13 +142,17 @@ function isLastSource(host: Host, { open, waiting, sources }: Pool): boolean {
 function costOf(source: Host, need: Need): number {
   const relay = need.segment.streams.get(source.peer);
   const depth = relay?.depth ?? 0;
-  // Hosts that arrive one by one would form a chain. So they wait for the next check, and then form a tree together.
+  // Hosts that arrive one by one would form a long chain, so they wait for the next periodic check and then form a
+  // tree.
   const isEarly = depth > MAX_NEW_DEPTH && need.host.busyMs === 0 && relay?.need.permille === 0;
   if (isEarly || !trusts(need, source) || isBehind(source, need)) return Infinity;
   return source.sending.size + STREAMS - source.slots + depth + STREAMS * source.complaints.size;
 }
 
-/** Another node for a stream that exists. Other streams may wait for this one, so a busy source will do. */
+/**
+ * Finds a replacement node for an existing stream. A busy source is acceptable, because other streams may depend on
+ * this one.
+ */
 export function otherSource(need: Need, extraSlots = 2): Host | undefined {
   for (const pool of [need.zonePool, need.segment.all]) {
     const candidates = [pool.open, pool.sources].flatMap((sources) => [...sources.values().take(8 * CANDIDATES)]);
@@ -159,19 +175,23 @@ export function otherSource(need: Need, extraSlots = 2): Host | undefined {
   return undefined;
 }
 
-/** A slow or suspect host does not fetch a segment for others while one of them can do that. */
+/**
+ * A slow or suspect host does not fetch a segment on behalf of others if one of the waiting hosts can do so instead.
+ */
 function leavesToOthers({ host }: Need, { waiting }: Pool, mustHaveOrigin = false): boolean {
   const canFetch = (other: Need): boolean => isGood(other.host) && (other.hasOrigin || !mustHaveOrigin);
   return !isGood(host) && waiting.values().take(64).some(canFetch);
 }
 
-/** The source of a segment that no usable node has whole: a holder of a part, a seeder, or the given origin. */
+/**
+ * Chooses the source for a segment that no usable node has in full: a partial holder, a seeder, or the given origin.
+ */
 export function firstSource(need: Need, origin: Host | undefined): Host | undefined {
   const { segment } = need;
   if (isComing(need)) return undefined;
   const holder = lastHolder(need);
   if (holder !== undefined && isFree(holder)) return holder;
-  // A holder can pretend to be busy for ever, so a host that has nothing else to do does not wait for it.
+  // A holder can pretend to be busy indefinitely, so a starved host stops waiting for it.
   if (holder !== undefined && !(hasSeeder(need) && need.host.starvedMs >= STARVED_MS)) return undefined;
   if (holder !== undefined && holder.usedSlots < holder.slots + STARVED_SLOTS) return holder;
   if (hasSeeder(need)) return leavesToOthers(need, segment.all) ? undefined : freeSeeder(need);
@@ -179,10 +199,11 @@ export function firstSource(need: Need, origin: Host | undefined): Host | undefi
   return admits(origin, need) && !leavesToOthers(need, segment.all, true) ? origin : undefined;
 }
 
-/** Whether another host, which this one can read from, takes the segment from a root. */
+/** Whether another host, which this host can read from, is already fetching the segment from a root. */
 function isComing(need: Need): boolean {
   const { fromRoot } = need.segment;
-  // A host can invent a slow stream from the origin.
+  // Do not wait for an origin stream if a seeder has the segment, because a malicious host can fake a slow origin
+  // stream.
   const reader = fromRoot?.from === undefined && hasSeeder(need) ? undefined : fromRoot?.need.host;
   return reader !== undefined && reader !== need.host && !reader.isSetAside && trusts(need, reader);
 }
@@ -195,10 +216,13 @@ export function freeSeeder(need: Need): Host | undefined {
   return best;
 }
 
-/** Segments that several hosts need do not wait behind those that only one host needs. */
+/** Shared segments can use twice a root's slots, so they do not queue behind segments that only one host needs. */
 const admits = (root: Host, { segment }: Need): boolean => root.usedSlots < root.slots * (segment.isShared ? 2 : 1);
 
-/** A holder of a part. Without a root also a holder that is set aside, because its accusers may have lied. */
+/**
+ * Returns a partial holder of the segment. If no root is available, a suspended holder also qualifies, because the
+ * complaints against it may have been false.
+ */
 export function lastHolder(need: Need): Host | undefined {
   const { pack, index } = need.segment;
   const hasRoot = need.hasOrigin || hasSeeder(need);
@@ -213,7 +237,9 @@ export function lastHolder(need: Need): Host | undefined {
   return hasRoot && need.failures + need.tried.length > 0 ? undefined : busy;
 }
 
-/** Whether the host has nothing to wait for. A source that it tries again within a second still counts. */
+/**
+ * Whether the segment has no current or prospective source. A source that will be retried within a second still counts.
+ */
 export function isUnavailable(need: Need, nowMs: number): boolean {
   const { all, streams, seeders } = need.segment;
   if (need.hasOrigin || poolFor(need) !== undefined || hasSeeder(need) || isComing(need)) return false;
@@ -228,11 +254,14 @@ export function isUnavailable(need: Need, nowMs: number): boolean {
   return !others.some((other) => other.hasOrigin && mayBring(other));
 }
 
-/** One whole copy is cheaper than many parts if the waiting hosts need more than the sources can send. */
+/**
+ * Whether the host should fetch the entire segment. If the waiting hosts need more than the sources can send,
+ * transferring it once in full is cheaper than many partial transfers.
+ */
 export function takesWhole({ need, source }: Choice): boolean {
   const { host, segment, share } = need;
   if (!segment.all.sources.has(source) && !holds(source, segment.pack.id, segment.index)) return false;
-  // An urgent stream brings no other chunks. It counts as whole if it completes the segment.
+  // An urgent stream carries no extra chunks, so it counts as whole only if it happens to complete the segment.
   if (need.urgentPosition !== undefined) return share === 1 && isGood(host);
   if (share >= NEARLY_ALL || need.stream?.isWhole === true) return true;
   return isGood(host) && !host.isRoot && segment.demand > 1 + 2 * STREAMS * segment.all.sources.size;

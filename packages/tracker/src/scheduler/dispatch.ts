@@ -6,7 +6,7 @@ import type { Choice, Host, Need, Pool } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 import { urgentSource } from './urgent-sources.ts';
 
-/** Bounds the work for a host that has many urgent needs without a source. */
+/** Limits the work spent on a host that has many urgent needs without a source. */
 const MAX_URGENT_SEARCHES = 64;
 
 function start(table: StreamTable, choice: Choice, nowMs: number): void {
@@ -18,7 +18,7 @@ function countUrgentStreams({ receiving, urgentNeeds }: Host): number {
   return urgentNeeds.size === 0 ? 0 : [...receiving].filter(({ isUrgent }) => isUrgent).length;
 }
 
-/** Gives a source to the urgent needs of a host that have none. Returns false if one of them found no source. */
+/** Assigns sources to a host's unassigned urgent needs. Returns false if no source was found for one of them. */
 export function dispatchUrgent(table: StreamTable, host: Host, isSettling: boolean, nowMs: number): boolean {
   let space = Math.min(URGENT_STREAMS - countUrgentStreams(host), STREAMS + URGENT_STREAMS - host.receiving.size);
   let searches = MAX_URGENT_SEARCHES;
@@ -36,7 +36,7 @@ export function dispatchUrgent(table: StreamTable, host: Host, isSettling: boole
   return isServed;
 }
 
-/** Fills the free slots of hosts. It looks only at hosts for which something has changed. */
+/** Fills the hosts' free stream slots. Only hosts whose state has changed are considered. */
 export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number): void {
   const { blocked, changed, opened, freedRoots, broken } = table;
   const origin = isSettling ? undefined : table.origin;
@@ -49,18 +49,21 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
     );
   }
 
-  /** Gives a broken stream a new source, so that its readers go on. If there is none, they need new sources too. */
+  /**
+   * Assigns a new source to a broken stream so that its downstream readers can continue. If there is none, they are
+   * reassigned too.
+   */
   function repair(need: Need): void {
     const source = nextSource(need);
     if (source === undefined) table.cancel(need);
     else start(table, { need, source }, nowMs);
   }
 
-  /** Assigns the urgent needs, and one other segment. The host then waits for its next turn. */
+  /** Assigns the host's urgent needs and one other segment, then requeues the host. */
   function serve(host: Host): void {
     refill(table, host);
     const lacksUrgentSource = !dispatchUrgent(table, host, isSettling, nowMs);
-    // A host that passes little on takes less, so that the links of the others are enough for them.
+    // A host that relays little is given fewer streams, so that the other hosts' uplinks can meet their own demand.
     const maxStreams = host.isSetAside ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
     const streams = host.receiving.size - Math.min(URGENT_STREAMS, countUrgentStreams(host));
     const hasSpace = host.queue.length > 0 && streams < maxStreams;
@@ -71,7 +74,9 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
     changed.add(host);
   }
 
-  /** Offers a pool to the blocked hosts of its zone. The pool of all zones is for zones that have no source. */
+  /**
+   * Offers a pool's sources to the blocked hosts in its zone. The cluster-wide pool serves zones that have no source.
+   */
   function offer(pool: Pool): void {
     const { segment, open } = pool;
     for (const zonePool of pool === segment.all ? segment.zones.values() : [pool]) {
@@ -85,7 +90,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
   }
 
   for (const { need } of broken) repair(need);
-  // The host that has waited longest gets a free slot of a root.
+  // A root's freed slot goes to the host that has waited longest.
   for (const root of freedRoots) for (const host of blocked.values().take(64)) if (isFree(root)) serve(host);
   freedRoots.clear();
   while (broken.size + changed.size + opened.size > 0) {

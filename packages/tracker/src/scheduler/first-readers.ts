@@ -1,14 +1,18 @@
 /**
- * The first reader of a segment is the top of its tree, so all other readers wait for it. But the limit or a pause can
- * slow its source, and a new reader makes a root send bytes again. So it is replaced soon only if another reader of
- * the same source is much faster.
+ * The first reader of a segment is at the top of its distribution tree, so all other readers depend on it. However, its
+ * source may be slow because of the origin limit or a pause, and replacing the reader makes a root (a seeder or the
+ * origin) resend data. The first reader is therefore replaced quickly only if another reader of the same source is much
+ * faster.
  */
 import { isUrgentPart } from './model.ts';
 import type { Host, Stream } from './model.ts';
 import { GIVE_UP_MS, LAG_FACTOR, REPLACE_MS, STALL } from './progress.ts';
 import { rateOf } from './speeds.ts';
 
-/** A trial replaces first readers that gain less than `part` in `STALL.ms`, and have less than `maxPermille`. */
+/**
+ * A trial replaces first readers that advance by less than `fraction` of the segment in `STALL.ms` and are below
+ * `maxPermille`.
+ */
 const TRIAL = { part: 0.3, maxPermille: 500, everyMs: 60_000 };
 const STALLED_MS = 1.5 * STALL.ms;
 
@@ -20,26 +24,29 @@ export class FirstReaders {
     this.#origin = origin;
   }
 
-  /** Whether this is a first reader that should be replaced. `moveMs`: the lag after which other streams move. */
+  /**
+   * Whether the stream belongs to a first reader that should be replaced. `moveMs` is the lag after which other streams
+   * are reassigned.
+   */
   delaysOthers(stream: Stream, moveMs: number, nowMs: number): boolean {
     const { source, parent, stall } = stream;
     if (source === undefined || parent !== undefined || !isAwaited(stream, source)) return false;
     if (this.#takesTrial(stream, nowMs)) return true;
-    // Scenario: "that stops late in the only segment is replaced".
+    // Scenario: "replaces a first reader that stops late in a single-segment image".
     if (stall.ms >= STALLED_MS) return true;
-    // A read from the origin may wait for the limit, so it gets more time.
-    // Scenario: "keeps a read from the origin that waits for two seconds".
+    // An origin read may be waiting for quota, so allow it more time.
+    // Scenario: "keeps an origin read that stalls for two seconds".
     const minMs = moveMs + (source === this.#origin ? GIVE_UP_MS : REPLACE_MS);
-    // Scenario: "that freezes is replaced before its streams time out".
+    // Scenario: "replaces a frozen first reader before its streams time out".
     const slowMs = Math.max(stream.lag.ms, stream.silentMs);
-    // Scenario: "is compared with a reader that has finished".
+    // Scenario: "compares a slow first reader with a reader that has already finished".
     return slowMs >= minMs && rateOf(stream.lag) < LAG_FACTOR * bestOtherRate(stream, source, nowMs);
   }
 
   /**
-   * If all readers are equally slow, only new readers can show whether the source is the cause. All streams that are
-   * slow at one check take part in the trial.
-   * Scenario: "cannot keep the only holder busy by reading slowly".
+   * If all readers are equally slow, only trying new readers can show whether the source is the cause. The trial
+   * includes every stream that is slow during the same check.
+   * Scenario: "prevents a slow reader from monopolizing the only holder".
    */
   #takesTrial({ need, total }: Stream, nowMs: number): boolean {
     const minBytes = (TRIAL.part * need.bytes * need.share * total.ms) / STALL.ms;
@@ -50,23 +57,23 @@ export class FirstReaders {
   }
 }
 
-/** Whether other hosts wait for this stream. */
+/** Whether other hosts are waiting for this stream. */
 function isAwaited(stream: Stream, source: Host): boolean {
   const { host, segment } = stream.need;
-  // Scenario: "keeps an urgent stream of a few chunks".
+  // Scenario: "keeps an urgent stream of a few chunks even if another host needs the segment".
   if (isUrgentPart(stream)) return false;
-  // Scenario: "is kept if there is no other".
+  // Scenario: "keeps a slow source if there is no alternative".
   if (source.isRoot) return segment.isShared;
-  // Scenario: "cannot keep the only holder busy by reading slowly".
+  // Scenario: "prevents a slow reader from monopolizing the only holder".
   return host.sending.values().some(({ need }) => need.segment === segment);
 }
 
-/** The highest speed at which the source sends to another host, in bytes per second. */
+/** The highest rate at which the source is sending to any other host, in bytes per second. */
 function bestOtherRate({ need: { host } }: Stream, { sending, lastSent }: Host, nowMs: number): number {
   const others = [...sending].filter(({ need }) => need.host !== host);
   const rates = others.map(({ lag, total }) => rateOf(lag.ms > 0 ? lag : total));
-  // A much faster reader may have finished already.
-  // Scenario: "is compared with a reader that has finished".
+  // A much faster reader may already have finished.
+  // Scenario: "compares a slow first reader with a reader that has already finished".
   if (lastSent && lastSent.reader !== host.peer && nowMs - lastSent.atMs < STALL.ms) rates.push(lastSent.rate);
   return Math.max(0, ...rates);
 }

@@ -1,22 +1,25 @@
-/** A leaf is a host that receives slowly. It passes a segment on only when it has all of it, so it delays no host. */
+/**
+ * A leaf is a host that receives slowly. To avoid delaying other hosts, it serves only complete segments and does not
+ * relay.
+ */
 import type { Host, Need } from './model.ts';
 import { LATE_MS } from './progress.ts';
 import type { Speeds } from './speeds.ts';
 import type { StreamTable } from './stream-table.ts';
 
 const LEAF_MS = 3000;
-/** A leaf stays one while it receives less than this part of the current speed of other hosts. */
+/** A host remains a leaf while it receives at less than this fraction of the other hosts' current rate. */
 const SLOW_PART = 0.5;
-/** A leaf is released early if it has this part of the usual speed, and has not been slow for this time. */
+/** A leaf is promoted early once it reaches `fraction` of the typical rate and has not been slow for `afterMs`. */
 const RECOVERED = { part: 0.7, afterMs: 1000 };
-/** If this many different sources lag, their reader is the cause. */
+/** If this many different sources lag for the same reader, the reader is considered the cause. */
 const MIN_LAGGING_SOURCES = 3;
 
-/** `moveMs`: the lag after which a stream moves. */
+/** `moveMs` is the lag after which a stream is reassigned. */
 export function isSlowReader({ receiving }: Host, moveMs: number): boolean {
-  // Scenario: "that never reports delays a small image only briefly".
+  // Scenario: "delays a small image only briefly if one reader never reports progress".
   if (receiving.values().some(({ silentMs }) => silentMs >= moveMs + LATE_MS)) return true;
-  // Scenario: "becomes a leaf if all its sources seem to lag".
+  // Scenario: "demotes a reader to a leaf if all of its sources appear to lag".
   const lagging = [...receiving].filter(({ lag }) => lag.ms >= moveMs);
   return new Set(lagging.map(({ from }) => from)).size >= MIN_LAGGING_SOURCES;
 }
@@ -25,7 +28,7 @@ export class Leaves {
   readonly #table: StreamTable;
   readonly #moveElsewhere: (need: Need, nowMs: number) => void;
 
-  /** `moveElsewhere` gives a need a stream from another node, if there is one. */
+  /** `moveElsewhere` reassigns a need's stream to another node, if one is available. */
   constructor(table: StreamTable, moveElsewhere: (need: Need, nowMs: number) => void) {
     this.#table = table;
     this.#moveElsewhere = moveElsewhere;
@@ -33,16 +36,16 @@ export class Leaves {
 
   add(host: Host, nowMs: number): void {
     this.#set(host, nowMs + LEAF_MS);
-    // Scenario: "that never reports delays a small image only briefly".
+    // Scenario: "delays a small image only briefly if one reader never reports progress".
     if (!host.isRoot) for (const { need } of host.sending) this.#moveElsewhere(need, nowMs);
   }
 
-  /** Decides whether a leaf stays one. */
+  /** Decides whether a host should remain a leaf. */
   review(host: Host, { current, usual }: Speeds, nowMs: number): void {
     if (host.leafUntilMs === 0) return;
-    // Scenario: "stays a leaf while it is slow".
+    // Scenario: "treats a reader as a leaf for as long as it is slow".
     if (host.receiving.size > 0 && host.receiveRate < SLOW_PART * current) host.leafUntilMs = nowMs + LEAF_MS;
-    // Scenario: "passes segments on again soon after it has recovered".
+    // Scenario: "lets a reader relay segments again soon after its source recovers".
     const wasSlowAtMs = host.leafUntilMs - LEAF_MS;
     const hasRecovered = host.receiveRate > RECOVERED.part * usual && nowMs - wasSlowAtMs > RECOVERED.afterMs;
     if (hasRecovered || host.leafUntilMs <= nowMs) this.#set(host, 0);

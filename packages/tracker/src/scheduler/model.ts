@@ -1,64 +1,75 @@
-/** What the scheduler remembers. `StreamTable` keeps these objects consistent. */
+/** The scheduler's data model. `StreamTable` keeps these objects consistent. */
 import type { PackId, PeerId } from '@quarry/content';
 import type { ScheduledHost } from './scheduler-port.ts';
 import type { PackNeed } from '../segments/segment-messages.ts';
 
-/** A host receives this many segments at once, and sends as many. Unequal numbers cost 15 to 35 % of time. */
+/**
+ * Number of segments that a host receives concurrently, and also sends. With unequal limits, downloads take 15 to 35%
+ * longer.
+ */
 export const STREAMS = 4;
-/** A host receives this many urgent streams in addition. That bounds what a host gains if it calls all needs urgent. */
+/**
+ * Number of additional urgent streams that a host can receive. This caps what it gains by marking all needs as urgent.
+ */
 export const URGENT_STREAMS = 8;
 
-/** A node, a seeder, or the origin, which counts as a seeder. Seeders and the origin are called roots. */
+/** A node, a seeder, or the origin, which is modeled as a seeder. Seeders and the origin are called roots. */
 export class Host {
   readonly peer: PeerId;
   readonly zone: string;
   readonly isRoot: boolean;
   joinedAtMs = 0;
-  /** See `bitOf`. */
+  /** For each pack, a bitmask of the segments that the host has. See `bitOf`. */
   readonly holdings: Map<PackId, bigint> = new Map();
-  /** Needed packs that have no `Need` objects yet, because the host has enough to do. */
+  /** Needed packs that have no `Need` objects yet, because the host already has enough work. */
   readonly backlog: Map<PackId, PackNeed> = new Map();
   readonly needs: Map<Segment, Need> = new Map();
-  /** The needs that have no stream, in the order of the host. */
+  /** The needs that have no stream, in the order that the host requested them. */
   readonly queue: Need[] = [];
-  /** The needs for which a reader waits, oldest first. */
+  /** The needs on which a reader is blocked, oldest first. */
   readonly urgentNeeds: Set<Need> = new Set();
   readonly receiving: Set<Stream> = new Set();
   readonly sending: Set<Stream> = new Set();
-  /** The number of urgent streams in `sending`. They take no slot. */
+  /** The number of urgent streams in `sending`. They do not occupy a slot. */
   urgentSending = 0;
-  /** Maximum number of other streams that the host sends. */
+  /** Maximum number of non-urgent streams that the host sends. */
   slots: number = STREAMS;
-  /** Pools that have taken this host out of `open` because it was busy. */
+  /** The pools that removed this host from `open` because it was busy. */
   readonly parkedIn: Set<Pool> = new Set();
-  /** Peers that have failed this host, and until when it does not read from them. */
+  /** Sources that failed to serve this host, mapped to the time until which it avoids them. */
   readonly avoided: Map<string, number> = new Map();
-  /** Peers that have let an urgent stream of this host stall, and until when they come last for such streams. */
+  /**
+   * Sources that stalled an urgent stream to this host, mapped to the time until which they rank last for urgent
+   * streams.
+   */
   readonly stalledPeers: Map<string, number> = new Map();
-  /** Peers that this host has failed, and until when that counts. */
+  /** Readers that this host failed to serve, mapped to the expiry time of their complaint. */
   readonly complaints: Map<string, number> = new Map();
-  /** A leaf receives slowly, so it passes a segment on only when it has all of it. 0: the host is no leaf. */
+  /** Until when the host is a leaf: a slow receiver that serves only complete segments. 0 if it is not a leaf. */
   leafUntilMs = 0;
   isSetAside = false;
-  /** Bytes that seeders have sent instead of this node, for comparison. */
+  /** Bytes that seeders have sent in place of this node, as probes to compare speeds. */
   probedBytes = 0;
-  /** The last complete stream of a root. */
+  /** For a root, the last stream that it completed. */
   lastSent: { readonly reader: PeerId; readonly rate: number; readonly atMs: number } | undefined;
-  /** The host's speed is not compared with that of a seeder before this time. */
+  /** The earliest time at which this host's speed can next be compared with a seeder's. */
   nextProbeAtMs: number = -Infinity;
-  /** Bytes since the last measurement, and smoothed bytes per second: now, and at best. */
+  /** Bytes received since the last measurement, and the current and peak smoothed rates in bytes per second. */
   receivedBytes = 0;
   receiveRate = 0;
   peakRate = 0;
-  /** The same for what the host sends, as its readers report it. */
+  /** Bytes sent since the last measurement and the smoothed send rate, as reported by the host's readers. */
   sentBytes = 0;
   sendRate = 0;
-  /** Bytes per second of its streams together, when one of them last advanced. Idle time does not count. 0: unknown. */
+  /**
+   * Combined rate of the host's incoming streams in bytes per second, as of their last progress. Excludes idle time. 0
+   * if unknown.
+   */
   linkRate = 0;
-  /** For how long, and until when, the last bytes of the streams that it has dropped may occupy its link. */
+  /** For how long, and until when, in-flight data from streams that the host dropped may still occupy its link. */
   drainingMs = 0;
   drainedAtMs: number = -Infinity;
-  /** For how long the host has had needs, and for how long it has had at most one stream for them. */
+  /** How long the host has had needs, and how long it has had at most one stream to serve them. */
   busyMs = 0;
   starvedMs = 0;
 
@@ -73,7 +84,7 @@ export class Host {
   }
 }
 
-/** A pack that some host needs. */
+/** A pack that at least one host needs. */
 export interface Pack {
   readonly id: PackId;
   readonly segments: Map<number, Segment>;
@@ -81,29 +92,29 @@ export interface Pack {
   advancedAtMs: number;
 }
 
-/** The nodes that have a segment whole or receive all of it, in one zone or in all zones. */
+/** The nodes, in one zone or cluster-wide, that have a complete segment or are receiving all of it. */
 export interface Pool {
   readonly segment: Segment;
   readonly sources: Set<Host>;
-  /** The sources that may have a free slot. A search removes the busy ones. */
+  /** The sources that may have a free slot. Busy ones are removed lazily during a search. */
   readonly open: Set<Host>;
   readonly waiting: Set<Need>;
 }
 
 const createPool = (segment: Segment): Pool => ({ segment, sources: new Set(), open: new Set(), waiting: new Set() });
 
-/** A segment that some host needs. */
+/** A segment that at least one host needs. */
 export class Segment {
   readonly pack: Pack;
   readonly index: number;
   readonly all: Pool = createPool(this);
   readonly zones: Map<string, Pool> = new Map();
   readonly seeders: Set<Host> = new Set();
-  /** By reader. Following `from` through this map never leads in a circle. */
+  /** Keyed by reader. Following `from` through this map never forms a cycle. */
   readonly streams: Map<PeerId, Stream> = new Map();
-  /** The sum of the shares of the waiting needs. */
+  /** Total demand, in segments: the sum of `share` over the waiting needs. */
   demand = 0;
-  /** The stream from a root for which the other hosts wait, and the number of streams from roots so far. */
+  /** The stream from a root that the other hosts are waiting for, and the number of streams from roots so far. */
   fromRoot: Stream | undefined;
   rootStreams = 0;
 
@@ -126,15 +137,15 @@ export class Segment {
 export class Need {
   readonly host: Host;
   readonly segment: Segment;
-  /** The pool of the host's zone. */
+  /** The source pool of the host's zone. */
   readonly zonePool: Pool;
-  /** Position in the order of the host. */
+  /** Position in the order that the host requested its segments. */
   readonly rank: number;
   bytes = 1;
   share = 0;
-  /** The share that the host had when the need began. */
+  /** The fraction of the segment that the host already had when the need was created. */
   cachedShare = 0;
-  /** See `UrgentNeed.position`. Undefined: the need is not urgent. */
+  /** See `UrgentNeed.position`. Undefined if the need is not urgent. */
   urgentPosition: number | undefined;
   /** See `StreamProgress.position`. */
   streamPosition = 0;
@@ -143,12 +154,12 @@ export class Need {
   isBackground = false;
   stream: Stream | undefined;
   permille = 0;
-  /** A late report of a stream that this tracker has ended must not start it again. */
+  /** Prevents a delayed progress report from reviving a stream that this tracker has already canceled. */
   wasAssigned = false;
   isUnavailable = false;
-  /** Holders of a part that turned out not to have the needed chunks. */
+  /** Partial holders that turned out not to have the needed chunks. */
   tried: readonly PeerId[] = [];
-  /** How many streams for this need were too slow or have failed. A wrong guess at a holder of a part does not count. */
+  /** The number of streams for this need that were too slow or failed. A miss at a partial holder does not count. */
   failures = 0;
 
   constructor(host: Host, segment: Segment, rank: number) {
@@ -158,7 +169,7 @@ export class Need {
     this.rank = rank;
   }
 
-  /** The chunk of the segment that the host is to receive next. */
+  /** The index within the segment of the next chunk that the host should receive. */
   get position(): number {
     return Math.max(this.urgentPosition ?? 0, this.streamPosition);
   }
@@ -166,27 +177,35 @@ export class Need {
 
 export class Stream {
   readonly need: Need;
-  /** Undefined: the origin. */
+  /** Undefined if the source is the origin. */
   readonly from: PeerId | undefined;
   readonly isWhole: boolean;
-  /** Whether its need was urgent when it began. */
+  /** Whether the need was urgent when the stream started. */
   readonly isUrgent: boolean;
-  /** The number of streams from the top of the tree to this one, when it began. */
+  /** The number of hops from the top of the distribution tree when the stream started. */
   readonly depth: number;
-  /** Undefined if the stream is broken, or while the source of an adopted stream has not joined. */
+  /**
+   * Undefined if the stream is broken, or if it was adopted from a previous tracker and its source has not joined yet.
+   */
   source: Host | undefined;
-  /** Whether the source had only a part of the segment when the stream began, and was not receiving the rest. */
+  /** Whether, when the stream started, the source had only part of the segment and was not receiving the rest. */
   isFromPart = false;
-  /** The stream has lost its source. It keeps its readers until the next decision gives it another one. */
+  /**
+   * True if the stream has lost its source. It keeps its downstream readers until the next scheduling round reassigns
+   * it.
+   */
   isBroken = false;
   reportedAtMs: number;
-  /** Milliseconds since the host last named the stream. */
+  /** Milliseconds since the host last reported on the stream. */
   silentMs = 0;
-  /** Time and bytes: in all, since the stream last kept pace with others, and since it last advanced noticeably. */
+  /**
+   * Elapsed time and bytes received: in total, since the stream last kept pace with others, and since it last made
+   * significant progress.
+   */
   readonly total = { ms: 0, bytes: 0 };
   readonly lag = { ms: 0, bytes: 0 };
   readonly stall = { ms: 0, bytes: 0 };
-  /** The same since it last advanced by a part of a chunk, for urgent needs. */
+  /** For urgent needs, the time and bytes since the stream last advanced by a fraction of a chunk. */
   readonly urgentStall = { ms: 0, bytes: 0 };
 
   constructor(need: Need, from: PeerId | undefined, isWhole: boolean, nowMs: number) {
@@ -198,13 +217,16 @@ export class Stream {
     this.depth = 1 + (this.parent?.depth ?? 0);
   }
 
-  /** The stream by which the source still receives the segment. */
+  /** The upstream stream, if the source is itself still receiving the segment. */
   get parent(): Stream | undefined {
     return relayedBy(this.from, this.need.segment);
   }
 }
 
-/** The stream that a host passes on. A seeder sends only what it has, also while it reads the same segment. */
+/**
+ * The incoming stream that a host relays. Seeders never relay: they send only what they have, even while fetching the
+ * segment.
+ */
 export function relayedBy(peer: PeerId | undefined, segment: Segment): Stream | undefined {
   const stream = peer === undefined ? undefined : segment.streams.get(peer);
   return stream?.need.host.isRoot ? undefined : stream;
@@ -218,7 +240,10 @@ export interface Choice {
 export const isFree = (host: Host): boolean => host.usedSlots < host.slots;
 export const trusts = ({ host }: Need, source: Host): boolean => source !== host && !host.avoided.has(source.peer);
 
-/** A holding has 64 bits for each kind. A segment is `SEEN` if it is whole and this tracker saw its stream end. */
+/**
+ * Bit offsets in a holding, which has 64 bits per kind. A segment is `SEEN` if it is complete and this tracker saw its
+ * stream finish.
+ */
 export const WHOLE = 0;
 export const PARTIAL = 64;
 export const SEEN = 128;
@@ -229,19 +254,20 @@ export function holds(host: Host, pack: PackId, segment: number, kind: number = 
   return ((host.holdings.get(pack) ?? 0n) & bitOf(kind, segment)) !== 0n;
 }
 
-/** Whether an urgent need would wait until the source's own stream of the segment has brought other chunks. */
+/** Whether an urgent need would have to wait for the source's own incoming stream to deliver other chunks first. */
 export function isBehind(source: Host, need: Need): boolean {
   const relay = relayedBy(source.peer, need.segment);
   if (relay === undefined || need.urgentPosition === undefined) return false;
   const lead = relay.need.position - need.position;
-  // The next chunk of an ordinary stream may be long in coming. But a whole segment should leave a seeder only once.
+  // The next chunk of a non-urgent stream can take a long time to arrive, so the relay must already be ahead. The
+  // exception is a need for the entire segment, which should be read from a seeder only once.
   return relay.isUrgent || need.share === 1 ? lead < 0 : lead <= 0;
 }
 
-/** Such a stream brings only a few chunks, and no host relies on it. Its source may lack them. */
+/** An urgent partial stream carries only a few chunks, which its source may not have. No other host depends on it. */
 export const isUrgentPart = ({ isUrgent, isWhole }: Stream): boolean => isUrgent && !isWhole;
 
-/** Whether the source gets its bytes from a known host, and not through the host that needs them. */
+/** Whether the source's relay chain is intact and does not pass through the host that needs the segment. */
 export function canFeed(source: Host, { host, segment }: Need): boolean {
   for (let stream = relayedBy(source.peer, segment); stream !== undefined; stream = stream.parent)
     if (stream.source === undefined || stream.source === host) return false;

@@ -1,30 +1,39 @@
-/** Measures for how long a stream has lagged or stalled. `Monitor` draws the conclusions. */
+/** Measures how long a stream has been lagging or stalled. `Monitor` acts on the results. */
 import { REPORT_MS, WHOLE_SHARE } from '../segments/segment-messages.ts';
 import { STREAMS } from './model.ts';
 import type { Stream } from './model.ts';
 import { rateOf } from './speeds.ts';
 import { URGENT_STALL } from './urgent-stalls.ts';
 
-/** A stream lags below this part of the usual speed of a stream. */
+/** A stream is lagging if it runs below this fraction of the typical stream rate. */
 export const LAG_FACTOR = 0.4;
-/** After this much lag a stream moves to another node, which costs little. */
+/** After this much lag, a stream is reassigned to another node, which is cheap. */
 const MOVE_MS = 450;
-/** After this much more, the first reader of a segment is replaced, and a source is given up. Both can load a root. */
+/**
+ * Additional lag after which a segment's first reader is replaced, or a source is abandoned. Either can put load on a
+ * root.
+ */
 export const REPLACE_MS = 1000;
 export const GIVE_UP_MS = 2500;
-/** A stream that gains less than this part of its segment in this time has stalled, however fast others are. */
+/**
+ * A stream that advances by less than `fraction` of its segment within `ms` has stalled, regardless of other streams'
+ * speeds.
+ */
 export const STALL = { ms: 5000, part: 0.02 } as const;
-/** A report is late after this time. */
+/** A progress report is considered late after this long. */
 export const LATE_MS: number = 2 * REPORT_MS;
-/** A stream is behind its relay if the relay has received this much more of the segment. */
+/** A stream has fallen behind its relay if the relay has received this much more of the segment. */
 const BEHIND_PERMILLE = 100;
-/** Hosts pass bytes on in blocks of this size, so progress comes in steps. A stream gets time for some of them. */
+/**
+ * Hosts relay data in blocks of this size, so progress is reported in steps. A stream is allowed the time for
+ * `MIN_BLOCKS`.
+ */
 const BLOCK_BYTES = 256 * 1024;
 const MIN_BLOCKS = 3;
 
 interface Report {
   readonly permille: number;
-  /** Bytes per second of a usual stream. */
+  /** The typical rate of one stream, in bytes per second. */
   readonly usualRate: number;
   readonly nowMs: number;
 }
@@ -46,26 +55,28 @@ export function recordProgress(stream: Stream, { permille, usualRate, nowMs }: R
   total.bytes += bytes;
   if (bytes > 0) need.host.linkRate = need.host.receiving.values().reduce((sum, each) => sum + rateOf(each.total), 0);
   for (const span of [lag, stall, urgentStall]) {
-    // A late report says little about the source: the tracker or the reader has not run.
-    // Scenario: "blames no source after it has paused itself".
+    // Cap the elapsed time. A late report means that the tracker or the reader was not running, not that the source is
+    // slow.
+    // Scenario: "does not penalize any source after the tracker itself was paused".
     span.ms += Math.min(elapsedMs, LATE_MS);
     span.bytes += bytes;
   }
 
-  // A stream cannot be faster than the relay that it follows closely.
-  // Scenario: "waits for a seeder that sends at".
-  // Scenario: "costs at most 12 s, or four times the time".
+  // A stream that keeps up with its relay cannot go any faster, so it is neither lagging nor stalled.
+  // Scenario: "waits for a seeder that is throttled".
+  // Scenario: "limits the cost of slow sources to 12 s or 4x the ideal time".
   const followsRelay = parent !== undefined && parent.need.permille - permille <= BEHIND_PERMILLE;
   if (followsRelay || rateOf(lag) >= LAG_FACTOR * usualRate) reset(lag);
   if (followsRelay || stall.bytes >= STALL.part * streamBytes) reset(stall);
-  // Until a reader waits, a host reports only whole chunks.
+  // Until the need is urgent, the host reports only complete chunks, so its progress is too coarse to detect an urgent
+  // stall.
   const hasAdvanced = urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.part * streamBytes);
   if (hasAdvanced || need.urgentPosition === undefined) reset(urgentStall);
 }
 
 /**
- * The lag after which a stream moves, if a usual host receives `usualRate` bytes per second.
- * Scenario: "moves no stream if slow links make progress come in steps".
+ * The lag after which a stream is reassigned, given that a typical host receives `usualRate` bytes per second.
+ * Scenario: "does not reassign streams when slow links make progress coarse-grained".
  */
 export function lagToMoveMs(usualRate: number): number {
   return Math.max(MOVE_MS, (MIN_BLOCKS * BLOCK_BYTES * STREAMS * 1000) / usualRate);

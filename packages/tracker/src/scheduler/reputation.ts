@@ -2,15 +2,18 @@ import { STREAMS } from './model.ts';
 import type { Host } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 
-/** For how long a reader avoids a source, and a complaint counts. */
+/** How long a reader avoids a failed source, and how long a complaint remains valid. */
 export const AVOID_MS = 30_000;
-/** Each further offence of a host doubles this time, up to 16 times. */
+/** How long a source is suspended. Each repeat offense doubles the time, up to 16x. */
 const SET_ASIDE_MS = 15_000;
 const MAX_AVOIDED = 64;
 
-/** Which sources a host avoids, and which sources all hosts avoid. All of it expires. */
+/** Tracks the sources that each reader avoids, and those that are suspended cluster-wide. All penalties expire. */
 export class Reputation {
-  /** By peer id, so that a new session does not help. An entry outlasts its time to count offences. */
+  /**
+   * Keyed by peer ID, so reconnecting does not lift a suspension. Entries outlive the suspension to count repeat
+   * offenses.
+   */
   readonly offenders: Map<string, { reason: string; untilMs: number; offences: number }> = new Map();
   readonly #table: StreamTable;
 
@@ -24,7 +27,10 @@ export class Reputation {
     for (const stream of source.isRoot ? [] : reader.receiving) if (stream.source === source) this.#table.break(stream);
   }
 
-  /** Sets the source aside if two hosts complain. A host that fails with many sources is the cause itself. */
+  /**
+   * Suspends the source once two readers have complained. Complaints from a reader that fails with many sources are
+   * ignored, because the reader itself is the cause.
+   */
   complain(source: Host, reader: Host, reason: string, nowMs: number): void {
     const unconfirmed = [...reader.avoided.keys()].filter((peer) => !this.offenders.has(peer));
     if (source.isRoot || source.isSetAside || reader.isSetAside || unconfirmed.length > STREAMS) return;
@@ -45,7 +51,7 @@ export class Reputation {
     }
   }
 
-  /** Sets the host aside, or ends that, as its entry demands. */
+  /** Suspends or reinstates the host according to its entry in `offenders`. */
   apply(host: Host, nowMs: number): void {
     const offender = this.offenders.get(host.peer);
     const isSetAside = !host.isRoot && offender !== undefined && offender.untilMs > nowMs;

@@ -3,15 +3,15 @@ import type { PackHolding, SegmentNotice, SegmentUpdate } from '../segments/segm
 
 export interface ScheduledHost {
   readonly peer: PeerId;
-  /** Empty: unknown. */
+  /** Empty if unknown. */
   readonly zone: string;
-  /** A seeder. It sends over the link of the image store. */
+  /** Whether the host is a seeder, which sends over the Glance store's link. */
   readonly isSeeder: boolean;
 }
 
 /**
- * Assigns a source to each segment that a host needs. It has no I/O and no clock. Any host may lie in any update. The
- * memory for each host is bounded.
+ * Assigns a source to each segment that a host needs. The scheduler performs no I/O and has no clock. It must tolerate
+ * false information in any update from any host, and its memory use per host is bounded.
  */
 export interface Scheduler {
   join(host: ScheduledHost, nowMs: number): void;
@@ -19,11 +19,13 @@ export interface Scheduler {
   /** Never throws. */
   update(peer: PeerId, update: SegmentUpdate, nowMs: number): void;
   /**
-   * Call it soon after updates, and every `REPORT_MS`. While `isSettling` is set, it sends no host to the origin and
-   * calls no segment unavailable.
+   * Call this soon after updates, and every `REPORT_MS`. While `isSettling` is set, the scheduler neither assigns
+   * origin reads nor declares segments unavailable.
    */
   decide(nowMs: number, state: { readonly isSettling: boolean }): ReadonlyMap<PeerId, SegmentNotice>;
-  /** Like `decide`, but only for the urgent needs of one host. It is cheap, so call it right after their update. */
+  /**
+   * Like `decide`, but handles only one host's urgent needs. It is cheap enough to call right after each urgent update.
+   */
   decideUrgent(
     peer: PeerId,
     nowMs: number,
@@ -32,8 +34,8 @@ export interface Scheduler {
   /** The segments of a pack that each host has reported. */
   holdings(pack: PackId): Iterable<readonly [PeerId, PackHolding]>;
   /**
-   * The segments that hosts need and this seeder has, but that fewer than `minHolders` other hosts have whole. Only
-   * nodes count whose streams this tracker has seen to end well, and that it has not set aside.
+   * Finds the needed segments that this seeder has, but that fewer than `minHolders` other hosts have in full. A node
+   * counts as a holder only if this tracker saw its stream finish successfully and has not suspended it.
    */
   atRisk(seeder: PeerId, minHolders: number): { readonly segments: number; readonly needers: readonly PeerId[] };
   stats(): SchedulerStats;
@@ -41,11 +43,14 @@ export interface Scheduler {
 
 export interface SchedulerStats {
   readonly streams: number;
-  /** Needs that have no stream. */
+  /** The number of needed segments that have no stream. */
   readonly waitingSegments: number;
-  /** Streams from a seeder or the origin, and how many of them brought a segment that had left there before. */
+  /**
+   * The number of streams from a seeder or the origin, and how many of them resent a segment that had already been read
+   * from one.
+   */
   readonly originStreams: number;
   readonly repeatedOriginStreams: number;
-  /** Hosts that are no source for now, and why. */
+  /** The hosts that are temporarily suspended as sources, with the reason. */
   readonly setAside: readonly { readonly peer: PeerId; readonly reason: string }[];
 }

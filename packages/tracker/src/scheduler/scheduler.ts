@@ -13,7 +13,7 @@ import { Reputation } from './reputation.ts';
 import { applyUpdate } from './updates.ts';
 
 const SPREADING_MS = 1000;
-/** Idle segments are forgotten at this interval. */
+/** The interval at which idle segments are discarded. */
 const FORGET_MS = 60_000;
 const allSegments = Array.from({ length: MAX_SEGMENTS_PER_PACK }, (_, segment) => segment);
 const idOf = ({ segment }: Need): SegmentId => ({ pack: segment.pack.id, segment: segment.index });
@@ -25,7 +25,7 @@ function noticeOf(notices: Map<PeerId, Notice>, { peer }: Host): Notice {
   return notice;
 }
 
-/** Tests pass a table to examine it. */
+/** Tests can pass in their own table in order to inspect it. */
 export function createScheduler(table: StreamTable = new StreamTable()): Scheduler {
   const { hosts } = table;
   const reputation = new Reputation(table);
@@ -42,7 +42,7 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
     if (host !== undefined) table.remove(host);
   }
 
-  /** Returns the notices of the streams that have started or were cancelled. */
+  /** Builds the notices for the streams that were started or canceled since the last call. */
   function announce(): Map<PeerId, Notice> {
     const notices = new Map<PeerId, Notice>();
     for (const need of table.unannounced) {
@@ -58,7 +58,7 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
   }
 
   function decide(nowMs: number, { isSettling }: { readonly isSettling: boolean }): Map<PeerId, Notice> {
-    // The caller's timer may fire a little early.
+    // The caller's timer may fire slightly early.
     const isDue = nowMs - checkedAtMs >= 0.9 * REPORT_MS;
     if (nowMs - forgotAtMs >= FORGET_MS) {
       forgotAtMs = nowMs;
@@ -128,11 +128,14 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
 
 function assignmentOf({ need, from, isWhole, isFromPart }: Stream): Assignment {
   const assignment = { ...idOf(need), source: from, isWhole };
-  // Guests leave small parts of many segments on many hosts. A wait at each of them would delay the download.
+  // Tell the host not to wait for missing chunks. Guest reads leave small parts of many segments on many hosts, and
+  // waiting at each partial holder would delay the download.
   return isFromPart ? { ...assignment, isFromPart } : assignment;
 }
 
-/** A host waits with good reason while other hosts receive the pack, or while a seeder is the next to send. */
+/**
+ * Whether a waiting host can expect progress, because other hosts are receiving the pack or a seeder is due to send it.
+ */
 function isSpreading({ segment, host }: Need, nowMs: number): boolean {
   const { pack, seeders, all, fromRoot } = segment;
   if (nowMs - pack.advancedAtMs < 2 * SPREADING_MS) return true;

@@ -1,62 +1,73 @@
 /**
- * If all nodes that have a segment are slow, no comparison among nodes shows that. So a seeder sends one segment in
- * place of a node, as a probe. Probes load the link of the image store, so they are rare, and a node loses only if the
- * seeder is much faster.
+ * If every node that has a segment is slow, comparing nodes with each other cannot reveal it. As a probe, a seeder
+ * therefore sends one segment in place of a node. Probes load the Glance store's link, so they are rare, and a node is
+ * replaced only if the seeder is much faster.
  */
 import { freeSeeder } from './choose.ts';
 import type { Host, Need, Stream } from './model.ts';
 import { rateOf } from './speeds.ts';
 
-/** A node stays a source unless all its streams together are this many times slower than the reader can receive. */
+/**
+ * A node remains a source unless all of its streams combined are this many times slower than the reader can receive.
+ */
 export const SLOW_FACTOR = 4;
-/** A reader gets no probe before it has been busy for this time, or if it finishes within the second one anyway. */
+/**
+ * A reader is probed only after being busy for `PROBE_AFTER_MS`, and not if it will finish within `MIN_REMAINING_MS`
+ * anyway.
+ */
 export const PROBE_AFTER_MS = 2500;
 const MIN_REMAINING_MS = 5000;
-/** A download in the background looks slow, because it gives way to each read of a guest. No user waits for it. */
+/**
+ * The threshold for background downloads. They look slow because they yield to every guest read, and no user is waiting
+ * for them.
+ */
 const MIN_BACKGROUND_REMAINING_MS = 300_000;
-/** After a probe that the node has passed, the whole cluster makes none for this time. */
+/** Cluster-wide pause between probes, after a probe that the node passed. */
 const CLUSTER_GAP_MS = 3000;
-/** A node sends this many segments between two of its probes, unless that takes longer than the maximum time. */
+/** A node sends this many segments between probes, unless that takes longer than `MAX_GAP_MS`. */
 const GAP_SEGMENTS = 128;
 const MAX_GAP_MS = 600_000;
-/** One small segment measures mostly the latency of a busy seeder. So that gap begins only after this many bytes. */
+/**
+ * One small segment mostly measures a busy seeder's latency, so `GAP_SEGMENTS` applies only after this many bytes were
+ * probed.
+ */
 const MIN_PROBE_BYTES = 4 * 2 ** 20;
-/** The small rest of a segment would measure only the latency of the seeder. */
+/** Streams beyond this point are not probed, because the small remainder would only measure the seeder's latency. */
 const MAX_PERMILLE = 500;
 
 export interface Probe {
   readonly need: Need;
-  /** The node that the seeder replaces, and its speed in bytes per second. */
+  /** The node that the seeder replaces, and the node's rate in bytes per second. */
   readonly node: Host;
   readonly rate: number;
 }
 
 export class SeederProbes {
-  /** By their stream from the seeder. */
+  /** Running probes, keyed by their stream from the seeder. */
   readonly #running = new WeakMap<Stream, Probe>();
-  /** The slowest node of those that `consider` has seen since the last `startNext`. */
+  /** The slowest candidate that `consider` has seen since the last `startNext`. */
   #slowest: Probe | undefined;
   #nextAtMs = -Infinity;
 
-  /** Makes a stream from a node a candidate for the next probe. */
+  /** Considers a stream from a node as a candidate for the next probe. */
   consider({ need, source: node, parent }: Stream, nowMs: number): void {
     const { host, segment } = need;
     if (node === undefined || nowMs < Math.max(this.#nextAtMs, node.nextProbeAtMs)) return;
     if (host.busyMs < PROBE_AFTER_MS || segment.rootStreams > 0 || need.permille > MAX_PERMILLE) return;
-    // A relay is only as fast as its own source.
+    // Skip relays, which can only be as fast as their own source.
     if (parent && parent.source !== node) return;
-    // The reader's speed already includes that of a seeder, so a second stream cannot be much faster.
+    // If the reader's rate already includes a stream from a seeder, a second such stream cannot be much faster.
     if (host.receiving.values().some(({ source }) => source?.isRoot === true)) return;
-    // After a pause, the current speed of a download in the background is near zero.
+    // Use the peak rate for a background download, because its current rate is near zero after a pause.
     const rate = Math.max(node.sendRate, need.isBackground ? host.peakRate : host.receiveRate);
     const slowestRate = this.#slowest?.rate ?? Infinity;
     if (rate >= slowestRate || freeSeeder(need) === undefined) return;
-    // Scenario: "is kept by a download in the background".
+    // Scenario: "keeps a slow source for a background download".
     const minRemainingMs = need.isBackground ? MIN_BACKGROUND_REMAINING_MS : MIN_REMAINING_MS;
     if (remainingBytes(host) * 1000 >= rate * minRemainingMs) this.#slowest = { need, node, rate };
   }
 
-  /** Starts the probe of the slowest candidate, if there is one. `move` gives a need a stream from the seeder. */
+  /** Starts a probe for the slowest candidate, if any. `move` reassigns a need's stream to the seeder. */
   startNext(move: (need: Need, seeder: Host) => Stream | undefined, nowMs: number): void {
     const probe = this.#slowest;
     this.#slowest = undefined;
@@ -72,7 +83,10 @@ export class SeederProbes {
     node.nextProbeAtMs = nowMs + Math.min(MAX_GAP_MS, (gapSegments * need.bytes * 1000) / rate);
   }
 
-  /** Returns the probe of this stream once, as soon as the seeder has beaten the node. The next probe may follow. */
+  /**
+   * Returns this stream's probe, only once, as soon as the seeder has outperformed the node. The next probe can then
+   * start immediately.
+   */
   takeLoser(stream: Stream, nowMs: number): Probe | undefined {
     const probe = this.#running.get(stream);
     if (probe === undefined || rateOf(stream.total) <= SLOW_FACTOR * probe.rate) return undefined;

@@ -21,11 +21,11 @@ const MAX_QUERY_BYTES = 4096;
 type Answerer = (request: { readonly peer: PeerId; readonly bytes: Uint8Array }) => Uint8Array;
 
 export interface SegmentService {
-  /** All zero unless hosts use the tracker of this host. */
+  /** All counts are zero unless this host is acting as a tracker. */
   stats(): SchedulerStats;
 }
 
-/** The tracker's half of the segment service: it connects the scheduler to the sessions. */
+/** Registers the tracker side of the segment service, which connects the scheduler to the host sessions. */
 export function serveSegments(
   tracker: Tracker,
   { network }: { readonly network: Pick<Network, 'handle'> },

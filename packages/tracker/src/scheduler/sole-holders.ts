@@ -1,14 +1,15 @@
 /**
- * The changed data of a snapshot is on one node, and one host needs it. Any host can relay the base image, but only
- * that node can send these segments. So they come first. Otherwise a mass unshelve would end with a few busy uplinks.
+ * A snapshot's changed blocks are typically on one node and needed by one host. Any host can relay the base image, but
+ * only that node can send these segments, so they are scheduled first. Otherwise the end of a mass unshelve would be
+ * bottlenecked on a few busy uplinks.
  */
 import { STREAMS, isFree, trusts } from './model.ts';
 import type { Choice, Host, Need, Stream } from './model.ts';
 
-/** One stream stays for the other segments, in the order of the host. */
+/** One stream is reserved for the other segments, which are fetched in the order that the host requested. */
 const MAX_SOLE_STREAMS = STREAMS - 1;
 
-/** The next such segment of the free node from which the host needs the most bytes. */
+/** Picks the next segment that has a sole holder, preferring the free node from which the host needs the most bytes. */
 export function fromSoleHolder(host: Host): Choice | undefined {
   if (countSole(host.receiving) >= MAX_SOLE_STREAMS) return undefined;
   const work = new Map<Host, { readonly need: Need; readonly source: Host; bytes: number }>();
@@ -22,7 +23,9 @@ export function fromSoleHolder(host: Host): Choice | undefined {
   return [...work.values()].sort((a, b) => b.bytes - a.bytes)[0];
 }
 
-/** Relays take each slot as soon as it is free. So a node sends one such segment also above its slots. */
+/**
+ * Relay streams claim each slot as soon as it frees up, so a node can send one sole-holder segment beyond its slots.
+ */
 function hasSpace(source: Host): boolean {
   return isFree(source) || (source.usedSlots === source.slots && countSole(source.sending) === 0);
 }

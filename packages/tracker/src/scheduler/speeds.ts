@@ -2,17 +2,25 @@ import { STREAMS } from './model.ts';
 import type { Host } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 
-/** Time constant of smoothed rates, and half-life of the usual rate when hosts become slower. */
+/** The time constant for smoothed rates, and the half-life of the typical rate when hosts slow down. */
 const SMOOTH_MS = 500;
 const MEMORY_MS = 5000;
-/** Bounds for the streams of a root. It can send twice as many if several hosts need the segments. */
+/**
+ * Bounds on the number of streams that a root sends. It can send twice as many for segments that several hosts need.
+ */
 const MIN_ROOT_SLOTS = 8;
 const MAX_SEEDER_SLOTS = 192;
 const MAX_ORIGIN_SLOTS = 32;
 
-/** Measures speeds, because hosts often do not know theirs. Medians keep a few liars from moving the results. */
+/**
+ * Measures transfer rates, because hosts often do not know their link speed. Medians keep a few false reports from
+ * skewing the results.
+ */
 export class Speeds {
-  /** Bytes per second that a usual host receives now, and that it has received lately. 0: unknown. */
+  /**
+   * The median host's receive rate in bytes per second: the current value, and its slowly decaying recent peak. 0 if
+   * unknown.
+   */
   current = 0;
   usual = 0;
 
@@ -33,8 +41,9 @@ export class Speeds {
 }
 
 /**
- * Streams share a root's link equally, whatever its speed. `STREAMS` shared segments flow at a time. Segments that only
- * one host needs get slots in proportion to their bytes, so that both kinds are finished together.
+ * Sets the number of upload slots of each root. Streams share a root's link equally, whatever its speed, and `STREAMS`
+ * shared segments are in flight at a time. Segments that only one host needs get slots in proportion to their total
+ * size, so that both kinds finish together.
  */
 export function setRootSlots({ hosts, roots, origin }: StreamTable): void {
   let ownBytes = 0;
@@ -54,7 +63,7 @@ export function rateOf({ ms, bytes }: { readonly ms: number; readonly bytes: num
   return (bytes * 1000) / Math.max(1, ms);
 }
 
-/** The upper median. 0 for no values. */
+/** Returns the upper median, or 0 for an empty list. */
 export function median(values: readonly number[]): number {
   return Float64Array.from(values).sort()[values.length >> 1] ?? 0;
 }

@@ -7,43 +7,47 @@ import { Host, Need, PARTIAL, SEEN, Segment, Stream, WHOLE, bitOf, holds, isFree
 import type { Pack, Pool } from './model.ts';
 
 /**
- * Limits on the packs of a node; a seeder has none. A full pack has 256 MiB. A node may hold `guaranteed` packs, and up
- * to `max` while all nodes together hold fewer than `total`. Its backlog has at most `needed`.
+ * Limits on the packs tracked per node. Seeders are unlimited, and a full pack is 256 MiB. A node can always hold
+ * `guaranteed` packs, and up to `max` while all nodes together hold fewer than `total`. Its backlog is limited to
+ * `needed` packs.
  */
 export const NODE_PACKS = { guaranteed: 8192, max: 65_536, total: 1_048_576, needed: 8192 } as const;
-/** Packs stay in the backlog while the host has this many needs. */
+/** Packs stay in the backlog while the host has at least this many active needs. */
 export const MAX_ACTIVE_NEEDS = 1024;
-/** A pack with an urgent need does not wait in the backlog, unless the host has this many needs. */
+/** A pack with an urgent need bypasses the backlog, unless the host already has this many needs. */
 const MAX_NEEDS_WITH_URGENT = 2 * MAX_ACTIVE_NEEDS;
 
-/** After this many slow sources for one segment, the reader is the likely cause. */
+/** After this many slow sources for one segment, the reader itself is the likely cause. */
 export const MAX_FAILURES = 3;
 
-/** Maximum size of `idleSegments`. A boot reads in about this many segments. */
+/** Maximum size of `idleSegments`. A booting guest reads from about this many segments. */
 const MAX_IDLE_SEGMENTS = 256;
 
-/** Hosts, their holdings and needs, and the streams between them. It keeps the indexes right and decides nothing. */
+/**
+ * Stores the hosts, their holdings and needs, and the streams between them. It maintains the indexes but makes no
+ * scheduling decisions.
+ */
 export class StreamTable {
   readonly hosts: Map<PeerId, Host> = new Map();
   readonly origin: Host = new Host({ peer: '' as PeerId, zone: '', isSeeder: true });
   readonly roots: Set<Host> = new Set([this.origin]);
   readonly packs: Map<PackId, Pack> = new Map();
-  /** Hosts that have a free slot and found no source, longest waiting first. */
+  /** Hosts that have a free slot but found no source, longest waiting first. */
   readonly blocked: Set<Host> = new Set();
-  /** Hosts that the next decision must look at. */
+  /** Hosts that the next scheduling round must consider. */
   readonly changed: Set<Host> = new Set();
-  /** Pools in which a source has a free slot again. */
+  /** Pools in which a source's slot has become free. */
   readonly opened: Set<Pool> = new Set();
-  /** Seeders and the origin, if they have a free slot again. */
+  /** Roots (seeders and the origin) on which a slot has become free. */
   readonly freedRoots: Set<Host> = new Set();
   readonly broken: Set<Stream> = new Set();
-  /** Needs whose stream has started or was cancelled since the last notice. */
+  /** Needs whose stream was started or canceled since the last notice. */
   readonly unannounced: Set<Need> = new Set();
-  /** How many hosts have a part of each pack. Their holdings share the string `id`, which halves the memory. */
+  /** How many hosts have any part of each pack. Their holdings all share the `id` string, which halves memory use. */
   readonly packCounts: Map<PackId, { readonly id: PackId; nodes: number; seeders: number }> = new Map();
   /**
-   * Segments that no host needs, and whose last need was urgent, oldest first. The next read will probably follow, and
-   * listing a thousand holders again would take milliseconds.
+   * Segments that are no longer needed but whose last need was urgent, oldest first. They are retained because another
+   * read is likely to follow, and listing a thousand holders again would take milliseconds.
    */
   readonly idleSegments: Set<Segment> = new Set();
   #nextRank = 0;
@@ -81,7 +85,7 @@ export class StreamTable {
     if (!host.isRoot) this.#limitHoldings(host, added);
   }
 
-  /** A new holding beyond the node's limit replaces its oldest one. */
+  /** Drops a node's oldest holding when a new one exceeds its limit. */
   #limitHoldings(host: Host, added: number): void {
     this.#holdingsOfNodes += added;
     const maxPacks = this.#holdingsOfNodes <= NODE_PACKS.total ? NODE_PACKS.max : NODE_PACKS.guaranteed;
@@ -89,7 +93,7 @@ export class StreamTable {
       for (const old of host.holdings.keys().take(1)) this.setHolding(host, old, 0n);
   }
 
-  /** Replaces what the host needs of a pack. Streams of segments that it still needs go on. */
+  /** Replaces the host's needs for a pack. Streams continue for the segments that it still needs. */
   setNeed(host: Host, wanted: PackNeed): void {
     const { pack, segments } = wanted;
     const before = [...(this.packs.get(pack)?.segments.values() ?? [])].flatMap((each) => host.needs.get(each) ?? []);
@@ -104,7 +108,7 @@ export class StreamTable {
     this.changed.add(host);
   }
 
-  /** Takes this pack from the backlog, because the host reports on it. */
+  /** Activates a pack from the backlog, because the host has reported a stream for it. */
   activate(host: Host, pack: PackId): void {
     const wanted = host.backlog.get(pack);
     if (wanted !== undefined && host.needs.size < MAX_ACTIVE_NEEDS) this.#activate(host, wanted);
@@ -128,9 +132,10 @@ export class StreamTable {
       host.needs.set(segment, need);
       const share = Math.max(1, shares[position] ?? WHOLE_SHARE) / WHOLE_SHARE;
       if (need.stream === undefined) segment.demand += share - need.share;
-      // A new fetch may need other chunks of the segment, and must learn if it is unavailable.
+      // A new fetch may need different chunks of the segment, and must be notified again if the segment is unavailable.
       Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isBackground, isUnavailable: false });
-      // Each urgent read repeats the needs of its pack. Another urgent need must not begin its search again then.
+      // Every urgent read resends all needs for its pack, which must not restart the source search of another urgent
+      // need.
       if (urgentPosition === undefined || urgentPosition !== need.urgentPosition) need.tried = [];
       this.#setUrgent(need, urgentPosition);
     }
@@ -144,7 +149,7 @@ export class StreamTable {
     host.urgentNeeds.add(need);
     if (position === 0) return;
     need.streamPosition = 0;
-    // The stream was assigned before the urgent report arrived, so its source may not have reached the urgent chunks.
+    // The stream was assigned before the need became urgent, so its relay may not have reached the urgent chunks yet.
     if (before === undefined && stream?.parent !== undefined) this.break(stream);
   }
 
@@ -188,7 +193,7 @@ export class StreamTable {
     this.forgetIdle(MAX_IDLE_SEGMENTS);
   }
 
-  /** Keeps at most this many of the idle segments. */
+  /** Discards the oldest idle segments until at most `maxCount` remain. */
   forgetIdle(maxCount: number): void {
     for (const segment of this.idleSegments) {
       if (this.idleSegments.size <= maxCount) return;
@@ -204,7 +209,7 @@ export class StreamTable {
     if (segment.pack.segments.size === 0) this.packs.delete(segment.pack.id);
   }
 
-  /** Makes the host a source of the segment, or no source, as its state demands. */
+  /** Adds the host to, or removes it from, the segment's sources according to its current state. */
   refresh(host: Host, segment: Segment): void {
     const isWhole = holds(host, segment.pack.id, segment.index);
     if (host.isRoot) return setMembership(segment.seeders, host, isWhole);
@@ -224,7 +229,7 @@ export class StreamTable {
     pool.open.add(host);
   }
 
-  /** Call it when the host may have a free slot again. */
+  /** Call this when one of the host's upload slots may have become free. */
   unpark(host: Host): void {
     if (host.isRoot) this.freedRoots.add(host);
     if (!isFree(host)) return;
@@ -233,7 +238,7 @@ export class StreamTable {
     host.parkedIn.clear();
   }
 
-  /** Starts a stream. It replaces the running stream of the need, whose readers go on. */
+  /** Starts a stream, replacing any running stream for the need. Downstream readers of the old stream continue. */
   start(need: Need, from: PeerId | undefined, isWhole: boolean, nowMs: number): Stream {
     const { host, segment } = need;
     if (need.stream?.isWhole === true && !isWhole) this.breakReaders(host, segment);
@@ -251,7 +256,7 @@ export class StreamTable {
     return stream;
   }
 
-  /** Connects the stream to its source, if that has joined. */
+  /** Attaches the stream to its source, if the source has joined. */
   link(stream: Stream): void {
     const { from, isWhole, need } = stream;
     stream.source = from === undefined ? this.origin : this.hosts.get(from);
@@ -263,7 +268,7 @@ export class StreamTable {
     if (from === undefined || (source.isRoot && isWhole)) need.segment.fromRoot = stream;
   }
 
-  /** The source of the stream is of no use any more. */
+  /** Marks the stream as broken because its source is no longer usable. */
   break(stream: Stream): void {
     stream.isBroken = true;
     this.broken.add(stream);
@@ -274,7 +279,7 @@ export class StreamTable {
     for (const stream of host.sending) if (stream.need.segment === segment && !isUrgentPart(stream)) this.break(stream);
   }
 
-  /** Stops the stream of the need, and notifies the host. The need waits again. */
+  /** Stops the need's stream, notifies the host, and requeues the need. */
   cancel(need: Need): void {
     this.#stop(need, { isStillNeeded: true });
     this.unannounced.add(need);

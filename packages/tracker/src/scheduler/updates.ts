@@ -1,4 +1,4 @@
-/** Applies what a host reports. Updates and notices cross on the wire, so a report may be about an earlier stream. */
+/** Applies a host's updates. Updates and notices can cross in flight, so a report may refer to an earlier stream. */
 import type { SegmentId, SegmentUpdate, StreamEnd, StreamProgress } from '../segments/segment-messages.ts';
 import { refill } from './backlog.ts';
 import { MAX_TRIED } from './choose.ts';
@@ -10,9 +10,11 @@ import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
 import { noteDropped } from './urgent-stalls.ts';
 
-/** Only a host that has just joined can have streams from an earlier tracker. */
+/**
+ * Streams are adopted only this long after a host joins, because only then can it have streams from a previous tracker.
+ */
 const ADOPT_MS = 10_000;
-/** A connection can break by chance, so the reader soon tries again. Each failure doubles the time, up to 16 times. */
+/** A connection failure may be transient, so the reader retries soon. Each failure doubles the delay, up to 16x. */
 const RETRY_MS = 250;
 const reasons = { absent: 'lacks segments that it reports', failed: 'cannot be reached', corrupt: 'sends wrong data' };
 
@@ -26,7 +28,7 @@ export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, now
   const { table } = parts;
   for (const end of update.ended) applyEnd(parts, host, end, nowMs);
   for (const { pack, whole, partial } of update.holdings) {
-    // A host may report the chunks of a stream before it reports the end of the stream.
+    // A host may report a segment as complete before it reports the end of the stream.
     for (const { need, from } of host.receiving)
       if (need.segment.pack.id === pack && whole.includes(need.segment.index))
         applyEnd(parts, host, { pack, segment: need.segment.index, source: from, outcome: 'whole' }, nowMs);
@@ -58,7 +60,8 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
     const rest = (host.holdings.get(pack) ?? 0n) & ~bitOf(PARTIAL, segment);
     if (outcome === 'whole') table.setHolding(host, pack, rest | whole);
     if (outcome === 'partial' && need) table.setHolding(host, pack, rest | bitOf(PARTIAL, segment));
-    // The host has more of the segment now. A reader with an origin or a seeder does not depend on it.
+    // The host now has more of the segment, so let readers retry it. Readers with an origin or a seeder do not depend
+    // on it.
     for (const other of outcome === 'partial' && stream ? stream.need.segment.all.waiting : [])
       if (!other.hasOrigin && other.segment.seeders.size === 0)
         other.tried = other.tried.filter((peer) => peer !== host.peer);
@@ -68,21 +71,21 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
   if (need === undefined || stream === undefined || stream.isBroken) return;
   const { source, parent } = stream;
   table.break(stream);
-  // Scenario: "blames no host, and keeps its readers, after wrong guesses".
+  // Scenario: "penalizes no host and keeps the reader usable as a relay".
   if (source !== undefined && outcome === 'absent' && wasTrial(stream, source)) {
     need.tried = [...need.tried, source.peer].slice(-MAX_TRIED);
     return;
   }
   const failures = need.failures++;
   if (source === undefined) return;
-  // A relay lacks chunks if its own source has failed.
+  // Do not penalize a relay yet: it is missing the chunks if its own source failed.
   if (outcome === 'absent' && parent !== undefined && failures < 2) return;
   const isBrief = outcome === 'failed' || source.isRoot;
   reputation.avoid(source, host, nowMs + (isBrief ? RETRY_MS * 2 ** Math.min(failures, 4) : AVOID_MS));
   reputation.complain(source, host, reasons[outcome], nowMs);
 }
 
-/** Whether the source of a stream had only a part of the segment, so that it is not to blame for absent chunks. */
+/** Whether the stream's source had only part of the segment, in which case it is not penalized for absent chunks. */
 function wasTrial(stream: Stream, source: Host): boolean {
   const { pack, index } = stream.need.segment;
   return isUrgentPart(stream) ? !holds(source, pack.id, index) : stream.isFromPart;

@@ -1,14 +1,17 @@
-/** Chooses the source of a need for which a reader waits. Such a need takes no slot, and waits for no other stream. */
+/**
+ * Chooses the source for an urgent need, one on which a reader is blocked. It occupies no slot and waits for no other
+ * stream.
+ */
 import { lastHolder } from './choose.ts';
 import { PARTIAL, URGENT_STREAMS, canFeed, holds, isBehind, isUrgentPart, trusts } from './model.ts';
 import type { Host, Need } from './model.ts';
 
-/** A search looks at this many hosts of each kind. */
+/** Maximum number of hosts of each kind that a search considers. */
 const CANDIDATES = 64;
-/** A second reader halves the speed of a source. That costs as much as this many relays on the way. */
+/** A second reader halves a source's speed, which is weighted the same as this many relay hops. */
 const LOAD_COST = 8;
 
-/** Undefined: no source is known. `origin` is undefined while no host may be sent there. */
+/** Returns undefined if no source is known. Pass undefined as `origin` while origin reads must not be assigned. */
 export function urgentSource(need: Need, origin: Host | undefined): Host | undefined {
   const usableOrigin = need.hasOrigin && origin !== undefined && trusts(need, origin) ? origin : undefined;
   const isUntried = (host: Host): boolean => !need.tried.includes(host.peer);
@@ -21,14 +24,15 @@ export function urgentSource(need: Need, origin: Host | undefined): Host | undef
   );
 }
 
-/** A host that can probably send the urgent chunks at once, other than the source of the need's stream. */
+/** Returns a host, other than the need's current source, that can probably send the urgent chunks immediately. */
 export function readySource(need: Need): Host | undefined {
   const { host, segment, zonePool, tried } = need;
   const isReady = (node: Host): boolean => !isBehind(node, need) && !tried.includes(node.peer);
   const isQuick = (source: Host): boolean => !host.stalledPeers.has(source.peer);
   const isGoodNode = (node: Host): boolean => isQuick(node) && node.urgentSending < URGENT_STREAMS;
   const isGoodAndReady = (node: Host): boolean => isGoodNode(node) && isReady(node);
-  // A guess costs a round trip if it is wrong. A whole segment from a seeder can be passed on.
+  // Guess at most once, because a wrong guess costs a round trip. Never guess for an entire segment, which can be
+  // relayed if it comes from a seeder.
   const mayGuess = tried.length === 0 && need.share < 1;
   return (
     best(need, zonePool.sources, isGoodAndReady) ??
@@ -41,7 +45,7 @@ export function readySource(need: Need): Host | undefined {
   );
 }
 
-/** Guests of one image read the same chunks when they boot, and often at the same time. */
+/** Guests that boot from the same image read the same chunks, often at the same time. */
 function* readersOfSameChunks({ segment, position }: Need): Generator<Host> {
   for (const stream of segment.streams.values())
     if (isUrgentPart(stream) && stream.from !== undefined && stream.need.position === position) yield stream.need.host;
@@ -52,7 +56,7 @@ function* holdersOfParts({ segment: { pack, index, streams } }: Need): Generator
     if (holds(holder, pack.id, index, PARTIAL) && !streams.has(holder.peer)) yield holder;
 }
 
-/** The usable one of these hosts with the least load that is nearest to the root of the segment's tree. */
+/** Returns the usable host with the lowest load that is closest to the root of the segment's distribution tree. */
 function best(need: Need, hosts: Iterable<Host>, isSuitable: (host: Host) => boolean): Host | undefined {
   let found: Host | undefined;
   let foundCost = Infinity;

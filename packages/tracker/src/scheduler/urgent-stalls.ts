@@ -1,31 +1,37 @@
-/** Replaces the source of an urgent need much sooner than that of others, and blames no host for it. */
+/**
+ * Replaces the stalled source of an urgent need much sooner than for other needs, without filing a complaint against
+ * it.
+ */
 import { STREAMS } from './model.ts';
 import type { Host, Stream } from './model.ts';
 import { readySource } from './urgent-sources.ts';
 
 /**
- * An urgent stream has stalled if it gains neither these bytes nor this part of its size in this time. The time doubles
- * with each failure. The bytes are a little less than one record of TLS.
+ * An urgent stream has stalled if it advances by neither `bytes` nor `fraction` of its size within `ms`. The timeout
+ * doubles with each failure. `bytes` is slightly less than one TLS record.
  */
 export const URGENT_STALL = { ms: 450, bytes: 12_288, part: 0.2 } as const;
 const MAX_DOUBLINGS = 6;
 const TLS_RECORD_BYTES = 16_384;
-/** A stream gets more time if its source waits for an urgent stream itself, or if there is no other source. */
+/** The timeout is longer if the source is itself waiting for an urgent stream, or if there is no other source. */
 const RELAY_FACTOR = 4;
 const RESTART_FACTOR = 10;
-/** For this time the stalled source comes last for the urgent needs of its reader. */
+/** How long a stalled source ranks last for the same reader's urgent needs. */
 const STALLED_MS = 10_000;
 const MAX_STALLED_PEERS = 64;
 
-/** Returns the new source if the stream has stalled, and notes the failure. It is the old one if there is no other. */
+/**
+ * If the stream has stalled, records the failure and returns the new source, or the same source if there is no
+ * alternative.
+ */
 export function replaceStalled({ need, source, from, parent, urgentStall }: Stream, nowMs: number): Host | undefined {
-  // A read from the origin may wait for the limit.
+  // Origin reads are exempt, because they may be waiting for quota.
   if (need.urgentPosition === undefined || source === undefined || from === undefined) return undefined;
-  // Progress comes in steps of one record.
+  // Progress is reported in steps of one TLS record.
   const stepMs = need.host.linkRate > 0 ? recordMsOf(need.host) : 0;
   const limitMs = stepMs + URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
   const sinceDrainedMs = Math.min(urgentStall.ms, nowMs - need.host.drainedAtMs);
-  // Scenario: "keep giving up".
+  // Scenario: "replaces a stalled urgent source within a second while other readers keep canceling".
   const stalledMs = Math.max(sinceDrainedMs, urgentStall.ms - need.host.drainingMs);
   if (stalledMs < limitMs * (parent?.isUrgent ? RELAY_FACTOR : 1)) return undefined;
   const other = readySource(need);
@@ -37,8 +43,8 @@ export function replaceStalled({ need, source, from, parent, urgentStall }: Stre
 }
 
 /**
- * Notes that the host has dropped a stream. Its last record is still on the link, and an urgent chunk waits behind it.
- * Scenario: "on a slow link".
+ * Records that the host dropped a stream. Its last TLS record is still in flight and delays any urgent chunk behind it.
+ * Scenario: "meets the latency bound on a saturated slow link".
  */
 export function noteDropped(host: Host, nowMs: number): void {
   const waitingMs = Math.max(0, host.drainedAtMs - nowMs);
@@ -46,7 +52,7 @@ export function noteDropped(host: Host, nowMs: number): void {
   host.drainedAtMs = nowMs + host.drainingMs;
 }
 
-/** The time of one record on the link of the host. It has a limit, which also applies if the speed is unknown. */
+/** The time to transmit one TLS record on the host's link. The cap also applies if the link speed is unknown. */
 function recordMsOf({ linkRate }: Host): number {
   return Math.min(URGENT_STALL.ms, (1000 * TLS_RECORD_BYTES) / linkRate);
 }

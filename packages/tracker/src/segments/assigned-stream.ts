@@ -5,33 +5,33 @@ import type { StreamEvent } from './fetcher-port.ts';
 import type { Provenance, RunningFetch } from './running-fetch.ts';
 import type { Assignment, StreamProgress } from './segment-messages.ts';
 
-/** A new stream needs about this time to begin, with the tracker's answer and a new connection. */
+/** Approximate time to start a new stream, including the tracker's response and a new connection. */
 const RESTART_MS = 50;
 
-/** The chunks of a new stream, and their source. */
+/** The chunks that a new stream requests, and their source. */
 export interface StreamPlan extends Omit<StreamRequest, 'keepsStream'> {
   readonly assignment: Assignment;
   readonly descriptor: PackDescriptor;
   readonly source: SourceKind;
 }
 
-/** One stream that the tracker has assigned, from the assignment until its last chunk is present. */
+/** A stream assigned by the tracker, tracked from its assignment until its last chunk is stored. */
 export class AssignedStream {
   readonly plan: StreamPlan;
   readonly abort: AbortController = new AbortController();
   readonly ended: PromiseWithResolvers<void> = Promise.withResolvers();
-  /** The fetches that have received chunks from it. */
+  /** The fetches that have received chunks from this stream. */
   readonly served: Set<RunningFetch> = new Set();
-  /** Undefined while an earlier stream of the segment ends. */
+  /** Undefined while waiting for an earlier stream of the same segment to finish. */
   transfer: SegmentStream | undefined;
   /** See `StreamState.waitedAtMs`. */
   waitedAtMs: number | undefined;
-  /** Whether a reader waited for it at the last decision. */
+  /** Whether a reader was blocked on this stream at the last review. */
   isAwaited = false;
-  /** Whether the cache had all its chunks at the last tick. */
+  /** Whether the cache already had all of this stream's chunks at the last tick. */
   wasOvertaken = false;
   readonly #beganAtMs: number;
-  /** Plain bytes that this stream is to bring, and that the first of the streams that it replaces was to bring. */
+  /** Uncompressed bytes requested by this stream, and by the first of the streams that it replaces. */
   readonly #bytes: number;
   readonly #totalBytes: number;
   #countedBytes = 0;
@@ -44,7 +44,7 @@ export class AssignedStream {
     this.#totalBytes = Math.max(this.#bytes, replaced ? replaced.#totalBytes : 0);
   }
 
-  /** The chunks that it has yet to bring. */
+  /** The chunks that the stream has not delivered yet. */
   left(present: ChunkSet | undefined): readonly number[] {
     const { chunks, isInMemory } = this.plan;
     return isInMemory || !present ? chunks : chunks.filter((chunk) => !hasChunk(present, chunk));
@@ -65,14 +65,20 @@ export class AssignedStream {
     };
   }
 
-  /** Notes whether a reader waits for the stream now. The first reader makes it urgent. */
+  /**
+   * Records whether a reader is currently blocked on the stream. The first such reader raises the stream to urgent
+   * priority.
+   */
   setAwaited(isAwaited: boolean, nowMs: number): void {
     if (isAwaited && this.waitedAtMs === undefined) this.transfer?.prioritise?.();
     if (isAwaited || this.isAwaited) this.waitedAtMs = nowMs;
     this.isAwaited = isAwaited;
   }
 
-  /** Returns the plain bytes since the last call. Undefined: nothing has arrived, not even a part of a chunk. */
+  /**
+   * Returns the uncompressed bytes received since the last call, or undefined if nothing has arrived, not even a
+   * partial chunk.
+   */
   takeBytes(): number | undefined {
     const bytes = Math.max(0, (this.transfer?.receivedBytes() ?? 0) - this.#countedBytes);
     const wireBytes = this.transfer?.soFar?.().wireBytes ?? 0;
@@ -82,19 +88,20 @@ export class AssignedStream {
     return bytes;
   }
 
-  /** As of the last `takeBytes`. */
+  /** The source and compression ratio as of the last `takeBytes` call. */
   provenance(): Provenance {
-    // The bytes on the wire include chunks that are incomplete.
+    // Cap the ratio at 1, because the wire bytes include incomplete chunks.
     const isMeasured = this.#countedWireBytes > 0 && this.#countedBytes > 0;
     const wireShare = isMeasured ? Math.min(1, this.#countedWireBytes / this.#countedBytes) : 1;
     return { source: this.plan.source, wireShare };
   }
 
-  /** As of the last `takeBytes`. */
+  /** The progress as of the last `takeBytes` call. */
   progress(present: ChunkSet | undefined): StreamProgress {
     const { assignment, descriptor } = this.plan;
     const { first, count } = segmentChunks(descriptor.chunkCount, assignment.segment);
-    // The tracker soon replaces an urgent stream that stands still. On a slow link one chunk takes longer than that.
+    // Report partial chunks too. The tracker quickly replaces a stalled urgent stream, and on a slow link a single
+    // chunk takes longer than that timeout.
     const partBytes = this.waitedAtMs === undefined ? 0 : Math.min(this.#countedWireBytes, this.#bytes - 1);
     const leftBytes = Math.max(0, this.#bytes - Math.max(this.#countedBytes, partBytes));
     const permille = Math.floor(1000 * (1 - leftBytes / Math.max(1, this.#totalBytes)));

@@ -1,4 +1,4 @@
-/** The running fetches of this host: what they lack together, and when they end. */
+/** Tracks this host's running fetches: which chunks they are missing, and when they complete or fail. */
 import { addAll, createChunkSet, hasChunk, segmentCount } from '@quarry/content';
 import type { ChunkSet, FetchPriority, PackDescriptor, PackId, PieceWant, VerifiedPiece } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
@@ -9,7 +9,7 @@ import { LOCAL, type Provenance, type RunningFetch } from './running-fetch.ts';
 import type { SegmentId } from './segment-messages.ts';
 import { chunksIn } from './segment-sets.ts';
 
-/** A fetch that has received nothing for this time pauses no other fetch. Its source may be paused itself. */
+/** A fetch that has received nothing for this long no longer pauses other fetches. Its source may itself be paused. */
 const IDLE_MS = 5000;
 
 export interface PackLack {
@@ -18,14 +18,14 @@ export interface PackLack {
 }
 
 export class FetchTable {
-  /** In the order of their start. */
+  /** The running fetches, oldest first. */
   readonly all: Set<RunningFetch> = new Set();
   readonly #clock: Clock;
   readonly #onChange: (fetch: RunningFetch) => void;
-  /** Needed segments for which the tracker knows no source. */
+  /** Needed segments for which the tracker has no source. */
   readonly #unavailable = new Map<PackId, Set<number>>();
 
-  /** `onChange` is called when a fetch has ended. */
+  /** `onChange` is called when a fetch completes or fails. */
   constructor(clock: Clock, onChange: (fetch: RunningFetch) => void) {
     this.#clock = clock;
     this.#onChange = onChange;
@@ -35,7 +35,7 @@ export class FetchTable {
     return [...this.all].filter((fetch) => fetch.needs(id));
   }
 
-  /** Undefined: no fetch wants the pack. */
+  /** The chunks of the pack that fetches are missing. Undefined if no fetch wants the pack. */
   lackOf(pack: PackId): PackLack | undefined {
     const sets: Partial<Record<keyof SegmentLack, ChunkSet>> = {};
     let descriptor: PackDescriptor | undefined;
@@ -56,7 +56,9 @@ export class FetchTable {
     return descriptor && { descriptor, inSegment };
   }
 
-  /** Whether origins can bring all these chunks. An origin has only the chunks of its own fetch. */
+  /**
+   * Whether all of these chunks can be read from an origin. Each fetch's origin can supply only that fetch's chunks.
+   */
   haveOrigin(pack: PackId, chunks: readonly number[]): boolean {
     const sets = [...this.all].flatMap((fetch) => (fetch.hasOrigin && fetch.packs.get(pack)?.missing) || []);
     return chunks.every((chunk) => sets.some((set) => hasChunk(set, chunk)));
@@ -67,7 +69,7 @@ export class FetchTable {
     return this.all.values().every(({ priority, packs }) => priority === 'background' || !packs.has(pack));
   }
 
-  /** The priorities of the fetches that receive, or are about to. */
+  /** The priorities of the fetches that are receiving data or are about to. */
   activePriorities(): Set<FetchPriority> {
     const nowMs = this.#clock.now();
     const isActive = (fetch: RunningFetch): boolean => nowMs - fetch.receivedAtMs < IDLE_MS && this.#hasSource(fetch);
@@ -85,13 +87,13 @@ export class FetchTable {
     else this.#unavailable.delete(pack);
   }
 
-  /** Forgets that segments of this pack are unavailable if no fetch needs them any more. */
+  /** Clears the unavailable flag on the pack's segments that no fetch needs anymore. */
   forgetUnneeded(pack: PackId): void {
     for (const segment of this.#unavailable.get(pack) ?? [])
       if (this.needing({ pack, segment }).length === 0) this.setUnavailable({ pack, segment }, false);
   }
 
-  /** Whether one of the segments that the fetch needs is unavailable. */
+  /** Whether any segment that the fetch needs is unavailable. */
   lacksSource(fetch: RunningFetch): boolean {
     const hasUnavailable = (pack: PackId): boolean =>
       [...(this.#unavailable.get(pack) ?? [])].some((segment) => fetch.needs({ pack, segment }));
@@ -106,7 +108,10 @@ export class FetchTable {
     return false;
   }
 
-  /** Records cached chunks, and returns the fetches that lacked them. A fetch into memory still needs the bytes. */
+  /**
+   * Records newly cached chunks and returns the fetches that were missing them. In-memory fetches are skipped, because
+   * they still need the data.
+   */
   arrived(pack: PackId, want: PieceWant, from: Provenance): RunningFetch[] {
     const served = [...this.all].filter((fetch) => !fetch.isUncached && fetch.lacking(pack, want) !== 0);
     creditOnce(served, pack, want, from);
@@ -114,7 +119,7 @@ export class FetchTable {
     return served;
   }
 
-  /** Records that the chunks have arrived in memory. Resolves when no fetch uses their bytes any more. */
+  /** Records chunks that were received into memory. Resolves when no fetch is using their buffer anymore. */
   arrivedUncached(piece: VerifiedPiece, from: Provenance): Promise<unknown> {
     const pack = piece.descriptor.id;
     const served = [...this.all].filter((fetch) => fetch.isUncached && fetch.lacking(pack, piece) !== 0);
@@ -131,7 +136,10 @@ export class FetchTable {
     return Promise.allSettled(uses);
   }
 
-  /** An upload or a copy has written chunks, or the cache has dropped some. Undefined: the pack is gone. */
+  /**
+   * Called when an upload or a copy has written chunks, or the cache has dropped some. `present` is undefined if the
+   * pack was deleted.
+   */
   cacheChanged(pack: PackId, present: ChunkSet | undefined): void {
     for (const fetch of this.all) {
       if (!fetch.packs.has(pack) || fetch.isUncached) continue;
@@ -147,7 +155,7 @@ export class FetchTable {
     this.#onChange(fetch);
   }
 
-  /** `why` is a sentence without its full stop. */
+  /** Fails the fetch with SWARM_NO_SOURCE. `why` is a sentence without a final period. */
   giveUp(fetch: RunningFetch, why: string): void {
     this.fail(fetch, fetch.noSourceError(why));
   }
@@ -161,7 +169,10 @@ export class FetchTable {
   }
 }
 
-/** A chunk crosses the link once. So the most urgent fetch that lacks it counts its source, and the others don't. */
+/**
+ * A chunk is transferred only once, so only the highest-priority fetch that was missing it attributes it to its source.
+ * The others count it as local.
+ */
 function creditOnce(fetches: readonly RunningFetch[], pack: PackId, want: PieceWant, from: Provenance): void {
   let uncounted = want.mask;
   const rankOf = ({ priority }: RunningFetch): number => PRIORITIES.indexOf(priority);

@@ -11,20 +11,23 @@ export interface FetcherDeps {
   readonly cache: PackCache;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Called for a source that has sent wrong data on purpose. */
+  /** Called for a source that has deliberately sent corrupt data. */
   readonly ban: (peer: PeerId, reason: string) => void;
-  /** Called when a stream has ended. Must be fast, and must not throw. */
+  /** Called when a stream ends. Must be fast and must not throw. */
   readonly observe?: ((event: StreamEvent) => void) | undefined;
 }
 
-/** The host's half of the segment service: it reports needs and holdings, and runs the streams that it is assigned. */
+/**
+ * The host side of the segment service. It reports needs and holdings to the tracker, and runs the assigned streams.
+ */
 export interface Fetcher extends Pick<Swarm, 'fetch'> {
-  /** The running streams, as if they were aborted now. */
+  /** Snapshots of the running streams, reported as if they were aborted now. */
   runningStreams(): readonly StreamEvent[];
   stats(): FetcherStats;
   /**
-   * Asks the tracker which segments of these packs each host has. The sets contain the chunks of whole segments.
-   * `partial` lists the packs of which the host has further chunks. Rejects like `Network.call`.
+   * Queries the tracker for the segments of these packs that each host has. `whole` contains the chunks of complete
+   * segments, and `partial` lists the packs of which the host has additional chunks. Rejects with the same errors as
+   * `Network.call`.
    */
   holdings(
     packs: readonly { readonly pack: PackId; readonly chunkCount: number }[],
@@ -32,27 +35,27 @@ export interface Fetcher extends Pick<Swarm, 'fetch'> {
   ): Promise<
     ReadonlyMap<PeerId, { readonly whole: ReadonlyMap<PackId, ChunkSet>; readonly partial: readonly PackId[] }>
   >;
-  /** On a seeder: asks the tracker what would be lost if this host stopped now. See `Scheduler.atRisk`. */
+  /** For seeders: queries the tracker for what would be lost if this host stopped now. See `Scheduler.atRisk`. */
   atRisk(
     minHolders: number,
     options: Abortable,
   ): Promise<{ readonly segments: number; readonly needers: readonly PeerId[] }>;
-  /** Ends all fetches with SWARM_CLOSED. */
+  /** Rejects all fetches with SWARM_CLOSED. */
   close(): Promise<void>;
 }
 
 export interface FetcherStats {
   readonly fetches: number;
   readonly streams: number;
-  /** Needed segments that have no stream, and those of them that no host has. */
+  /** The number of needed segments without a stream, and how many of those no host has. */
   readonly waitingSegments: number;
   readonly unavailableSegments: number;
-  /** Plain bytes since the start. */
+  /** Uncompressed bytes received since startup. */
   readonly receivedBySource: Readonly<Record<SourceKind, number>>;
   readonly corruptStreams: number;
 }
 
-/** A stream of this host has ended. Times are milliseconds of `Clock.now`. */
+/** Describes a finished stream on this host. Times are `Clock.now` values in milliseconds. */
 export interface StreamEvent extends SegmentResult {
   readonly segment: number;
   readonly source: SourceKind;

@@ -1,4 +1,4 @@
-/** `Swarm.fetch`: tells the tracker what this host needs, and does what the tracker assigns. */
+/** Implements `Swarm.fetch`: reports this host's needs to the tracker and runs the streams that the tracker assigns. */
 import type { FetchReport, PackId, PackWant } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { FetchTable } from './fetch-table.ts';
@@ -12,7 +12,7 @@ import { REPORT_MS, segmentChannel, UNTRUSTED_SPREAD_MS } from './segment-messag
 import type { SegmentNotice } from './segment-messages.ts';
 import { createSegmentQueries } from './segment-queries.ts';
 
-/** `giveUpMs`: a fetch fails if nothing of it moves for this time, here or on other hosts, unless it is paused. */
+/** A fetch fails if it makes no progress for `giveUpMs`, on this host or on any other, unless it is paused. */
 export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: number }): Fetcher {
   const fetcher = new SegmentFetcher(deps, options.giveUpMs);
   return {
@@ -188,15 +188,16 @@ class SegmentFetcher {
     for (const fetch of this.#fetches.all) this.#check(fetch, hasReceived);
   }
 
-  /** `hasReceived`: whether any stream has received data since the last tick. */
+  /** `hasReceived` is true if any stream has received data since the last tick. */
   #check(fetch: RunningFetch, hasReceived: boolean): void {
     const { planner, streams } = this.#receiving;
     const nowMs = this.#deps.clock.now();
     const own = streams.current().filter(({ plan }) => fetch.needs(plan.assignment));
     const lacksSource = this.#fetches.lacksSource(fetch);
-    // A host has only a few streams. A fetch that has none, although its segments have sources, waits for its turn.
+    // A host runs only a few streams at a time. A fetch whose segments have sources but no stream is queued, not
+    // stalled.
     const isQueued = hasReceived && !lacksSource && own.every(({ plan }) => plan.source === 'origin');
-    // Streams from the origin may wait for the limit, and the tracker assigns only a few of them at a time.
+    // Origin streams may be waiting for quota, and the tracker assigns only a few of them at a time.
     const isTrusted = this.#deps.client.current()?.isTrusted === true;
     const awaitsTurn = isTrusted && fetch.hasOrigin && !fetch.hasOriginFailed && own.length === 0;
     const mayWaitForLimit = awaitsTurn || own.some(({ plan }) => plan.source === 'origin');

@@ -2,12 +2,12 @@ import { maskedBytes, pieceMask, plainBytesOf, receivedPiece } from '@quarry/con
 import type { SegmentRequest, SegmentStream, Transfer, VerifiedPiece } from '@quarry/content';
 import { createBufferAllocator, type Abortable, type Clock } from '@quarry/runtime';
 
-/** The garbage collector frees shared memory late. So buffers of this size are used again. */
+/** Buffers of this size are pooled, because the garbage collector is slow to free shared memory. */
 const BUFFER_BYTES = 2 * 2 ** 20;
 
 /**
- * Like `Transfer.receive`, without the cache. If the stream is complete, `onPiece` gets its pieces before `done`. Their
- * bytes are valid until its promise has settled.
+ * Like `Transfer.receive`, but bypasses the cache. If the stream completes, `onPiece` is called for each piece before
+ * `done` resolves. A piece's bytes remain valid until the promise returned by `onPiece` settles.
  */
 export type ReceiveInMemory = (
   request: SegmentRequest,

@@ -1,4 +1,4 @@
-/** Starts the transfer of an assigned stream: from a host into the cache or into memory, or from the origin. */
+/** Starts the transfer for an assigned stream: from a peer into the cache or memory, or from the origin. */
 import { intersect, isEmpty } from '@quarry/content';
 import type { ChunkSet, PackId, SegmentStream, VerifiedPiece } from '@quarry/content';
 import { isCodedError } from '@quarry/runtime';
@@ -11,7 +11,7 @@ import type { OriginPart } from './origin-stream.ts';
 import type { RunningFetch } from './running-fetch.ts';
 import { chunkSetOf } from './segment-sets.ts';
 
-/** An origin that has failed in a way that may pass is used again after this time. */
+/** The delay before an origin is retried after a transient failure. */
 const ORIGIN_RETRY_MS = 2000;
 
 interface OpenerEvents {
@@ -19,7 +19,7 @@ interface OpenerEvents {
   readonly onUncached: (stream: AssignedStream, piece: VerifiedPiece) => Promise<unknown>;
 }
 
-/** The result returns undefined if the source is unknown. */
+/** The returned function returns undefined if the stream's source is not a known member. */
 export function createStreamOpener(
   { client, transfer, cache, clock, logger }: FetcherDeps,
   fetches: FetchTable,
@@ -27,7 +27,10 @@ export function createStreamOpener(
 ): (stream: AssignedStream) => SegmentStream | undefined {
   const receiveInMemory = createMemoryStreams(transfer, clock);
 
-  /** Each fetch can read only the chunks of its own image. Later ones find many of them present. */
+  /**
+   * Each fetch's origin can read only the chunks of its own image. Later fetches find many of their chunks already
+   * cached.
+   */
   function* originParts(pack: PackId, asked: ChunkSet): Generator<OriginPart> {
     for (const fetch of fetches.all) {
       const { origin, label } = fetch.options;

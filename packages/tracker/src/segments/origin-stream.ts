@@ -2,14 +2,14 @@ import { intersect, plainBytesOf } from '@quarry/content';
 import type { ChunkSet, OriginSource, PackDescriptor, PackCache, SegmentStream } from '@quarry/content';
 import type { Abortable, Clock } from '@quarry/runtime';
 
-/** Chunks of one segment that an origin is to bring. */
+/** The chunks of one segment to read from a particular origin. */
 export interface OriginPart {
   readonly origin: OriginSource;
   readonly chunks: ChunkSet;
   readonly onError: (error: unknown) => void;
 }
 
-/** Reads a segment that no host has from origins into the cache. The origins apply the limit. */
+/** Reads a segment that no host has from origins into the cache. The origins enforce the rate limit themselves. */
 export function receiveFromOrigin(
   deps: { readonly cache: Pick<PackCache, 'present'>; readonly clock: Clock },
   { descriptor, parts }: { readonly descriptor: PackDescriptor; readonly parts: Iterable<OriginPart> },
@@ -24,7 +24,7 @@ export function receiveFromOrigin(
     firstByteMs ??= clock.now() - beganAtMs;
     wireBytes += bytes;
   };
-  /** Resolves to false if the origin has failed. */
+  /** Resolves to false if the origin read failed. */
   const read = async ({ origin, chunks, onError }: OriginPart): Promise<boolean> => {
     try {
       await origin.fill(descriptor.id, chunks, { signal, onBytes });

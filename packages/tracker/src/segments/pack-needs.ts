@@ -1,4 +1,7 @@
-/** Turns what this host asks for into what the tracker hears, and finds out whether that is news. Pure. */
+/**
+ * Pure functions that convert this host's chunk requests into needs for the tracker, and detect whether those have
+ * changed.
+ */
 import { chunksPerSegment, packBytes, segmentChunks } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
 import type { StreamRequest } from './stream-request.ts';
@@ -11,7 +14,7 @@ export interface SegmentNeed {
   readonly segment: number;
   readonly share: number;
   readonly cachedShare: number;
-  /** See `UrgentNeed.position`. Undefined: the need is not urgent. */
+  /** See `UrgentNeed.position`. Undefined if the need is not urgent. */
   readonly position: number | undefined;
   readonly hasStream: boolean;
 }
@@ -25,7 +28,10 @@ export interface PackNeeds {
 
 export const NO_NEEDS: PackNeeds = { segments: [], segmentBytes: 0, hasOrigin: false, isBackground: false };
 
-/** Shares of a segment, if the host takes these chunks. Chunks in memory never complete a segment. */
+/**
+ * Computes `share` and `cachedShare` for a request of these chunks. Chunks received into memory never complete a
+ * segment.
+ */
 export function sharesOf(
   { chunkCount }: PackDescriptor,
   segment: number,
@@ -50,7 +56,10 @@ export function segmentBytesOf(descriptor: PackDescriptor): number {
   return Math.round(packBytes(descriptor) * Math.min(1, chunksPerSegment(chunkCount) / chunkCount));
 }
 
-/** The progress of a running stream is no news, because the tracker hears it in another way. */
+/**
+ * Whether the tracker must be sent new needs. The progress of running streams is ignored, because it is reported
+ * separately.
+ */
 export function needsUpdate(known: PackNeeds, needs: PackNeeds): boolean {
   if (known.segments.length !== needs.segments.length) return true;
   const isSameKind = known.hasOrigin === needs.hasOrigin && known.isBackground === needs.isBackground;

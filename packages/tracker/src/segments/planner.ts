@@ -1,4 +1,4 @@
-/** Applies `nextGate` and `decideRequest` to the fetches and streams of this host. */
+/** Applies `nextGate` and `decideRequest` to this host's fetches and streams. */
 import { fullChunkSet, minus, segmentCount } from '@quarry/content';
 import type { PackId, PackCache } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
@@ -24,7 +24,7 @@ interface PlannerDeps {
 }
 
 export interface Review {
-  /** Fetches that are paused now, or no longer. */
+  /** The fetches that have just been paused or resumed. */
   readonly changed: readonly RunningFetch[];
   readonly unwanted: readonly AssignedStream[];
   /** When the next review is due if nothing else happens. */
@@ -74,12 +74,12 @@ export class Planner {
     return { changed, unwanted, nextAtMs: nextAtMs < Infinity ? nextAtMs : undefined };
   }
 
-  /** What a new stream of the segment would request. */
+  /** Returns the request that a new stream for the segment would make. */
   requestOf(id: SegmentId): StreamRequest {
     return decideRequest(this.#lackOf(id), undefined, this.#gate);
   }
 
-  /** Undefined: this host asks for nothing of the segment. */
+  /** Returns undefined if this host is not requesting any chunks of the segment. */
   planOf(assignment: Assignment): StreamPlan | undefined {
     const { client, cache } = this.#deps;
     const { pack, segment, source: from, isWhole } = assignment;
@@ -97,7 +97,7 @@ export class Planner {
     return { ...plan, source: client.isSeeder(from) ? 'seeder' : 'peer' };
   }
 
-  /** The segments that have a stream, and those that need one. */
+  /** Lists the pack's segments that have a stream or need one. */
   needsOf(pack: PackId): PackNeeds {
     const lack = this.#fetches.lackOf(pack);
     const streamed = this.#streams.current().find(({ plan }) => plan.assignment.pack === pack);
@@ -114,7 +114,7 @@ export class Planner {
         const { urgent, isInMemory } = stream.plan;
         if (!isInMemory && present && isWholeIn(present, segment)) continue;
         const shares = sharesOf(descriptor, segment, { chunks: stream.left(present), isInMemory }, present);
-        // A reader that rides on a stream waits for no other chunks.
+        // A reader that attached to a running stream is not waiting behind other chunks, so its position is 0.
         const position = stream.waitedAtMs === undefined ? undefined : (positionOf(descriptor, urgent) ?? 0);
         segments.push({ segment, ...shares, position, hasStream: true });
       } else if (request.chunks.length > 0) {

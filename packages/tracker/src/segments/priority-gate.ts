@@ -1,30 +1,35 @@
-/** Decides which priorities may use the link of this host. Pure. */
+/** Pure functions that decide which fetch priorities are currently allowed to use this host's link. */
 import type { FetchPriority } from '@quarry/content';
 
-/** A reader that has just missed a chunk will probably miss another one. So background work waits for this time. */
+/**
+ * Background work resumes only after this delay, because a reader that just had a cache miss will probably have
+ * another.
+ */
 export const QUIET_MS = 1000;
-/** Read-ahead waits for this time. So does background work after `MAX_YIELD_MS`, or it might never end. */
+/**
+ * The delay before read-ahead resumes. It also applies to background work after `MAX_YIELD_MS`, to prevent starvation.
+ */
 export const SHORT_QUIET_MS = 100;
 export const MAX_YIELD_MS = 10_000;
-/** A gap of this length ends a series of interruptions. */
+/** A gap this long ends a series of interruptions. */
 const SERIES_GAP_MS = 2 * QUIET_MS;
 
 type Level = Exclude<FetchPriority, 'urgent'>;
 
-/** Times are milliseconds of `Clock.now`. */
+/** Times are `Clock.now` values in milliseconds. */
 export interface PriorityGate {
   readonly nowMs: number;
-  /** The lowest priority that runs. */
+  /** The lowest priority that is allowed to run. */
   readonly lowest: Level;
   readonly isUrgentWaiting: boolean;
-  /** When `lowest` changes if nothing else happens. */
+  /** When `lowest` will change if nothing else happens. */
   readonly changesAtMs: number | undefined;
-  /** The highest priority that wants the link. Urgent counts as normal. */
+  /** The highest active priority. Urgent counts as normal. */
   readonly highest: Level;
-  /** When read-ahead, and background work, last had to give way. */
+  /** When read-ahead and background work, respectively, last had to yield. */
   readonly readAheadYieldedAtMs: number;
   readonly backgroundYieldedAtMs: number;
-  /** When the current series of interruptions of background work began. */
+  /** When the current series of interruptions to background work started. */
   readonly seriesBeganAtMs: number;
 }
 
@@ -39,7 +44,9 @@ export const firstGate: PriorityGate = {
   seriesBeganAtMs: -Infinity,
 };
 
-/** `active`: the priorities of the fetches that receive, or are about to. Call it whenever they change. */
+/**
+ * `active` holds the priorities of the fetches that are receiving data or are about to. Call this whenever they change.
+ */
 export function nextGate(before: PriorityGate, active: ReadonlySet<FetchPriority>, nowMs: number): PriorityGate {
   const highest = highestOf(active);
   const levels = [before.highest, highest];
@@ -67,10 +74,10 @@ function highestOf(active: ReadonlySet<FetchPriority>): Level {
   return active.has('readAhead') ? 'readAhead' : 'background';
 }
 
-/** From the highest to the lowest. */
+/** Ordered from highest to lowest. */
 export const PRIORITIES: readonly FetchPriority[] = ['urgent', 'normal', 'readAhead', 'background'];
 
-/** False if fetches of this priority are paused. */
+/** Returns false if fetches with this priority are paused. */
 export function mayRun(priority: FetchPriority, { lowest }: Pick<PriorityGate, 'lowest'>): boolean {
   return PRIORITIES.indexOf(priority) <= PRIORITIES.indexOf(lowest);
 }

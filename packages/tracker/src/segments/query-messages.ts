@@ -1,4 +1,4 @@
-/** Questions to the tracker about segments. They are calls, because their answers can be long. */
+/** Segment queries to the tracker. They use calls instead of the tracker stream, because the responses can be large. */
 import type { PackId, PeerId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';

@@ -1,4 +1,4 @@
-/** Does what the tracker assigns, and credits the chunks that arrive to the fetches that lack them. */
+/** Runs the streams that the tracker assigns, and credits incoming chunks to the fetches that are missing them. */
 import type { PackId, PieceWant, SegmentResult, SourceKind } from '@quarry/content';
 import { createAlarm } from '@quarry/runtime';
 import type { AssignedStream } from './assigned-stream.ts';
@@ -11,13 +11,16 @@ import type { Assignment, SegmentId, StreamEnd, StreamProgress } from './segment
 import { isWholeIn } from './segment-sets.ts';
 import { Streams } from './streams.ts';
 
-/** Far more than a tracker assigns. A hostile one cannot make this host open more connections. */
+/**
+ * Far more than a tracker normally assigns. The cap stops a malicious tracker from making this host open more
+ * connections.
+ */
 const MAX_STREAMS = 64;
 
 export class Receiving {
   readonly streams: Streams;
   readonly planner: Planner;
-  /** Plain bytes since the start. */
+  /** Uncompressed bytes received since startup. */
   readonly bytesBySource: Record<SourceKind, number> = { local: 0, peer: 0, seeder: 0, origin: 0 };
   corruptStreams = 0;
   /** When any stream last received data. */
@@ -71,7 +74,7 @@ export class Receiving {
     this.#reporter.changed(id.pack);
   }
 
-  /** Pauses and resumes fetches, and stops the streams that are in the way or no longer needed. */
+  /** Pauses and resumes fetches, and stops streams that block higher-priority work or are no longer needed. */
   review(): void {
     const { changed, unwanted, nextAtMs } = this.planner.review();
     for (const stream of unwanted) this.#drop(stream);
@@ -79,7 +82,7 @@ export class Receiving {
     this.#alarm.set(nextAtMs);
   }
 
-  /** Records that the chunks are present. Returns false if no stream has written them. */
+  /** Records that the chunks are now cached. Returns false if they were not written by a stream. */
   notePresent(pack: PackId, want: PieceWant): boolean {
     const stream = this.streams.writerOf(pack, want);
     if (!stream) return false;
@@ -91,11 +94,12 @@ export class Receiving {
     return true;
   }
 
-  /** Call it every `REPORT_MS`. */
+  /** Call this every `REPORT_MS`. */
   tick(): void {
     for (const stream of this.streams.current()) {
       this.#count(stream);
-      // Something else has written the chunks. The tracker does not watch the stream of a whole segment.
+      // Drop a stream whose chunks were written by something else, because the tracker stops monitoring it once the
+      // segment is complete.
       const isOvertaken = stream.left(this.#deps.cache.present(stream.plan.assignment.pack)).length === 0;
       if (isOvertaken && stream.wasOvertaken) this.#drop(stream);
       stream.wasOvertaken = isOvertaken;
@@ -118,7 +122,7 @@ export class Receiving {
     this.#reportEnd(stream, 'aborted');
   }
 
-  /** Passes the bytes since the last call on to the fetches that need the segment. */
+  /** Reports the bytes received since the last call to the fetches that need the segment. */
   #count(stream: AssignedStream): void {
     const bytes = stream.takeBytes();
     if (bytes === undefined) return;
@@ -142,7 +146,7 @@ export class Receiving {
       ban(assignment.source, 'it has sent wrong data');
     }
     observe?.(stream.eventOf(result, clock.now()));
-    // The end of a current stream follows in a moment, and reports its chunks.
+    // Only aborted streams need this. For a current stream, the end report that follows shortly covers its chunks.
     if (stream.abort.signal.aborted) this.#reporter.changed(assignment.pack);
   }
 
@@ -162,10 +166,11 @@ export class Receiving {
   }
 }
 
-/** The outcome of a stream after which the segment is not whole. */
+/** The outcome to report for a stream that did not complete its segment. */
 function outcomeOf(result: SegmentResult['outcome'], isRequested: boolean): StreamEnd['outcome'] {
   if (result === 'aborted') return 'dropped';
-  // After `complete`, a fetch that began meanwhile may need more of the segment. That is not the fault of the source.
+  // Even after `complete`, a fetch that started in the meantime may need more of the segment. That is not the source's
+  // fault.
   if (result === 'complete') return 'partial';
   if (isRequested) return result;
   return result === 'absent' ? 'partial' : 'dropped';

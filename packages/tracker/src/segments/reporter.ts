@@ -6,23 +6,26 @@ import { MAX_ITEMS } from './segment-messages.ts';
 import type { PackHolding, PackNeed, SegmentUpdate, StreamEnd, StreamProgress } from './segment-messages.ts';
 import { holdingOf } from './segment-sets.ts';
 
-/** Collects what the tracker must hear, and sends it at the end of the current task. */
+/** Collects changes to report to the tracker, and sends them at the end of the current task. */
 export interface Reporter {
   ended(end: StreamEnd): void;
-  /** The holdings or the needs of a pack may have changed. The tracker hears only what is new. */
+  /** Signals that a pack's holdings or needs may have changed. Only actual changes are sent to the tracker. */
   changed(pack: PackId): void;
-  /** Reports the needs of a pack even if they seem the same, so that the tracker tries all sources again. */
+  /** Resends a pack's needs even if they are unchanged, so that the tracker retries all sources. */
   repeatNeeds(pack: PackId): void;
-  /** Calls `review`, and reports what that changes. */
+  /** Schedules a call to `review`, and reports the resulting changes. */
   reviewSoon(): void;
   reportProgress(): void;
-  /** For a new tracker. The caller reports the packs that it needs. */
+  /** Sends all holdings and stream progress to a new tracker. The caller must report the packs that it needs. */
   reportAll(): void;
 }
 
 interface ReporterDeps {
   readonly cache: Pick<PackCache, 'inventory' | 'present'>;
-  /** Called before each report, with the packs that have changed. Its own reports join the same update. */
+  /**
+   * Called before each update with the packs that have changed. Changes that it reports are included in the same
+   * update.
+   */
   readonly review: (changed: ReadonlySet<PackId>) => void;
   readonly needsOf: (pack: PackId) => PackNeeds;
   readonly progress: () => readonly StreamProgress[];
@@ -31,7 +34,7 @@ interface ReporterDeps {
 
 export function createReporter(deps: ReporterDeps): Reporter {
   const { cache } = deps;
-  /** The holdings and the needs of this host as the tracker knows them. */
+  /** This host's holdings and needs as last reported to the tracker. */
   const knownHoldings = new Map<PackId, Omit<PackHolding, 'pack'>>();
   const knownNeeds = new Map<PackId, PackNeeds>();
   const changed = new Set<PackId>();
@@ -40,7 +43,9 @@ export function createReporter(deps: ReporterDeps): Reporter {
   let isDue = false;
   let isProgressDue = false;
 
-  /** The tracker removes the need of a segment that is whole, or whose stream has ended well. */
+  /**
+   * Mirrors the tracker, which removes a need once the segment is complete or its stream has ended without an error.
+   */
   const forgetNeeds = (pack: PackId, met: readonly number[]): void => {
     const known = knownNeeds.get(pack);
     if (known)
@@ -103,7 +108,7 @@ export function createReporter(deps: ReporterDeps): Reporter {
       noteChange(pack);
       if (outcome === 'whole' || outcome === 'partial' || outcome === 'dropped') forgetNeeds(pack, [segment]);
       if (outcome !== 'whole') return;
-      // The end of the stream already tells the tracker of this segment.
+      // The end report already tells the tracker that this segment is complete.
       const { whole = [], partial = [] } = knownHoldings.get(pack) ?? {};
       knownHoldings.set(pack, {
         whole: [...new Set([...whole, segment])].sort((a, b) => a - b),

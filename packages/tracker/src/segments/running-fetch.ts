@@ -12,11 +12,11 @@ export type FetchOptions = NonNullable<Parameters<Swarm['fetch']>[1]>;
 export interface WantedPack {
   readonly descriptor: PackDescriptor;
   readonly chunks: ChunkSet;
-  /** Undefined: the fetch does not use the cache. */
+  /** Undefined if the fetch bypasses the cache. */
   readonly present: ChunkSet | undefined;
 }
 
-/** Where chunks came from. `wireShare`: bytes on the link for each plain byte. */
+/** Where chunks came from. `wireShare` is the number of bytes on the wire per uncompressed byte. */
 export interface Provenance {
   readonly source: SourceKind;
   readonly wireShare: number;
@@ -24,7 +24,7 @@ export interface Provenance {
 
 export const LOCAL: Provenance = { source: 'local', wireShare: 0 };
 
-/** One call of `Swarm.fetch`: what it still lacks, and where the rest came from. */
+/** The state of one `Swarm.fetch` call: which chunks are still missing, and where the others came from. */
 export class RunningFetch {
   readonly options: FetchOptions;
   readonly priority: FetchPriority;
@@ -32,18 +32,18 @@ export class RunningFetch {
   readonly packs: Map<PackId, { readonly descriptor: PackDescriptor; readonly wanted: ChunkSet; missing: ChunkSet }> =
     new Map();
   readonly result: PromiseWithResolvers<void> = Promise.withResolvers();
-  /** When something last arrived for this fetch, here or on other hosts. */
+  /** When this fetch last made progress, on this host or on others. */
   movedAtMs: number;
-  /** When a stream of this fetch last received data, or when the fetch began or was last paused. */
+  /** When one of this fetch's streams last received data, or when the fetch started or was last paused. */
   receivedAtMs: number;
-  /** The last error of the origin, and when the origin may be used again. */
+  /** The origin's last error, and when the origin can be retried. */
   originFailure: { readonly error: unknown; readonly untilMs: number } | undefined;
   /** See `UNTRUSTED_SPREAD_MS`. */
   trustsUntilMs: number | undefined;
-  /** The missing chunks arrive in memory, and go to `onUncached`. */
+  /** Whether missing chunks are received into memory and passed to `onUncached`. */
   readonly isUncached: boolean;
   hasFailed = false;
-  /** Whether the origin has failed at any time. */
+  /** Whether the origin has ever failed during this fetch. */
   hasOriginFailed = false;
   readonly #bytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   readonly #wireBytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
@@ -69,7 +69,9 @@ export class RunningFetch {
     return sumOf(this.#bytes) === this.#wantedBytes;
   }
 
-  /** Whether the fetch can read the origin. A fetch into memory cannot, because those chunks go through the cache. */
+  /**
+   * Whether the fetch can read from the origin. In-memory fetches cannot, because origin reads go through the cache.
+   */
   get hasOrigin(): boolean {
     return this.options.origin !== undefined && this.originFailure === undefined && !this.isUncached;
   }
@@ -79,7 +81,7 @@ export class RunningFetch {
     return missing !== undefined && countInSegment(missing, segment) > 0;
   }
 
-  /** The chunks of this piece's mask that the fetch lacks. */
+  /** Returns the subset of the piece's chunk mask that the fetch is missing. */
   lacking(pack: PackId, { piece, mask }: PieceWant): number {
     const entry = this.packs.get(pack);
     return entry ? mask & pieceMask(entry.missing, piece, entry.descriptor.chunksPerPiece) : 0;
@@ -97,8 +99,8 @@ export class RunningFetch {
   }
 
   /**
-   * The cache has changed in another way than by a stream. Chunks that it has dropped must arrive again. Returns
-   * whether any chunk was new.
+   * Handles a cache change that was not caused by a stream. Chunks that the cache dropped must be fetched again.
+   * Returns whether any missing chunk became available.
    */
   cacheChanged(pack: PackId, present: ChunkSet): boolean {
     const entry = this.packs.get(pack);
@@ -127,7 +129,7 @@ export class RunningFetch {
     };
   }
 
-  /** `why` is a sentence without its full stop. */
+  /** `why` is a sentence without a final period. */
   noSourceError(why: string): SwarmError {
     const lacking = [...this.packs].filter(([, { missing }]) => !isEmpty(missing));
     const missingChunks = lacking.reduce((sum, [, { missing }]) => sum + countChunks(missing), 0);
@@ -138,7 +140,7 @@ export class RunningFetch {
   }
 }
 
-/** Whether a fetch with these options does not use the cache. */
+/** Whether a fetch with these options bypasses the cache. */
 export function isUncached({ priority, onUncached }: FetchOptions): boolean {
   return priority === 'urgent' && onUncached !== undefined;
 }

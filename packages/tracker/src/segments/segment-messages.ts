@@ -1,4 +1,4 @@
-/** What a host and the tracker tell each other about segments. The scheduler uses these types directly. */
+/** Segment messages between a host and the tracker. The scheduler uses these types directly. */
 import { MAX_SEGMENTS_PER_PACK } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
@@ -6,16 +6,16 @@ import type { Message } from '@quarry/network/messages';
 import { channelNumbers } from '../service.ts';
 import type { Channel } from '../service.ts';
 
-/** A host with running streams reports their progress at this interval. */
+/** The interval at which a host reports the progress of its running streams. */
 export const REPORT_MS = 250;
 /**
- * A download waits longer while its image spreads. It believes that of an untrusted tracker only for this time, which
- * is enough to make up for a takeover.
+ * A download waits longer while the tracker reports that its image is spreading among other hosts. Such reports from an
+ * untrusted tracker are honored only for this long, which is enough to cover a takeover.
  */
 export const UNTRUSTED_SPREAD_MS = 5000;
-/** The most items in each list of one update or notice. */
+/** Maximum number of items in each list of an update or notice. */
 export const MAX_ITEMS = 2048;
-/** A need of this share is a need of the whole segment. */
+/** The `share` value that represents an entire segment. */
 export const WHOLE_SHARE = 255;
 
 export interface SegmentId {
@@ -23,63 +23,75 @@ export interface SegmentId {
   readonly segment: number;
 }
 
-/** All that a host has of a pack. It replaces earlier reports of the pack. */
+/** Everything that a host has of one pack. Replaces earlier reports for that pack. */
 export interface PackHolding {
   readonly pack: PackId;
   readonly whole: readonly number[];
-  /** Segments of which the host has some chunks. */
+  /** The segments of which the host has only some chunks. */
   readonly partial: readonly number[];
 }
 
-/** All that a host still needs of a pack. It replaces earlier reports of the pack. No segments: it needs nothing. */
+/**
+ * Everything that a host still needs of one pack. Replaces earlier reports for that pack. An empty list of segments
+ * clears the need.
+ */
 export interface PackNeed {
   readonly pack: PackId;
-  /** Plain size of a usual segment of the pack. */
+  /** Uncompressed size of a typical segment in the pack. */
   readonly segmentBytes: number;
-  /** In the order in which the host needs them. Packs are needed in the order of their first report. */
+  /** In the order that the host needs them. Packs are ordered by when they were first reported. */
   readonly segments: readonly number[];
-  /** For each of `segments`, how much of it the host will have if it takes only what it needs: 1 to `WHOLE_SHARE`. */
+  /**
+   * For each of `segments`, the fraction that the host will have after fetching only the chunks it needs: 1 to
+   * `WHOLE_SHARE`.
+   */
   readonly shares: readonly number[];
-  /** For each of `segments`, how much of it the host has already, in the unit of `shares`. Default: nothing. */
+  /** For each of `segments`, the fraction that the host already has, in the same unit as `shares`. Defaults to 0. */
   readonly cachedShares?: readonly number[] | undefined;
   /** Whether the host can read the needed chunks from an origin. */
   readonly hasOrigin: boolean;
-  /** Whether only background fetches want the pack, so that no user waits for it. */
+  /** Whether only background fetches want the pack, meaning that no user is waiting for it. */
   readonly isBackground?: boolean | undefined;
-  /** The entries of `segments` for which a reader waits. */
+  /** The entries of `segments` on which a reader is blocked. */
   readonly urgent: readonly UrgentNeed[];
 }
 
 export interface UrgentNeed {
   readonly segment: number;
-  /** The number of other chunks that a stream of the whole segment brings before it has brought the urgent ones. */
+  /** The number of other chunks that a stream of the entire segment would deliver before the last urgent chunk. */
   readonly position: number;
 }
 
 export interface Assignment extends SegmentId {
-  /** Undefined: the origin. */
+  /** Undefined if the source is the origin. */
   readonly source: PeerId | undefined;
-  /** Take all chunks of the segment, not only the needed ones, because other hosts will read them from here. */
+  /**
+   * Whether to fetch the entire segment instead of only the needed chunks, because other hosts will read it from this
+   * host.
+   */
   readonly isWhole: boolean;
-  /** The source has only a part of the segment, and will not get the rest. Do not wait for chunks that it lacks. */
+  /**
+   * Whether the source has only part of the segment and will not receive the rest. If so, do not wait for its missing
+   * chunks.
+   */
   readonly isFromPart?: boolean | undefined;
 }
 
-/** A stream that runs. A tracker that has not assigned it, because it has just taken over, adopts it. */
+/** Progress of a running stream. A tracker that has just taken over adopts streams that it did not assign. */
 export interface StreamProgress extends Omit<Assignment, 'isFromPart'> {
-  /** How much of what the stream is to bring is here, including chunks from earlier streams: 0 to 1000. */
+  /** How much of the requested data has arrived, including chunks from earlier streams: 0 to 1000. */
   readonly permille: number;
-  /** The first chunk that the stream has yet to bring, counted from the start of the segment. Default: 0. */
+  /** The first chunk not yet delivered, relative to the start of the segment. Defaults to 0. */
   readonly position?: number | undefined;
 }
 
 export interface StreamEnd extends SegmentId {
   readonly source: PeerId | undefined;
   /**
-   * - `whole`: the host has the whole segment, and needs nothing of it any more.
-   * - `partial`: it has all chunks that it needs, but not the whole segment.
+   * - `whole`: the host has the complete segment and no longer needs it.
+   * - `partial`: the host has all the chunks that it needs, but not the complete segment.
    * - `absent`, `failed`, `corrupt`: see `SegmentResult`. The host still needs the segment.
-   * - `dropped`: the host does not need the segment any more, has paused it, or cannot cache it.
+   * - `dropped`: the host no longer needs the segment, has paused it, or cannot cache it.
    */
   readonly outcome: 'failed' | 'whole' | 'partial' | 'absent' | 'corrupt' | 'dropped';
 }
@@ -93,13 +105,13 @@ export interface SegmentUpdate {
 }
 
 export interface SegmentNotice {
-  /** Stop these streams. The segments are still needed, and will be assigned again. */
+  /** Streams to stop. Their segments are still needed and will be assigned again. */
   readonly cancelled: readonly SegmentId[];
-  /** Start these streams now. An assignment replaces a running stream of the same segment. */
+  /** Streams to start now. An assignment replaces any running stream for the same segment. */
   readonly assigned: readonly Assignment[];
-  /** No host has given these segments, and this host cannot read them from an origin. The need remains. */
+  /** Segments that no host has supplied and that this host cannot read from an origin. The need stays registered. */
   readonly unavailable: readonly SegmentId[];
-  /** Sent about once a second to a host that waits, while other hosts receive packs that it needs. */
+  /** Sent about once per second to a waiting host while other hosts are receiving packs that it needs. */
   readonly isSpreading: boolean;
 }
 

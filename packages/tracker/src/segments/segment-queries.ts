@@ -8,7 +8,7 @@ import * as messages from './query-messages.ts';
 
 const POLL_MS = 100;
 
-/** Asks the tracker who has what. The calls wait while there is no tracker. */
+/** Queries the tracker about which hosts have which segments. The calls wait until a tracker is available. */
 export function createSegmentQueries(deps: {
   readonly client: Pick<TrackerClient, 'current'>;
   readonly network: Pick<Network, 'call'>;

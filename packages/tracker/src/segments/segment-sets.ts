@@ -1,14 +1,14 @@
-/** Turns sets of chunks into what the tracker hears about segments. Pure. */
+/** Pure helpers that convert between chunk sets and the per-segment information reported to the tracker. */
 import { addChunk, createChunkSet, hasChunk, segmentChunks, segmentCount } from '@quarry/content';
 import type { ChunkSet, PackId } from '@quarry/content';
 import type { PackHolding } from './segment-messages.ts';
 
-/** The number of chunks of the set in one segment. */
+/** Counts the chunks of the set that lie in one segment. */
 export function countInSegment(set: ChunkSet, segment: number): number {
   const { first, count } = segmentChunks(set.chunkCount, segment);
   let found = 0;
   for (let chunk = first; chunk < first + count; ) {
-    // Counts whole bytes where it can, because a seeder reports all its packs to each new tracker.
+    // Count eight chunks at a time where possible, because a seeder reports all of its packs to each new tracker.
     const isFullByte = chunk % 8 === 0 && chunk + 8 <= first + count && set.bits[chunk >> 3] === 0xff;
     const step = isFullByte ? 8 : 1;
     if (hasChunk(set, chunk)) found += step;
@@ -22,7 +22,7 @@ export function isWholeIn(set: ChunkSet, segment: number): boolean {
   return segment < segmentCount(set.chunkCount) && countInSegment(set, segment) === count;
 }
 
-/** The chunks of the set in one segment, in ascending order. */
+/** Lists the chunks of the set that lie in one segment, in ascending order. */
 export function chunksIn(set: ChunkSet | undefined, segment: number): number[] {
   if (!set) return [];
   const { first, count } = segmentChunks(set.chunkCount, segment);

@@ -1,41 +1,47 @@
 /**
- * Decides what this host asks for now in one segment. Pure. A stream brings its chunks in ascending order, and TCP has
- * no priorities. So a stream that would delay an urgent chunk must stop. All lists of chunks ascend.
+ * Pure functions that decide which chunks of a segment this host requests now. A stream delivers chunks in ascending
+ * order and TCP has no priorities, so a stream that would delay an urgent chunk must be stopped. All chunk lists are
+ * sorted in ascending order.
  */
 import type { FetchPriority } from '@quarry/content';
 import { mayRun, PRIORITIES } from './priority-gate.ts';
 import type { PriorityGate } from './priority-gate.ts';
 
-/** A reader returns for its next chunk within this time. Meanwhile no other reader stops its stream. */
+/**
+ * A sequential reader requests its next chunk within this time. Until then, other readers do not preempt its stream.
+ */
 export const RETURN_MS = 50;
 
-/** The chunks that the fetches of each priority lack. */
+/** The missing chunks of one segment, grouped by fetch priority. */
 export interface SegmentLack extends Readonly<Record<FetchPriority, readonly number[]>> {
-  /** Urgent chunks that the cache cannot keep. */
+  /** Urgent chunks that cannot be stored in the cache. */
   readonly uncached: readonly number[];
 }
 
 export interface StreamState {
-  /** The chunks that the stream has yet to bring. */
+  /** The chunks that the stream has not delivered yet. */
   readonly left: readonly number[];
-  /** The number of chunks that it brings in less time than a new stream needs to begin. */
+  /** The number of chunks that the stream can deliver in less time than it takes to start a new stream. */
   readonly soonCount: number;
-  /** The urgent chunks for which it was opened. */
+  /** The urgent chunks for which the stream was opened. */
   readonly urgent: readonly number[];
-  /** When a reader last waited for it. Undefined: never. */
+  /** When a reader was last blocked on the stream. Undefined if none ever was. */
   readonly waitedAtMs: number | undefined;
   readonly isInMemory: boolean;
-  /** Other hosts relay a whole stream, so it goes on for the priorities of fetches that it has served already. */
+  /**
+   * Other hosts relay a stream of an entire segment, so it keeps running at the priorities of the fetches that it has
+   * already served.
+   */
   readonly relayedFor: readonly FetchPriority[];
 }
 
 export interface StreamRequest {
-  /** What a new stream requests. Empty: the segment is not needed, or it is paused. */
+  /** The chunks that a new stream would request. Empty if the segment is not needed or its fetches are paused. */
   readonly chunks: readonly number[];
-  /** The first of `chunks`, for which a reader waits. */
+  /** The prefix of `chunks` on which a reader is blocked. */
   readonly urgent: readonly number[];
   readonly isInMemory: boolean;
-  /** Whether the running stream goes on. */
+  /** Whether the running stream should continue. */
   readonly keepsStream: boolean;
 }
 
@@ -54,7 +60,10 @@ export function decideRequest(lack: SegmentLack, stream: StreamState | undefined
   return { chunks, urgent, isInMemory, keepsStream: stream !== undefined && goesOn(stream, lack, gate) };
 }
 
-/** Whether a new stream would not bring these urgent chunks sooner, or would only delay earlier ones. */
+/**
+ * Whether to keep the stream, because a new one would not deliver these urgent chunks sooner or would only delay
+ * earlier ones.
+ */
 function bringsNext({ left, soonCount, urgent: opened }: StreamState, urgent: readonly number[]): boolean {
   const isUrgent = new Set(urgent);
   const coming = left.filter((chunk) => isUrgent.has(chunk));
@@ -63,11 +72,11 @@ function bringsNext({ left, soonCount, urgent: opened }: StreamState, urgent: re
   return coming.length === urgent.length && othersBefore <= soonCount;
 }
 
-/** Whether a stream goes on although no reader waits for its segment. */
+/** Whether a stream should continue even though no reader is blocked on its segment. */
 function goesOn({ left, waitedAtMs, isInMemory, relayedFor }: StreamState, lack: SegmentLack, gate: Moment): boolean {
   if (isInMemory) return false;
   if (left.length === 0 || relayedFor.some((priority) => mayRun(priority, gate))) return true;
-  // A reader that goes through the segment in order needs this stream again, also while its priority is paused.
+  // A sequential reader will need this stream again, so keep it even while its priority is paused.
   const isFollowed = waitedAtMs !== undefined && (!gate.isUrgentWaiting || gate.nowMs < waitedAtMs + RETURN_MS);
   return PRIORITIES.some((priority) => (isFollowed || mayRun(priority, gate)) && overlap(left, lack[priority]));
 }

@@ -1,4 +1,4 @@
-/** Runs the streams that the tracker assigns to this host: at most one for each segment. */
+/** Runs the streams that the tracker assigns to this host, at most one per segment. */
 import { chunksPerSegment } from '@quarry/content';
 import type { PackId, PackCache, PieceWant, SegmentResult, SegmentStream } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
@@ -6,25 +6,28 @@ import { AssignedStream } from './assigned-stream.ts';
 import type { StreamPlan } from './assigned-stream.ts';
 import type { SegmentId } from './segment-messages.ts';
 
-/** The reason for all aborts. The default reason would record a stack trace for each stream. */
+/** A shared abort reason, because the default one would capture a stack trace for every stream. */
 const STOPPED = new Error('the stream is no longer needed, or has another source');
 
 export interface StreamsDeps {
   readonly cache: Pick<PackCache, 'reference'>;
   readonly clock: Clock;
-  /** Starts the transfer. Undefined: the source is unknown. */
+  /** Starts the transfer. Returns undefined if the source is unknown. */
   readonly open: (stream: AssignedStream) => SegmentStream | undefined;
   readonly onResult: (stream: AssignedStream, result: SegmentResult) => void;
   readonly onCacheError: (stream: AssignedStream, error: unknown) => void;
-  /** The stream has ended by itself, and not by `stop`. `aborted`: its source is not to blame. */
+  /**
+   * Called when a stream ends on its own rather than through `stop`. The outcome `aborted` means that the source is not
+   * at fault.
+   */
   readonly onEnd: (stream: AssignedStream, outcome: SegmentResult['outcome']) => void;
 }
 
 export class Streams {
   readonly #deps: StreamsDeps;
-  /** The streams that the tracker knows. */
+  /** The streams that the tracker knows about. */
   readonly #current = new Map<string, AssignedStream>();
-  /** Also those that were stopped, and may still write. The oldest comes first. */
+  /** The current streams plus stopped ones that may still be writing, oldest first. */
   readonly #unfinished = new Set<AssignedStream>();
 
   constructor(deps: StreamsDeps) {
@@ -43,7 +46,7 @@ export class Streams {
     return [...this.#current.values()];
   }
 
-  /** The stream that has written these chunks into the cache. Undefined: something else has. */
+  /** Returns the stream that wrote these chunks to the cache, or undefined if something else wrote them. */
   writerOf(pack: PackId, { piece, mask }: PieceWant): AssignedStream | undefined {
     for (const stream of this.#unfinished) {
       const { descriptor, assignment, chunks, isInMemory } = stream.plan;
@@ -55,14 +58,14 @@ export class Streams {
     return undefined;
   }
 
-  /** Starts a stream. It replaces the running stream of its segment. */
+  /** Starts a stream, replacing any running stream for the same segment. */
   start(plan: StreamPlan): AssignedStream {
     const { assignment, isInMemory } = plan;
     const stream = new AssignedStream(plan, this.get(assignment), this.#deps.clock.now());
     this.stop(assignment);
     const isWriter = (other: AssignedStream): boolean =>
       !other.plan.isInMemory && keyOf(other.plan.assignment) === keyOf(assignment);
-    // A stream into memory does not wait for a cache that may hang.
+    // An in-memory stream does not wait for earlier cache writes, because the cache may be hung.
     const earlier = isInMemory ? [] : [...this.#unfinished].filter(isWriter);
     this.#current.set(keyOf(assignment), stream);
     this.#unfinished.add(stream);
@@ -75,7 +78,7 @@ export class Streams {
     this.#current.delete(keyOf(id));
   }
 
-  /** Stops all streams, and resolves when they have ended. */
+  /** Stops all streams and resolves when they have finished. */
   async close(): Promise<void> {
     for (const { plan } of this.current()) this.stop(plan.assignment);
     await Promise.all([...this.#unfinished].map(({ ended }) => ended.promise));
@@ -100,7 +103,7 @@ export class Streams {
       if (!stream.transfer) return 'failed';
       const result = await stream.transfer.done;
       this.#deps.onResult(stream, result);
-      // The transfer itself aborts a stream only when it closes.
+      // The transfer service aborts a stream on its own only when it shuts down.
       return result.outcome === 'aborted' ? 'failed' : result.outcome;
     } catch (error) {
       this.#deps.onCacheError(stream, error);

@@ -1,4 +1,4 @@
-/** The tracker: it keeps a session with each host, tells all of them who is a member, and runs the services. */
+/** The tracker server. It maintains a session with each host, distributes the member list, and runs the services. */
 import type { PeerId } from '@quarry/content';
 import type { MessageStream } from '@quarry/network';
 import { isBadMessage } from '@quarry/network/messages';
@@ -13,17 +13,25 @@ import type { Channel, Session, Tracker, TrackerContext, TrackerService } from '
 import { batchMessage, memberChannel, TICK_MS } from '../stream-messages.ts';
 import type { Hello, MemberNotice, Part } from '../stream-messages.ts';
 
-/** Updates that arrive within this time are decided together. */
+/** Updates that arrive within this window are handled in one scheduling round. */
 const DECIDE_AFTER_MS = 2;
-/** Hosts notice the end of a tracker within a second of each other, and then connect. */
+/**
+ * How long a new tracker waits for hosts to connect. They notice the loss of a tracker within a second of each other.
+ */
 const SETTLE_MS = 3000;
-/** A session ends after ten seconds without a message. */
+/** A session is closed after ten seconds without a message. */
 const SILENT_TICKS = 40;
-/** A host that is silent for three seconds may already use another tracker, so it does not count for the share. */
+/**
+ * A host that has been silent for three seconds may already use another tracker, so it no longer counts toward this
+ * tracker's share.
+ */
 const SHARING_TICKS = 12;
-/** A change of a member costs as much as this many bytes, and its copies for all hosts in addition. */
+/** Credit charged for a `Hello`, in bytes. Broadcasting the change to all hosts is charged in addition. */
 const HELLO_COST = 2 ** 18;
-/** With more hosts, a notice that can wait goes with the next heartbeat. Otherwise many joins would take a core. */
+/**
+ * Above this many hosts, non-urgent notices wait for the next heartbeat. Otherwise a burst of joins would saturate a
+ * CPU core.
+ */
 const MAX_HOSTS_PER_TICK = 250;
 
 export interface TrackerServerDeps {
@@ -36,7 +44,7 @@ export interface TrackerServerDeps {
 
 export interface TrackerServer extends Tracker {
   readonly sessions: ReadonlyMap<PeerId, Session>;
-  /** Begins a session. It replaces an earlier one of the same peer. */
+  /** Starts a session, replacing any earlier session with the same peer. */
   accept(peer: PeerId, certificate: CertifiedFacts, stream: MessageStream): void;
   close(): void;
 }
@@ -46,9 +54,9 @@ interface Link {
   readonly certificate: CertifiedFacts;
   readonly stream: MessageStream;
   readonly outbox: Outbox;
-  /** The notice that this host has joined. Undefined before its hello. */
+  /** The notice announcing that this host has joined. Undefined until its `Hello` arrives. */
   joined: Part | undefined;
-  /** The number of `changes` that the host has. */
+  /** How many entries of `#changes` have been sent to this host. */
   changesSent: number;
   silentTicks: number;
 }
@@ -64,11 +72,14 @@ export class Server implements TrackerServer {
   readonly #services = new Map<number, Registered>();
   readonly #credit;
   readonly #unflushed = new Set<Link>();
-  /** Broadcasts and changes of members since the last tick. They precede other notices, which may name a new member. */
+  /**
+   * Broadcasts and membership changes since the last tick. They are sent before other notices, which may refer to a new
+   * member.
+   */
   #changes: Part[] = [];
-  /** The nodes whose updates the next decision handles. They pay for its time. */
+  /** The nodes whose updates the next scheduling round handles. They are charged for its processing time. */
   readonly #undecided = new Set<PeerId>();
-  /** The node whose message the tracker handles now. It pays for all that the tracker sends meanwhile. */
+  /** The node whose message is being processed. It is charged for everything that the tracker sends in the meantime. */
   #payer: PeerId | undefined;
   #share: number | undefined;
   #settledAtMs = 0;
@@ -118,7 +129,8 @@ export class Server implements TrackerServer {
     stream.listen({ onMessage: (bytes) => this.#receive(link, bytes), onClose: () => this.#end(link) });
     const isFull = this.#links.size >= MAX_MEMBERS && peer !== this.#deps.self;
     if (this.#isClosed || isFull) return stream.close();
-    // A host begins with all of its state. Attempts that fail halfway would use up the credit as fast as it returns.
+    // Reject hosts with low credit. A host starts by sending its full state, so attempts that fail halfway would drain
+    // the credit as fast as it is replenished.
     if (this.#credit.isLow(peer)) return stream.close();
     this.#links.set(peer, link);
     this.#cancelTick ??= this.#deps.clock.after(TICK_MS, () => this.#tick());
@@ -131,12 +143,15 @@ export class Server implements TrackerServer {
     this.#cancelDecide?.();
   }
 
-  /** A seeder has the cluster key, and this host would connect again at once, so neither pays. */
+  /**
+   * Seeders are not charged because they hold the cluster key, and this host is not because it would reconnect
+   * immediately.
+   */
   #pays({ peer, certificate }: Link): boolean {
     return certificate.role === 'node' && peer !== this.#deps.self;
   }
 
-  /** Charges a node for the time of the work, and for the notices that it causes. */
+  /** Runs the work and charges the node for its processing time and for the notices that it triggers. */
   #workFor(link: Link, work: () => void): void {
     if (!this.#pays(link) || this.#payer !== undefined) return work();
     this.#payer = link.peer;
@@ -226,7 +241,7 @@ export class Server implements TrackerServer {
     link.outbox.add(part);
   }
 
-  /** Each host gets a copy of the change. */
+  /** Queues a change to be sent to every host. */
   #addChange(change: Part): void {
     if (this.#payer) this.#credit.chargeBytes(this.#payer, change.body.length * this.sessions.size);
     this.#changes.push(change);

@@ -1,32 +1,32 @@
-/** The signed form of a cluster setting. Hosts have saved these bytes, so the encoding must never change. */
+/** The signed encoding of a cluster setting. Hosts persist these bytes, so the encoding must never change. */
 import { ByteReader, ByteWriter, isSignedBy } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
 import type { HostEntry } from '../members/member.ts';
 import type { OriginLimit } from '../quota/quota-messages.ts';
 
 /**
- * The list of hosts. Each kind has a subject of its own. So a seeder with an incomplete list undoes no approval when it
- * lists a host again, and no approval undoes a removal.
+ * A change to the host list. Each kind is a separate subject, so a seeder with an incomplete list cannot undo an
+ * approval by listing a host again, and an approval cannot undo a removal.
  */
 export type HostChange =
   | ({ readonly kind: 'host' } & HostEntry)
-  /** Holds only while the host has this name. */
+  /** Valid only while the host has this name. */
   | { readonly kind: 'approval'; readonly peer: PeerId; readonly name: string; readonly group: string }
-  /** Ends the certificate for ever. */
+  /** Revokes the certificate permanently. */
   | { readonly kind: 'removal'; readonly peer: PeerId; readonly name: string; readonly reason: string };
 
-/** What a seeder changes for the whole cluster. */
+/** A cluster-wide change issued by a seeder. */
 export type SettingChange =
   | HostChange
-  /** Overrides the limit on reads from the origin in the configuration of all members. */
+  /** Overrides the configured origin read limit on all members. */
   | { readonly kind: 'budget'; readonly budget: OriginLimit }
   | { readonly kind: 'configuredBudget' }
   | { readonly kind: 'ban'; readonly peer: PeerId; readonly reason: string }
   | { readonly kind: 'unban'; readonly peer: PeerId }
-  /** The limit of the seeder that is the tracker. It applies to all hosts, also while no seeder runs. */
+  /** The limit of the seeder acting as the tracker. It applies to all hosts, even while no seeder is running. */
   | { readonly kind: 'seederBudget'; readonly budget: OriginLimit };
 
-/** A seeder: its identity, and the cluster key with which it signs. */
+/** The seeder that issues a setting: its identity, and the cluster key that it signs with. */
 export interface Issuer {
   readonly publicKey: Uint8Array;
   readonly authority: Signer;
@@ -34,17 +34,23 @@ export interface Issuer {
 
 export interface ClusterSetting {
   readonly change: SettingChange;
-  /** Unix milliseconds of the issuer's clock. Higher than in all settings on the subject that the issuer knew. */
+  /**
+   * Unix time in milliseconds on the issuer's clock. Always later than every setting on the subject known to the
+   * issuer.
+   */
   readonly issuedAtMs: number;
-  /** The raw Ed25519 key of the issuer, 32 bytes. */
+  /** The issuer's raw Ed25519 public key, 32 bytes. */
   readonly issuer: Uint8Array;
-  /** Made with the cluster key. */
+  /** Created with the cluster key. */
   readonly signature: Uint8Array;
 }
 
-/** Maximum number of certificates that seeders issue for tokens in the life of a cluster key. */
+/** Maximum number of certificates that seeders issue for join tokens over the lifetime of a cluster key. */
 export const MAX_CERTIFICATES = 8000;
-/** Maximum number of subjects. A host has up to four, so joins cannot take the room for a ban or a removal. */
+/**
+ * Maximum number of subjects. Each host uses at most four, so joins cannot exhaust the space needed for a ban or a
+ * removal.
+ */
 export const MAX_SETTINGS = 32_768;
 const CONTEXT = Buffer.from('quarry order\n');
 const VERSION = 2;
@@ -56,27 +62,30 @@ export function isHostChange(change: SettingChange): change is HostChange {
   return change.kind === 'host' || change.kind === 'approval' || change.kind === 'removal';
 }
 
-/** Only the latest setting counts for each subject. */
+/** The key under which a setting is stored. Only the latest setting for each subject applies. */
 export function subjectOf({ change }: Pick<ClusterSetting, 'change'>): string {
   if (isHostChange(change)) return `${change.kind} ${change.peer}`;
   if ('peer' in change) return `peer ${change.peer}`;
   return change.kind === 'seederBudget' ? 'seederBudget' : 'budget';
 }
 
-/** Whether the table has room for the setting and no later one. At the same time the signature decides. */
+/**
+ * Whether the setting supersedes the table's entry for its subject, or has a new subject that still fits. The signature
+ * breaks timestamp ties.
+ */
 export function isNewIn(table: ReadonlyMap<string, ClusterSetting>, setting: ClusterSetting): boolean {
   const known = table.get(subjectOf(setting));
   if (!known) return table.size < MAX_SETTINGS;
   return (setting.issuedAtMs - known.issuedAtMs || Buffer.compare(setting.signature, known.signature)) > 0;
 }
 
-/** Rejects a change that other hosts could not decode. */
+/** Signs a change. Rejects if other hosts would be unable to decode it. */
 export async function signSetting(change: SettingChange, issuedAtMs: number, issuer: Issuer): Promise<ClusterSetting> {
   const statement = encodeStatement({ change, issuedAtMs, issuer: issuer.publicKey });
   return decodeSetting(Buffer.concat([statement, await issuer.authority.sign(Buffer.concat([CONTEXT, statement]))]));
 }
 
-/** Whether the cluster key has signed the setting. `cluster` is its public half. */
+/** Whether the setting was signed with the cluster key. `cluster` is the public key. */
 export function isGenuine(setting: ClusterSetting, cluster: Uint8Array): boolean {
   return isSignedBy(cluster, Buffer.concat([CONTEXT, encodeStatement(setting)]), setting.signature);
 }
@@ -106,7 +115,7 @@ function encodeStatement({ change, issuedAtMs, issuer }: Omit<ClusterSetting, 's
   return writer.finish();
 }
 
-/** Throws for bytes that are no setting of this version. Does not verify the signature. */
+/** Throws if the bytes are not a valid setting of this version. Does not verify the signature. */
 export function decodeSetting(bytes: Uint8Array): ClusterSetting {
   const reader = new ByteReader(bytes, 'cluster setting');
   const kind = reader.u8() === VERSION ? KINDS[reader.u8()] : undefined;

@@ -10,34 +10,43 @@ import type { ClusterSetting, Issuer, SettingChange } from './cluster-setting.ts
 import { isLastMessage, messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
 
 export interface SettingsClient {
-  /** Signs a change, follows it, and sends it to all members. Rejects on a node, or if this host cannot follow it. */
+  /**
+   * Signs a change, applies it locally, and sends it to all members. Rejects on a node, or if this host cannot apply
+   * it.
+   */
   issue(change: SettingChange, options?: AbortOptions): Promise<IssueReport>;
-  /** Like `issue`, but waits for no other host. */
+  /** Like `issue`, but does not wait for confirmations. */
   publish(change: SettingChange): Promise<void>;
-  /** Call it when `ownLimit` has changed. */
+  /** Call this when `ownLimit` has changed. */
   signLimit(): void;
 }
 
 export interface SettingsClientDeps {
-  /** The public half of the cluster key. */
+  /** The cluster's public key. */
   readonly cluster: Uint8Array;
   /** Undefined on a node. */
   readonly issuer: Issuer | undefined;
-  /** A seeder signs this limit for all hosts. See `isLimitToSign`. */
+  /** The limit that a seeder signs for all hosts. See `isLimitToSign`. */
   readonly ownLimit: () => OriginLimit;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Settings of earlier runs. The client sends them to a tracker that lacks them, but does not follow them again. */
+  /**
+   * Settings saved by previous runs. The client sends them to a tracker that is missing them, but does not apply them
+   * again.
+   */
   readonly saved: readonly ClusterSetting[];
-  /** Saves a setting and follows it, one at a time. If it rejects, it is called again after the next connect. */
+  /**
+   * Saves and applies a setting. Calls are serialized. If a call rejects, it is retried after the next connection to a
+   * tracker.
+   */
   readonly onSetting: (setting: ClusterSetting) => Promise<void>;
 }
 
 export interface IssueReport {
   readonly setting: ClusterSetting;
-  /** Members that have confirmed the setting, as the tracker reports. */
+  /** The members that confirmed the setting, according to the tracker. */
   readonly taken: readonly PeerId[];
-  /** Members that could not follow the setting, or did not answer in time. */
+  /** The members that could not apply the setting or did not respond in time. */
   readonly notTaken: readonly PeerId[];
 }
 
@@ -49,13 +58,18 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
   const { issuer, clock, logger } = deps;
   const followed = new Map<string, ClusterSetting>();
   for (const setting of deps.saved) if (isNewIn(followed, setting)) followed.set(subjectOf(setting), setting);
-  /** The settings of the current tracker. Undefined after it has sent a forged one: it cannot cause more work. */
+  /**
+   * Settings received from the current tracker. Undefined once it has sent a forged setting, so that it cannot cause
+   * more work.
+   */
   let received: Map<string, ClusterSetting> | undefined;
-  /** The settings of a new tracker on the subjects that this host knows. Undefined after the end of its table. */
+  /**
+   * A new tracker's settings for the subjects that this host knows. Undefined once its initial table has been received.
+   */
   let firstTable: Map<string, ClusterSetting> | undefined;
   const confirmListeners = new Set<ConfirmListener>();
   const lock = createSemaphore(1);
-  /** Needs the lock. Resolves to whether the setting was new. */
+  /** Applies a setting and resolves to whether it was new. The caller must hold the lock. */
   const follow = async (setting: ClusterSetting): Promise<boolean> => {
     if (!isNewIn(followed, setting)) return false;
     await deps.onSetting(setting);
@@ -72,7 +86,8 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
     const signIfChanged = async (): Promise<void> => {
       const budget = deps.ownLimit();
       if (!isLimitToSign(budget, followed, { issuer, isTracker: client.current()?.peer === client.self })) return;
-      // "No limit" gets the earliest time, so it loses against a limit that this seeder has not heard of yet.
+      // Sign "no limit" with the earliest timestamp, so that it does not override a limit that this seeder has not
+      // received yet.
       const setting = await sign({ kind: 'seederBudget', budget }, isLimit(budget) ? undefined : 0);
       if (hasSameLimit(setting, followed.get(subjectOf(setting)))) return;
       if (await follow(setting)) send({ kind: 'known', settings: [encodeSetting(setting)] });
@@ -97,7 +112,10 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
         logger.error('cannot apply a cluster setting', { subject: subjectOf(setting), error }),
       );
   };
-  /** Waits for settings that are being saved, because their tracker may be gone. */
+  /**
+   * Sends the settings that the tracker is missing. It first waits for pending saves, because the tracker that sent
+   * those may be gone.
+   */
   const sendMissing = (table: ReadonlyMap<string, ClusterSetting>): void =>
     void lock.run(async () => {
       const missing = [...followed.values()].filter((setting) => isNewIn(table, setting));
@@ -131,7 +149,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
     publish: async (change) => send({ kind: 'known', settings: [encodeSetting(await signAndFollow(change))] }),
     async issue(change, { signal } = {}) {
       signal?.throwIfAborted();
-      // A banned peer is disconnected before it could answer.
+      // A banned peer is disconnected before it can confirm.
       const peers = [...client.members().keys()].filter((peer) => change.kind !== 'ban' || peer !== change.peer);
       const setting = await signAndFollow(change);
       const confirming = awaitConfirmations(confirmListeners, { setting, peers }, { clock, signal });
@@ -164,8 +182,9 @@ async function awaitConfirmations(
 }
 
 /**
- * A seeder changes the limit that it has signed itself. The tracker also replaces that of another seeder, unless it
- * has none: a new or restored seeder must not lift the limit. An operator's budget is the own limit of each seeder.
+ * A seeder can always update a limit that it signed itself. The seeder acting as the tracker also replaces another
+ * seeder's limit, unless it has no limit of its own: a new or restored seeder must not lift the limit. A budget set by
+ * an operator counts as every seeder's own limit.
  */
 function isLimitToSign(
   own: OriginLimit,
@@ -177,7 +196,7 @@ function isLimitToSign(
   return isTracker && (!signed || isLimit(own) || followed.get('budget')?.change.kind === 'budget');
 }
 
-/** Compares the limits as they were encoded, because that rounds them. */
+/** Compares the limits after encoding, because encoding rounds them. */
 function hasSameLimit({ change }: ClusterSetting, other: ClusterSetting | undefined): boolean {
   return 'budget' in change && !!other && 'budget' in other.change && isSameLimit(change.budget, other.change.budget);
 }

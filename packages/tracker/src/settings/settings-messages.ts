@@ -5,13 +5,13 @@ import type { Channel } from '../service.ts';
 import { decodeSetting } from './cluster-setting.ts';
 import type { ClusterSetting } from './cluster-setting.ts';
 
-/** Both directions use this message. */
+/** Used in both directions. */
 export interface SettingsMessage {
-  /** Signed settings. `confirmed`: the one that the host follows now. */
+  /** Signed settings. For `confirmed`, the setting that the host has just applied. */
   readonly settings: readonly Uint8Array[];
-  /** `issued`: the issuer waits for confirmations. */
+  /** `issued` means that the issuer is waiting for confirmations. */
   readonly kind: 'known' | 'issued' | 'confirmed';
-  /** In a confirmation that the tracker passes on: the host that has confirmed. */
+  /** In a confirmation forwarded by the tracker, the host that confirmed. */
   readonly peer?: PeerId | undefined;
 }
 
@@ -29,12 +29,12 @@ export const settingsChannel: Channel<SettingsMessage, SettingsMessage> = {
   notice: message,
 };
 
-/** Whether the message ends a list of `messagesOf`. */
+/** Whether this is the last message in a sequence created by `messagesOf`. */
 export function isLastMessage({ settings }: SettingsMessage): boolean {
   return settings.length < MAX_PER_MESSAGE;
 }
 
-/** The messages with these encoded settings. The last one is never full, and may be empty. */
+/** Splits encoded settings into messages. The last message is never full, and may be empty. */
 export function messagesOf(all: readonly Uint8Array[]): SettingsMessage[] {
   return Array.from({ length: Math.floor(all.length / MAX_PER_MESSAGE) + 1 }, (_, at) => ({
     kind: 'known',
@@ -42,13 +42,13 @@ export function messagesOf(all: readonly Uint8Array[]): SettingsMessage[] {
   }));
 }
 
-/** Skips settings of later versions. */
+/** Decodes the settings in a message, skipping those from later versions. */
 export function settingsOf({ settings }: SettingsMessage): ClusterSetting[] {
   return settings.flatMap((bytes) => {
     try {
       return [decodeSetting(bytes)];
     } catch {
-      return []; // a later version has written it
+      return []; // written by a later version
     }
   });
 }

@@ -5,14 +5,16 @@ import { encodeSetting, isGenuine, isHostChange, isNewIn, subjectOf } from './cl
 import type { ClusterSetting } from './cluster-setting.ts';
 import { messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
 
-/** Keeps the latest setting on each subject and sends it to all members. Passes confirmations on to the issuer. */
+/**
+ * Stores the latest setting for each subject, distributes it to all members, and forwards confirmations to the issuer.
+ */
 export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8Array }): void {
   const table = new Map<string, ClusterSetting & { readonly encoded: Uint8Array }>();
-  /** By subject. Each host can confirm once. */
+  /** Pending confirmations by subject. Each host can confirm only once. */
   const reports = new Map<string, { readonly to: PeerId; readonly missing: Set<PeerId> }>();
-  /** Returns the encoded setting. */
+  /** Verifies and stores a setting, and returns its encoding. */
   const keep = (setting: ClusterSetting): Uint8Array => {
-    // The error ends the session, so a host cannot make the tracker verify one forged signature after another.
+    // Throwing closes the session, so a host cannot make the tracker verify an endless series of forged signatures.
     if (!isGenuine(setting, deps.cluster))
       throw new SwarmError('SWARM_BAD_MESSAGE', 'a cluster setting has a wrong signature');
     const encoded = encodeSetting(setting);
@@ -49,7 +51,8 @@ export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8A
           for (const other of others) context.send(other, { kind, settings: [encoded] });
         }
       } finally {
-        // The list of hosts has thousands of changes, and a node brings all of them to a restored seeder.
+        // Broadcast these as one batch: the host list has thousands of entries, and a node uploads all of them to a
+        // restored seeder.
         if (hostChanges.length > 0) context.broadcast({ kind: 'known', settings: hostChanges });
       }
     },

@@ -1,4 +1,5 @@
-// Real trackers, schedulers and fetchers on a virtual clock. Links have speeds and no priorities. Chunks have no bytes.
+// Real trackers, schedulers and fetchers on a virtual clock. Links have a bandwidth but no priorities, and chunks carry
+// no data.
 import { addChunk, addRun, chunksOf, copyChunkSet, createChunkSet, createPackDescriptor } from '@quarry/content';
 import { fullChunkSet, hasChunk, publicScope } from '@quarry/content';
 import type { PackDescriptor, PackCache, PackWant, PeerId, SegmentRequest, SegmentResult } from '@quarry/content';
@@ -17,7 +18,7 @@ export const MBIT = 125_000;
 export const GIVE_UP_MS = 20_000;
 const GRACE_MS = 2000;
 const REQUEST_MS = 1;
-/** A stream has this much on the link at once: a record of TLS, or a chunk on a fast link. */
+/** How much a stream has in flight at a time: one TLS record, or one chunk on a fast link. */
 const SLOW_SLICE_BYTES = 16_384;
 
 export const descriptor: PackDescriptor = createPackDescriptor({
@@ -32,7 +33,7 @@ export function wantsOf(first: number, count: number): PackWant[] {
   return [{ pack: descriptor.id, chunks, descriptor }];
 }
 
-/** One direction of a link. It sends in the order of arrival. */
+/** One direction of a link, modeled as a FIFO queue. */
 class Link {
   #freeAtMs = 0;
   bytesPerSecond: number;
@@ -41,7 +42,7 @@ class Link {
     this.bytesPerSecond = bytesPerSecond;
   }
 
-  /** Returns when the bytes will have passed. */
+  /** Returns the time at which the bytes will have been transmitted. */
   pass(bytes: number, nowMs: number): number {
     this.#freeAtMs = Math.max(nowMs, this.#freeAtMs) + (1000 * bytes) / this.bytesPerSecond;
     return this.#freeAtMs;
@@ -50,11 +51,14 @@ class Link {
 
 export interface LinkHostOptions {
   readonly isSeeder?: boolean;
-  /** The number of chunks that it has, from the start of the pack. Default: all for a seeder, and none for a node. */
+  /**
+   * The number of chunks that the host has, from the start of the pack. Defaults to all for a seeder and none for a
+   * node.
+   */
   readonly has?: number;
-  /** Speed of its link in both directions. Default: 1 Gbit/s. */
+  /** Link speed in each direction. Defaults to 1 Gbit/s. */
   readonly bytesPerSecond?: number;
-  /** Its own limit on uploads, in which urgent answers come first. */
+  /** The host's upload rate limit, which prioritizes urgent responses. */
   readonly uploadLimit?: number;
 }
 
@@ -65,17 +69,20 @@ export class LinkHost {
   readonly down: Link;
   readonly uploadLimit: RateLimit;
   fetcher!: Fetcher;
-  /** All its requests, and those that write into the cache now. */
+  /** All requests that the host has made, and those currently writing to the cache. */
   readonly requests: SegmentRequest[] = [];
   readonly arriving = new Set<SegmentRequest>();
   readonly listeners = new Set<Parameters<PackCache['onPresent']>[0]>();
-  /** Called when its chunks or streams have changed. */
+  /** Called when the host's chunks or streams change. */
   readonly waiters = new Set<() => void>();
   sentBytes = 0;
   abortedStreams = 0;
-  /** It sends nothing. */
+  /** A stalled host sends nothing. */
   isStalled = false;
-  /** `full`: streams into the cache reject. `failing`: the daemon also knows that. `hanging`: they never end. */
+  /**
+   * With `full`, streams into the cache reject. With `failing`, the daemon also knows about the fault. With `hanging`,
+   * they never finish.
+   */
   cache: 'good' | 'full' | 'failing' | 'hanging' | 'lost' = 'good';
 
   constructor(peer: PeerId, options: LinkHostOptions, clock: Clock) {
@@ -91,7 +98,7 @@ export class LinkHost {
     return this.fetcher.fetch(wantsOf(first, count), options);
   }
 
-  /** The first chunk from this one on that it lacks. */
+  /** Returns the first missing chunk at or after `from`. */
   firstMissing(from: number): number {
     let chunk = from;
     while (hasChunk(this.present, chunk)) chunk += 1;
@@ -114,7 +121,7 @@ function cacheOf(host: LinkHost): PackCache {
   return cache as PackCache;
 }
 
-/** Resolves to false if the source will not have the chunk. */
+/** Resolves to false if the source does not have the chunk and is not going to receive it. */
 async function awaitChunk(clock: Clock, source: LinkHost, chunk: number, graceMs: number, { signal }: Abortable) {
   let graceEndMs = clock.now() + graceMs;
   while (source.isStalled || !hasChunk(source.present, chunk)) {
@@ -194,9 +201,9 @@ export interface LinkCluster {
   readonly nodes: readonly LinkHost[];
   /** The first node. */
   readonly host: LinkHost;
-  /** The hosts that the tracker has set aside. */
+  /** The hosts that the tracker has suspended as sources. */
   readonly setAside: () => readonly unknown[];
-  /** Moves the clock until the work has ended, and returns the milliseconds that it took. Rejects like the work. */
+  /** Advances the clock until the work finishes and returns the elapsed milliseconds. Rejects if the work rejects. */
   readonly time: (work: Promise<unknown>) => Promise<number>;
 }
 
@@ -241,7 +248,7 @@ export async function startLinkCluster(
   return { clock, seeder: seeder.host, nodes, host: nodes[0] as LinkHost, setAside, time };
 }
 
-/** Starts a fetch of the whole pack in the background. */
+/** Starts a background fetch of the entire pack. */
 export function fillInBackground(host: LinkHost): ReturnType<Swarm['fetch']> {
   const wants = [{ pack: descriptor.id, chunks: fullChunkSet(CHUNKS), descriptor }];
   return host.fetcher.fetch(wants, { priority: 'background' });

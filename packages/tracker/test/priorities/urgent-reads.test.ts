@@ -9,10 +9,10 @@ import type { LinkCluster, LinkHost } from './link-cluster.ts';
 const urgent = { priority: 'urgent' } as const;
 const linkMs = (chunks: number, mbits: number): number => (1000 * chunks * CHUNK_BYTES) / (mbits * MBIT);
 const boundMs = (mbits: number): number => 2 * linkMs(1, mbits) + 200;
-/** Long enough for streams to run, and too short for a fill to end. */
+/** Long enough for streams to start, but too short for a background fill to finish. */
 const warmUpMs = (mbits: number): number => 30 + linkMs(24, mbits);
 
-/** Reads like qemu-img: 2 MiB at a time, with a window ahead that grows to 32 MiB. */
+/** Reads like qemu-img: 2 MiB at a time, with a read-ahead window that grows to 32 MiB. */
 async function readInOrder({ clock }: LinkCluster, host: LinkHost, end: number): Promise<void> {
   const step = 32;
   let aheadEnd = 0;
@@ -29,7 +29,7 @@ async function readInOrder({ clock }: LinkCluster, host: LinkHost, end: number):
 }
 
 describe('an urgent chunk takes at most twice its time on the link plus 200 ms', () => {
-  /** Half of the chunks are in the segments that background streams bring first. */
+  /** Half of the chunks lie in the segments that background streams fetch first. */
   const reads = fc.array(fc.oneof(fc.nat(4 * SEGMENT), fc.nat(CHUNKS - SEGMENT)), { minLength: 3, maxLength: 3 });
 
   test.each([1, 20, 100, 1000])('while background work fills a link of %d Mbit/s', async (mbits) => {
@@ -87,7 +87,7 @@ describe('an urgent chunk takes at most twice its time on the link plus 200 ms',
     for (const [at, node] of nodes.entries())
       void node.fetch(at * 4 * SEGMENT, 4 * SEGMENT, { priority: 'background' });
     await clock.advance(warmUpMs(mbits));
-    // The first chunk is next in a running stream.
+    // The first of these chunks is the next one in a running stream.
     for (const chunk of [host.firstMissing(0), 200, 4000])
       expect(await time(host.fetch(chunk, 1, urgent))).toBeLessThan(boundMs(mbits));
   });
@@ -286,7 +286,7 @@ test('a chunk arrives in memory although a stream writes it into the cache at th
   const { host, time } = await startLinkCluster([{}]);
   const pieces: VerifiedPiece[] = [];
   const fetch = Promise.withResolvers<unknown>();
-  // The fetch begins just before the fetcher hears of the chunk.
+  // Start the fetch just before the fetcher is notified of the chunk.
   const listeners = [...host.listeners];
   host.listeners.clear();
   host.listeners.add((...event) => {
@@ -319,7 +319,7 @@ test('any fetches of any hosts end, whichever of them are aborted, and nothing s
         });
         if (!report) return;
         expect(host.firstMissing(first)).toBeGreaterThanOrEqual(first + count);
-        // A chunk that another fetch of the host has lacked, too, may count as local.
+        // A chunk that another fetch on the same host was also missing may be counted as local.
         const { local, peer, seeder } = report.bytesBySource;
         expect(local + peer + seeder).toBe(report.wantedBytes);
       });

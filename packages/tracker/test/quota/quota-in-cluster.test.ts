@@ -1,4 +1,4 @@
-// The quota with the real tracker, its election and its timeouts.
+// Tests the quota with the real tracker, including its election and timeouts.
 import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createQuotaClient, serveQuota } from '../../src/index.ts';
@@ -26,7 +26,7 @@ async function startCluster(limit: OriginLimit, names = ['S1', 'S2', 'Na', 'Nb',
         for (;;) await read.take(blockBytes);
       });
   };
-  /** The bytes that all nodes read in each of the next seconds. */
+  /** Returns the total bytes that the nodes read in each of the next `seconds` seconds. */
   const measure = async (seconds: number): Promise<number[]> => {
     const total = (): number => nodes.reduce((sum, { quota }) => sum + quota.originBytes(), 0);
     const bytes = [];

@@ -25,7 +25,7 @@ function addHost(world: WiredHosts, limit: OriginLimit, role: Role = 'node'): Ho
   return { ...host, quota };
 }
 
-/** A trusted seeder and nodes that have settled on its tracker. */
+/** Starts a trusted seeder and nodes, and waits until they have settled on the seeder's tracker. */
 async function startCluster(limit: OriginLimit, count: number, world = createWiredHosts()) {
   const seeder = addHost(world, limit, 'seeder');
   const nodes = Array.from({ length: count }, () => addHost(world, limit));
@@ -34,7 +34,7 @@ async function startCluster(limit: OriginLimit, count: number, world = createWir
   return { world, clock: world.clock, seeder, nodes, node: nodes[0] as Host };
 }
 
-/** Reads without an end. `pause` runs between two blocks. */
+/** Reads indefinitely, calling `pause` between blocks. */
 function read({ quota }: Host, blockBytes: number, pause?: () => Promise<void>) {
   const state = { bytes: 0, isOpen: false };
   void (async () => {
@@ -78,7 +78,7 @@ test('a busy host without a limit counts no wait, unless it is paused', async ()
 });
 
 describe('the limit on bytes', () => {
-  /** Sends without an end, as one connection of a peer does. */
+  /** Sends indefinitely, like a single connection to a peer. */
   function sendTo(owner: string, { clock, seeder }: Awaited<ReturnType<typeof startCluster>>, recordBytes = 2 ** 18) {
     const sent = { bytes: 0 };
     void (async () => {
@@ -143,7 +143,8 @@ describe('the limit on bytes', () => {
   test('cannot be saved for a burst', async () => {
     const { clock, nodes } = await startCluster(rate(10 * MB), 8);
     const stopped = nodes.map(() => Promise.withResolvers<void>());
-    // One after the other, each host reads at full speed for a second, and stops with what it has requested ahead.
+    // Each host in turn reads at full speed for a second, then stops while holding the quota that it requested in
+    // advance.
     const reads = [];
     for (const [at, node] of nodes.entries()) {
       const untilMs = clock.now() + 1000;
@@ -258,7 +259,7 @@ describe('the limit on reads', () => {
 });
 
 describe('a hostile host', () => {
-  /** A node requests everything, and claims to have running reads. */
+  /** Adds a node that requests unlimited quota and claims to have running reads. */
   function attack(world: WiredHosts, seeder: Host): void {
     const host = world.add();
     const reads = Array.from({ length: MAX_READS }, (_, id) => ({ id, hasSlot: true }));
@@ -295,7 +296,7 @@ describe('a hostile host', () => {
 });
 
 describe('an untrusted tracker', () => {
-  /** Four members. The tracker sends `notice` ten times a second. */
+  /** Creates four members and a tracker that sends `notice` ten times per second. */
   function underTracker(limit: OriginLimit, notice: QuotaNotice | undefined) {
     const world = createWiredHosts();
     const [node, hostile] = [addHost(world, limit), world.add(), world.add(), world.add()];

@@ -1,4 +1,4 @@
-/** A coarse model of hosts around a scheduler. Streams share links equally, and messages take one step. */
+/** A coarse model of hosts driven by a scheduler. Streams share links equally, and messages take one time step. */
 import type { PackId, PeerId } from '@quarry/content';
 import { StreamTable } from '../../src/scheduler/stream-table.ts';
 import { createScheduler } from '../../src/scheduler/scheduler.ts';
@@ -12,7 +12,7 @@ export const emptyUpdate: SegmentUpdate = { ended: [], holdings: [], needs: [], 
 const STEP_MS = 25;
 const PER_PACK = 16;
 
-/** The model numbers all segments of all packs. */
+/** The model numbers segments consecutively across all packs. */
 export const range = (count: number, first = 0): number[] => Array.from({ length: count }, (_, at) => first + at);
 const idOf = (n: number): SegmentId => ({ pack: `${Math.floor(n / PER_PACK)}` as PackId, segment: n % PER_PACK });
 const numberOf = ({ pack, segment }: SegmentId): number => Number(pack) * PER_PACK + segment;
@@ -29,12 +29,12 @@ export interface HostOptions {
   readonly needs?: readonly number[];
   readonly hasOrigin?: boolean;
   readonly isBackground?: boolean;
-  /** Bytes per second. */
+  /** Link speeds in bytes per second. */
   up?: number;
   down?: number;
-  /** A frozen host moves no bytes and handles no messages. */
+  /** A frozen host transfers no data and handles no messages. */
   readonly isFrozen?: (nowMs: number) => boolean;
-  /** Changes what the host reports. */
+  /** Falsifies the host's reports. */
   readonly lie?: (update: SegmentUpdate) => SegmentUpdate;
 }
 
@@ -114,7 +114,7 @@ export class ModelCluster {
     });
   }
 
-  /** Runs until the hosts have all that they need, or for `maxMs`. Returns the time that has passed. */
+  /** Runs until the hosts have everything they need, or for at most `maxMs`. Returns the elapsed time. */
   run(hosts: readonly ModelHost[], maxMs = 300_000): number {
     const beganAtMs = this.nowMs;
     while (this.nowMs - beganAtMs < maxMs && hosts.some(({ missing }) => missing.size > 0)) this.#step();

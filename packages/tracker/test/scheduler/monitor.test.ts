@@ -1,4 +1,4 @@
-// Scenarios for single rules of the monitor. The limits lie between the results with and without the rule.
+// Scenarios for individual monitor rules. Each threshold lies between the results with and without the rule.
 import { globSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { describe, expect, it } from 'vitest';
@@ -8,7 +8,7 @@ import type { HostOptions } from './model-cluster.ts';
 
 const image = range(32);
 
-/** A seeder, the given hosts, and then `count` honest hosts that need `needs`. */
+/** Creates a seeder, the given hosts, and then `count` honest hosts that need the segments in `needs`. */
 function storm(count: number, first: readonly HostOptions[] = [], needs = image) {
   const cluster = new ModelCluster();
   const seeder = cluster.add({ isSeeder: true, has: needs });
@@ -103,7 +103,9 @@ describe('a slow reader', () => {
 });
 
 describe('a reader', () => {
-  /** One of 21 readers of a single segment stops after two thirds. Returns the time that the others need. */
+  /**
+   * Stops one of 21 readers of a single segment two thirds of the way through. Returns the time that the others take.
+   */
   function timeWithStopAt(position: number): number {
     const { cluster, hosts } = storm(position, [], [0]);
     const stopping = cluster.add({ needs: [0], down: 20e6 });

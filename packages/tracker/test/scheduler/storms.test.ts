@@ -8,7 +8,7 @@ const image = range(32);
 const IMAGE_BYTES = 32 * 16 * MIB;
 const BOUND_MS = (1000 * IMAGE_BYTES) / GBIT;
 
-/** A seeder and, after the given hosts, honest hosts that need the image. */
+/** Creates a seeder, the given hosts, and then `count` honest hosts that need the image. */
 function storm(count: number, first: readonly HostOptions[] = [], cluster = new ModelCluster()) {
   const seeder = cluster.add({ isSeeder: true, has: image });
   const others = first.map((options) => cluster.add(options));
@@ -78,7 +78,7 @@ describe('an honest cluster', () => {
     const { cluster, hosts, seeder } = storm(2);
     cluster.run(hosts);
     cluster.run([cluster.add({ needs: image, down: GBIT / 20 })]);
-    // It may compare each node with the seeder once.
+    // The scheduler can probe each node against the seeder once.
     expect(seeder.sentBytes / cluster.segmentBytes).toBeLessThanOrEqual(image.length + 2);
   });
 
@@ -172,7 +172,7 @@ describe('a slow source', () => {
     [GBIT / 10, 10],
   ])('that sends %i bytes per second to %i hosts is replaced by the seeder', (up, count) => {
     const { cluster, hosts } = storm(count, [{ has: image, up }]);
-    // In the model a slow stream keeps its share of the reader's link. So that link is wider here.
+    // In the model, a slow stream still occupies its share of the reader's link, so give the reader a faster link.
     for (const host of hosts) host.down = 4 * GBIT;
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
   });
@@ -244,7 +244,8 @@ describe('a slow source', () => {
           const cluster = new ModelCluster(segmentBytes);
           cluster.add({ isSeeder: true, has: range(segments) });
           cluster.addMany(slow, () => ({ has: range(segments), up }));
-          // In the model a slow stream keeps its share of the reader's link. So that link is wider here.
+          // In the model, a slow stream still occupies its share of the reader's link, so give the reader a faster
+          // link.
           const hosts = cluster.addMany(readers, () => ({ needs: range(segments), down: 4 * GBIT }));
           const boundMs = (1000 * segments * segmentBytes) / GBIT;
           const mayStay = 4 * slow * up >= GBIT;

@@ -13,7 +13,7 @@ const needOf = (segments: number[], more: Partial<PackNeed> = {}): PackNeed => {
 };
 const from = (source: string | undefined, segment = 0) => ({ pack, segment, source: source as PeerId | undefined });
 
-/** Hosts whose name begins with "seeder" are seeders. A host joins with its first update. */
+/** Hosts whose name starts with "seeder" are seeders. A host joins when it sends its first update. */
 function setUp() {
   const table = new StreamTable();
   const scheduler = createScheduler(table);
@@ -23,7 +23,7 @@ function setUp() {
     if (!table.hosts.has(host.peer)) scheduler.join(host, nowMs);
     scheduler.update(host.peer, { ...emptyUpdate, ...lists }, nowMs);
   }
-  /** Lets time pass, and returns the notices as lines such as "a reads 0 from b". */
+  /** Advances the time and returns the notices as lines such as "a reads 0 from b". */
   function decide(ms = 250, isSettling = false): string[] {
     nowMs += ms;
     return [...scheduler.decide(nowMs, { isSettling })].flatMap(([host, { assigned, cancelled, unavailable }]) => [
@@ -71,7 +71,7 @@ describe('a segment that no host has whole', () => {
     send('a', { needs: [needOf([0])] });
     for (const name of holders) {
       expect(decide()).toEqual([`a reads 0 from ${name}`]);
-      // The holder begins to read the rest, but too late for this stream.
+      // The holder starts fetching the rest of the segment, but too late for this stream.
       send(name, { needs: [needOf([0])] });
       const [need] = table.hosts.get(peer(name))?.needs.values() ?? [];
       if (need) table.start(need, peer('seeder'), true, 0);
@@ -254,7 +254,7 @@ it.each(['seeder', 'holder'])(
     const { table, send, decide, hold } = setUp();
     hold(source, range(64));
     const urgent = range(48).map((segment) => ({ segment, position: 0 }));
-    // Its first streams begin as ordinary ones.
+    // The malicious host's first streams start out as non-urgent.
     send('liar', { needs: [needOf(range(2))] });
     decide();
     send('liar', { needs: [needOf(range(48), { urgent })] });
@@ -345,7 +345,10 @@ describe('any sequence of updates', () => {
 });
 
 describe('a reader that does not report', () => {
-  /** Eight hosts read a segment each from a seeder. Returns the notices of this time, while only some hosts report. */
+  /**
+   * Eight hosts each read one segment from a seeder, but only `reporting` of them report progress. Returns the
+   * resulting notices.
+   */
   function noticesWith(reporting: number, seconds: number): string[] {
     const { send, decide, hold } = setUp();
     hold('seeder', range(8));
@@ -369,7 +372,7 @@ describe('a reader that does not report', () => {
 });
 
 describe('the monitor', () => {
-  /** Returns the notices of some seconds, in which `report` runs before each decision. */
+  /** Runs for `seconds`, calling `report` before each scheduling round, and returns the notices. */
   const noticesOf = (decide: () => string[], seconds: number, report: (step: number) => void): string[] =>
     range(4 * seconds).flatMap((step) => {
       report(step);
@@ -411,7 +414,7 @@ describe('the monitor', () => {
     send('b', { needs: [needOf([0], { shares: [50] })] });
     expect(decide()).toContain('guest reads 0 from seeder');
     noticesOf(decide, 7, (step) => {
-      // The guest gets just enough that its stream does not count as stalled.
+      // The guest receives just enough for its stream not to count as stalled.
       send('guest', progressOf('seeder', 0, 5 * step, false));
       send('b', progressOf('seeder', 0, 30 * step, false));
     });

@@ -44,9 +44,9 @@ const unlimited = { bytesPerSecond: Infinity, reads: Infinity };
 function createWorld() {
   const cluster = createLocalCluster();
   const { clock } = cluster;
-  /** The number of signatures that each host has verified. */
+  /** The number of signatures verified by each host. */
   const checks = new Map<string, number>();
-  /** The changes that hosts have sent to a hostile tracker. */
+  /** The changes that hosts have sent to a malicious tracker. */
   const uploads: SettingChange[] = [];
   const create = (name: string) => {
     const isSeeder = name === 'S' || name === 'T';
@@ -66,7 +66,7 @@ function createWorld() {
     add: (name: string, chosen: Partial<SettingsClientDeps> = {}) => {
       const { host, counted, issuer } = create(name);
       const followed: SettingChange[] = [];
-      /** The limits that seeders have signed for themselves. They are not in `followed`. */
+      /** The limits that seeders signed as their own. These are not included in `followed`. */
       const limits: number[] = [];
       const onSetting = async (setting: ClusterSetting): Promise<void> => {
         const { change } = setting;
@@ -86,7 +86,7 @@ function createWorld() {
       };
       return { ...host, followed, limits, issue, signLimit: () => settings.signLimit() };
     },
-    /** A host that sends anything. As a tracker it sends what `onJoin` sends. */
+    /** Adds a malicious host that can send arbitrary messages. As a tracker, it sends whatever `onJoin` sends. */
     addHostile: (name: string, onJoin?: (send: (settings: readonly Uint8Array[]) => void) => void) => {
       const host: LocalHost = create(name).host;
       host.tracker.serve(settingsChannel, (context) => ({

@@ -1,4 +1,4 @@
-// Real trackers, schedulers, fetchers and caches in memory. Only the sockets of the transfer are a model.
+// Real trackers, schedulers, fetchers and in-memory caches. Only the data transfer is simulated.
 import { chunksOf, fullChunkSet, isEmpty, minus, pieceMask } from '@quarry/content';
 import type { OriginSource, PackCache, PeerId, SegmentResult, Transfer } from '@quarry/content';
 import { createMemoryPackCache } from '@quarry/content/memory';
@@ -9,7 +9,7 @@ import type { Fetcher } from '../../src/index.ts';
 import { createLocalCluster } from './local-cluster.ts';
 import type { HostOptions, LocalHost } from './local-cluster.ts';
 
-/** 16 segments. */
+/** A pack of 16 segments. */
 export const pack = samplePack({ seed: 1, chunkCount: 128, chunkBytes: () => 64 });
 export const wholePack = [{ pack: pack.descriptor.id, chunks: fullChunkSet(128) }];
 const PIECE_MS = 100;
@@ -18,9 +18,9 @@ const ABSENT_MS = 2000;
 export interface FetchHost extends LocalHost {
   readonly cache: PackCache;
   readonly fetcher: Fetcher;
-  /** How this host answers requests. A number: milliseconds for each piece. */
+  /** How this host responds to requests. A number is the time per piece in milliseconds. */
   sends: number | 'corrupt';
-  /** Time that an aborted stream of this host takes to end. */
+  /** How long an aborted stream on this host takes to stop. */
   stopMs: number;
   sentPieces: number;
   abortedStreams: number;

@@ -11,20 +11,22 @@ import type { MemoryNetworks } from './memory-network.ts';
 export interface HostOptions {
   readonly role?: Role;
   readonly zone?: string;
-  /** The role that the host claims. Default: that of its certificate. */
+  /** The role that the host claims. Defaults to the role in its certificate. */
   readonly claimedRole?: Role;
-  /** Default: all seeders, also those that are added later. */
+  /** Defaults to all seeders, including those added later. */
   readonly bootstrap?: readonly PeerId[];
-  /** By how much each timer of the host is late, as on a host whose processors are busy. Default: 0. */
+  /** How late each of the host's timers fires, to simulate a busy CPU. Defaults to 0. */
   readonly lateMs?: () => number;
 }
 
 export interface LocalHost extends OpenedTracker {
   readonly peer: PeerId;
   readonly network: Network;
-  /** Ends the host without a goodbye. Its connections are reset. `close` says goodbye. */
+  /** Stops the host abruptly and resets its connections. Use `close` for a graceful shutdown. */
   kill(): void;
-  /** Ends the tracker and its client. The connections stay open, as on a host that is too busy for heartbeats. */
+  /**
+   * Stops the tracker and its client but leaves the connections open, like a host that is too busy to send heartbeats.
+   */
   stall(): void;
 }
 
@@ -32,11 +34,12 @@ export interface LocalCluster {
   readonly clock: VirtualClock;
   readonly random: Random;
   readonly networks: MemoryNetworks;
-  /** The hosts that all others treat as banned in the whole cluster. */
+  /** The hosts that all others treat as banned cluster-wide. */
   readonly expelled: Set<string>;
   /**
-   * Add services to the result, and call its `start`. A name must be valid base58: no 0, O, I or l. Among hosts of one
-   * role, the lowest name is the tracker. A host that is added again has the member list that it has saved.
+   * Creates a host. Register services on the result, then call its `start`. The name must be valid base58 (no 0, O, I
+   * or l). Among hosts with the same role, the lowest name becomes the tracker. A host that is added again restores its
+   * saved member list.
    */
   readonly add: (name: string, options?: HostOptions) => LocalHost;
 }
@@ -90,7 +93,7 @@ export function createLocalCluster(clock: VirtualClock = createVirtualClock()): 
       close() {
         cancelRedial();
         opened.close();
-        clock.after(1, () => void network.close()); // the goodbye arrives first
+        clock.after(1, () => void network.close()); // let the session close first
       },
       stall: () => opened.close(),
       kill() {

@@ -1,4 +1,4 @@
-// The Network port in memory, with a latency on a virtual clock. Hosts can be killed, silenced and separated.
+// An in-memory `Network` with latency on a virtual clock. Hosts can be killed, silenced and partitioned.
 import type { PeerId } from '@quarry/content';
 import type { CallHandler, CertifiedFacts, MessageStream, Network, PeerEvents } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
@@ -11,7 +11,7 @@ interface Host {
   readonly peer: PeerId;
   readonly address: string;
   readonly certificate: CertifiedFacts;
-  /** The certificates that other hosts have shown. */
+  /** The certificates that other hosts have presented. */
   readonly certificates: Map<PeerId, CertifiedFacts>;
   readonly peers: Set<PeerId>;
   readonly banned: Set<PeerId>;
@@ -23,7 +23,7 @@ interface Host {
 
 export interface MemoryNetworks {
   add(peer: PeerId, certificate?: CertifiedFacts): Network;
-  /** All data between hosts for which this returns true gets lost, without a sign. */
+  /** If this returns true for two hosts, all data between them is silently dropped. */
   isCut: (a: PeerId, b: PeerId) => boolean;
   /** Called with everything that a host sends. */
   onSend: (from: PeerId, to: PeerId, bytes: Uint8Array) => void;

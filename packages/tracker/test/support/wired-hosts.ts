@@ -1,4 +1,6 @@
-/** Hosts whose choice of a tracker the test makes, so that it can split them in any way. Messages are encoded. */
+/**
+ * Hosts whose tracker is chosen by the test, which allows arbitrary partitions. Messages go through the real encoding.
+ */
 import type { PeerId } from '@quarry/content';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Random, VirtualClock } from '@quarry/runtime';
@@ -9,7 +11,7 @@ export interface WiredHost {
   readonly session: Session;
   readonly tracker: Tracker;
   readonly client: TrackerClient;
-  /** Leaves the current tracker, and joins the tracker of this host. */
+  /** Leaves the current tracker and joins the tracker on the given host. */
   use(host: WiredHost | undefined): void;
 }
 
@@ -25,7 +27,7 @@ interface Inside {
   readonly sessions: Map<PeerId, Session>;
   readonly services: Map<number, TrackerService<unknown>>;
   readonly listeners: Map<number, ChannelListener<unknown>>;
-  /** A new object for each connection. */
+  /** Replaced with a new object for each connection. */
   link: { readonly to: WiredHost } | undefined;
   settledAtMs: number;
   isTickDue: boolean;

@@ -9,17 +9,20 @@ import type { TargetWriter } from './target-writer.ts';
 
 export type AnswerEnd = 'complete' | 'absent' | 'mismatch' | 'broken';
 
-/** Parses the records of an answer, and passes their chunks to the writer. Both calls throw errors of the file. */
+/**
+ * Parses the records of a response and passes their chunks to the target writer. `read` and `close` throw on file
+ * errors.
+ */
 export interface AnswerReader {
-  /** Takes the next bytes of the connection. Returns a value when the answer has ended. */
+  /** Consumes the next bytes from the connection. Returns the outcome once the response has ended. */
   read(bytes: Uint8Array, length: number): AnswerEnd | undefined;
-  /** Whether a record has begun whose last byte has not arrived. */
+  /** Whether a record has been partially received. */
   isWithinRecord(): boolean;
-  /** Writes the verified chunks of an incomplete record. Call it once, at the end. */
+  /** Writes the verified chunks of an incomplete record. Call this once, at the end. */
   close(): void;
 }
 
-/** On a link that needs longer than this for a record, verified chunks do not wait for the rest of it. */
+/** If a record takes longer than this to arrive, its verified chunks are written without waiting for the rest. */
 const MAX_DELAY_MS = 10;
 
 export function createAnswerReader(
@@ -28,11 +31,14 @@ export function createAnswerReader(
   clock: Clock,
 ): AnswerReader {
   const chunks = [...target.isWanted.keys()].filter((chunk) => target.isWanted[chunk]);
-  /** Indices into `chunks`: the first one that is not written, not verified, and not in the current record. */
+  /**
+   * Indexes into `chunks`: the first unwritten chunk, the first unverified chunk, and the first chunk after the current
+   * record.
+   */
   let written = 0;
   let verified = 0;
   let recordEnd = 0;
-  /** The body of the current record, and how many of its bytes are written, verified, received and expected. */
+  /** The body of the current record, and the number of its bytes that are written, verified, received and expected. */
   let body: Buffer | undefined;
   let writtenBytes = 0;
   let verifiedBytes = 0;
@@ -82,7 +88,7 @@ export function createAnswerReader(
     body = takeBuffer();
     return undefined;
   };
-  /** Replaces the frame in the body with its chunks. Returns false unless it has the size of the next requested ones. */
+  /** Decompresses the frame in place. Returns false unless its size matches a run of the next requested chunks. */
   const unpackFrame = (bytes: Buffer): boolean => {
     const plain = writer.decode(bytes.subarray(0, filled));
     if (!plain) return false;

@@ -3,7 +3,7 @@ import { BLOCK_BYTES, HEAD_BYTES } from '../records.ts';
 const MAX_UNUSED_BUFFERS = 32;
 const unused: Buffer[] = [];
 
-/** Returns a buffer for one record with its head. It contains bytes of earlier streams. */
+/** Returns a buffer for one record and its header. The buffer may contain stale data from earlier streams. */
 export function takeBuffer(): Buffer {
   return unused.pop() ?? Buffer.allocUnsafeSlow(HEAD_BYTES + BLOCK_BYTES);
 }

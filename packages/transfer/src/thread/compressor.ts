@@ -14,35 +14,45 @@ import type { SendingHost } from '../thread-protocol.ts';
 import { encodeFrame } from './frames.ts';
 import type { OutgoingRecord } from './read-record.ts';
 
-/** What the compressor knows about one connection. */
+/** Per-connection compression state. */
 export interface Link {
-  /** The last speed that the client has reported. 0: none. */
+  /** The last link speed that the client reported, or 0 if none. */
   bytesPerSecond: number;
-  /** Number of attempts in a row that have saved too little. */
+  /** The number of consecutive attempts that saved too little. */
   misses: number;
-  /** Number of records that are sent plain before the next attempt. */
+  /** The number of records to send uncompressed before the next attempt. */
   skips: number;
 }
 
-/** Measures the conditions of `isWorthCompressing` for all connections of the thread, and acts on its result. */
+/**
+ * Measures the inputs to `isWorthCompressing` across the thread's connections, and compresses records when it pays off.
+ */
 export interface Compressor {
-  /** Takes `ChunkRequest.linkBytesPerSecond`. */
+  /** Records the client's `ChunkRequest.linkBytesPerSecond`. */
   noteSpeed(link: Link, bytesPerSecond: number): void;
-  /** Takes the time that a record has waited for the upload limit and the quota. */
+  /** Records how long a record waited for the upload limit and the quota. */
   noteLimits(sample: Pace): void;
   urgentRecordBytes(link: Link): number;
-  /** Returns the record itself, or its frame in the same buffer. Blocks the thread for about a millisecond. */
+  /** Returns the record unchanged, or compressed into the same buffer. Blocks the thread for about a millisecond. */
   compress(link: Link, record: OutgoingRecord, sendingAnswers: number): OutgoingRecord;
 }
 
-/** The speeds that are assumed before any client has reported one. The link of the image store is the scarce one. */
+/**
+ * The link speeds assumed until a client reports one. A seeder assumes a slow link, because the Glance store's link is
+ * the scarce resource.
+ */
 const SEEDER_BYTES_PER_SECOND = 100e6 / 8;
 const NODE_BYTES_PER_SECOND = 10e9 / 8;
-/** The typical speed of compression counts like a measurement of this size. */
+/** The typical compression speed is weighted like an initial measurement of this size. */
 const TYPICAL_BYTES = 2 ** 20;
-/** Limits one sample to this multiple of the average, because the system may have stopped the thread meanwhile. */
+/**
+ * Caps a sample at this multiple of the average, because the thread may have been descheduled during the measurement.
+ */
 const MAX_SLOWDOWN = 2;
-/** Weight of a record that is not compressed. It moves the average back, so that a slow phase does not last. */
+/**
+ * Weight of an uncompressed record. It pulls the average back toward the typical speed, so a slow period does not
+ * disable compression permanently.
+ */
 const UNMEASURED_WEIGHT = 1 / 8;
 
 export function createLink(): Link {
@@ -50,12 +60,12 @@ export function createLink(): Link {
 }
 
 export function createCompressor(clock: Pick<Clock, 'now'>, host: SendingHost): Compressor {
-  /** For clients that have no measurement yet: the last report of any client. */
+  /** The last speed reported by any client, used for clients that have no measurement yet. */
   let usualBytesPerSecond = host.isSeeder ? SEEDER_BYTES_PER_SECOND : NODE_BYTES_PER_SECOND;
   let limits = NO_PACE;
   let compression = typicalPace(TYPICAL_BYTES);
 
-  // The narrowest place counts. The times are not added, because the client's measurement can include the others.
+  // Use the bottleneck rather than the sum, because the client's measurement can already include the other delays.
   const waitOf = (link: Link, sendingAnswers: number): number =>
     Math.max(
       1000 / (link.bytesPerSecond || usualBytesPerSecond),

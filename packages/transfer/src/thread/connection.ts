@@ -10,7 +10,7 @@ import { portStream } from '../port-stream.ts';
 import { KEEP_ALIVE_MS } from './data-port.ts';
 import { tlsOptions } from './pair-keys.ts';
 
-/** An outgoing connection. It has one user at a time, which sets the callbacks. */
+/** An outbound connection. It has one user at a time, which sets the callbacks. */
 export interface Connection {
   readonly stream: Duplex;
   /** The bytes are valid only during the call. */
@@ -19,17 +19,17 @@ export interface Connection {
   receivedBytes: number;
 }
 
-/** All sockets read into this buffer. It has the size of the largest TLS record, so it is usually filled. */
+/** All sockets read into this buffer. It matches the maximum TLS record size, so reads usually fill it. */
 const readBuffer = Buffer.allocUnsafeSlow(16 * 1024);
 let secureContext: SecureContext | undefined;
 
-/** Opens a data connection. Calls `onReady` when the server has proven that it knows the key of the pair. */
+/** Opens a data connection. Calls `onReady` once the server has proved that it knows the pre-shared key. */
 export function connectTls(
   endpoint: Endpoint,
   key: { readonly identity: string; readonly psk: Buffer },
   onReady: () => void,
 ): Connection {
-  // Node passes `onread` to the socket, although its types do not declare that.
+  // Node.js passes `onread` through to the socket, although its type definitions do not declare it.
   const options: ConnectionOptions & { readonly onread: OnReadOpts; readonly autoSelectFamily: true } = {
     ...endpoint,
     lookup(name, _options, done) {
@@ -51,12 +51,13 @@ export function connectTls(
   };
   const socket = connect(options).setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
   const connection = connectionOf(socket.resume());
-  // A server without the key can still finish a handshake with a certificate. Then the session is a new one.
+  // A server without the key can still complete a certificate-based handshake. Only a PSK handshake reports a reused
+  // session.
   socket.once('secureConnect', () => (socket.isSessionReused() ? onReady() : socket.destroy()));
   return connection;
 }
 
-/** A libp2p stream, which the main thread pumps. */
+/** Wraps a libp2p stream that the main thread forwards through a port. */
 export function connectPort(port: MessagePort): Connection {
   const connection = connectionOf(portStream(port));
   connection.stream.on('data', (bytes: Uint8Array) => connection.onBytes(bytes, bytes.length));
@@ -65,6 +66,6 @@ export function connectPort(port: MessagePort): Connection {
 
 function connectionOf(stream: Duplex): Connection {
   const connection: Connection = { stream, onBytes: () => void stream.destroy(), onClose: () => {}, receivedBytes: 0 };
-  stream.on('error', () => {}).once('close', () => connection.onClose()); // 'close' follows an error
+  stream.on('error', () => {}).once('close', () => connection.onClose()); // errors are handled through 'close'
   return connection;
 }

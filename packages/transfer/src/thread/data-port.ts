@@ -16,7 +16,7 @@ import type { Sender } from './sender.ts';
 export interface DataPortDeps {
   readonly handshakes: HandshakeQueue;
   readonly counters: Counters;
-  /** Gets each connection whose handshake may begin. Nothing was read from it. */
+  /** Receives each connection that is ready for its handshake. Nothing has been read from the socket yet. */
   readonly place: (socket: Socket) => void;
 }
 
@@ -29,17 +29,22 @@ export interface DataServerDeps {
 
 type Client = ReturnType<PairKeys['forClient']>;
 
-/** All hosts of a cluster may connect at once. */
+/** All hosts in a cluster may connect at the same time. */
 const BACKLOG = 1024;
-/** A paused socket does not notice that its caller has left. So it loses its turn after this time. */
+/**
+ * A paused socket does not notice that the client has disconnected, so it is dropped from the queue after this long.
+ */
 const MAX_WAIT_MS = 10_000;
 const HANDSHAKE_TIMEOUT_MS = 20_000;
 export const KEEP_ALIVE_MS = 30_000;
 
-/** Accepts data connections, and passes each on when it has its turn. Resolves to the port of each endpoint. */
+/**
+ * Accepts data connections and hands each one over when the handshake queue admits it. Resolves to the port of each
+ * endpoint.
+ */
 export async function listenForData(deps: DataPortDeps, endpoints: readonly Endpoint[]): Promise<number[]> {
   const accept = (socket: Socket): void => {
-    socket.on('error', () => {}); // the caller may leave while it waits
+    socket.on('error', () => {}); // the client may disconnect while queued
     const giveUp = (): void => void socket.destroy();
     socket.setTimeout(MAX_WAIT_MS, giveUp);
     deps.handshakes.add(addressOf(socket), {
@@ -58,11 +63,11 @@ export async function listenForData(deps: DataPortDeps, endpoints: readonly Endp
   const ports: number[] = [];
   for (const { host, port } of endpoints) {
     const server = createServer(options, accept);
-    // A socket for all IPv6 addresses also accepts IPv4, unless another endpoint needs the port for that.
+    // A wildcard IPv6 socket also accepts IPv4, unless another endpoint uses the same port for IPv4.
     const ipv6Only = host === '::' && endpoints.some((other) => other.port === port && !other.host.includes(':'));
     server.listen({ host, port, ipv6Only, backlog: BACKLOG });
     await once(server, 'listening').catch((error: unknown) => {
-      if (!ipv6Only || errorCode(error) === 'EADDRINUSE') throw error; // otherwise the kernel has no IPv6
+      if (!ipv6Only || errorCode(error) === 'EADDRINUSE') throw error; // otherwise the kernel has no IPv6 support
     });
     server.on('error', () => increase(deps.counters, REFUSED, 1)); // for example, too many open files
     ports.push((server.address() as AddressInfo | null)?.port ?? port);
@@ -74,7 +79,7 @@ function addressOf({ remoteAddress = '' }: Socket): string {
   return remoteAddress.replace(/^::ffff:/, '');
 }
 
-/** Returns a function that does the handshake of a connection, and then passes it to `serve`. */
+/** Returns a function that performs the TLS handshake on a connection and then passes it to `serve`. */
 export function createDataServer({ keys, limits, counters, serve }: DataServerDeps): (socket: Socket) => void {
   const claims = new WeakMap<TLSSocket, { readonly identity: string; readonly client: Client }>();
   const refuse = (socket: TLSSocket): void => {
@@ -85,7 +90,7 @@ export function createDataServer({ keys, limits, counters, serve }: DataServerDe
     ...tlsOptions,
     handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
     pskCallback(socket, identity) {
-      // A client can offer hundreds of identities. Only the first one counts, because each costs a key agreement.
+      // A client can offer hundreds of PSK identities. Consider only the first, because each one costs a key agreement.
       const claim = claims.get(socket) ?? { identity, client: keys.forClient(identity) };
       claims.set(socket, claim);
       return (claim.identity === identity && claim.client?.psk) || null;

@@ -9,12 +9,15 @@ import type { Connection } from './connection.ts';
 import type { PairKeys } from './pair-keys.ts';
 import { MAX_PEERS } from '../thread-protocol.ts';
 
-/** Opens data connections, and keeps idle ones. */
+/** Opens data connections and pools idle ones. */
 export interface Dialer {
   takeIdle(peer: PeerId): Connection | undefined;
-  /** Resolves to undefined if no endpoint answers in time, or if none did recently and `probeMs` is not set. */
+  /**
+   * Resolves to undefined if no endpoint responds in time, or immediately during the backoff after a failure, unless
+   * `probeMs` is set.
+   */
   dial(peer: PeerId, endpoints: readonly Endpoint[], probeMs?: number): Promise<Connection | undefined>;
-  /** Keeps a connection for the next request. */
+  /** Returns a connection to the pool for the next request. */
   release(peer: PeerId, connection: Connection): void;
   /** Closes the idle connections to a peer. */
   disconnect(peer: PeerId): void;
@@ -27,25 +30,31 @@ export interface DialerDeps {
   readonly isFirstThread: boolean;
 }
 
-/** Time that a stream waits for a connection. The attempt goes on, because a busy host or link may only be late. */
+/**
+ * How long a stream waits for a connection. The attempt continues afterwards, because a busy host or link may just be
+ * slow.
+ */
 const MAX_WAIT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 20_000;
-/** Delay before the next endpoint is tried too (RFC 8305). */
+/** Delay before the next endpoint is tried in parallel (RFC 8305). */
 const STAGGER_MS = 250;
-/** The data port of a peer is not tried for a pause after a failure. The pause doubles with each failure. */
+/** Backoff before a peer's data port is retried after a failure. It doubles with each failure. */
 const FIRST_PAUSE_MS = 5000;
 const MAX_PAUSE_MS = 300_000;
 const IDLE_MS = 30_000;
-/** Maximum numbers of idle connections. The first thread keeps more, because it receives all urgent streams. */
+/** Limits on idle connections. The first thread keeps more, because it receives all urgent streams. */
 const IDLE_OF_FIRST_THREAD = { maxPerPeer: 8, maxTotal: 256 };
 const IDLE_OF_FURTHER_THREAD = { maxPerPeer: 2, maxTotal: 64 };
-/** A key of AES-GCM is only safe for 2^24.5 records (RFC 8446, 5.5). */
+/**
+ * Connections are retired after this many bytes, because an AES-GCM key is only safe for 2^24.5 records (RFC 8446,
+ * 5.5).
+ */
 const RETIRE_BYTES = 64 * 2 ** 30;
 
-/** The result of the last attempt with these endpoints of a peer. */
+/** The result of the last attempt to connect to a peer at these endpoints. */
 interface History {
   readonly endpoints: string;
-  /** The host that answered. */
+  /** The address that responded. */
   readonly host?: string;
   readonly pauseMs: number;
   readonly pausedUntilMs: number;
@@ -54,7 +63,7 @@ interface History {
 export function createDialer(deps: DialerDeps): Dialer {
   const { keys, counters, clock } = deps;
   const { maxPerPeer, maxTotal } = deps.isFirstThread ? IDLE_OF_FIRST_THREAD : IDLE_OF_FURTHER_THREAD;
-  /** The oldest comes first. */
+  /** Ordered oldest first. */
   const idle = new Map<Connection, { readonly peer: PeerId; readonly cancelTimer: () => void }>();
   const histories = new Map<PeerId, History>();
 
@@ -115,7 +124,7 @@ export function createDialer(deps: DialerDeps): Dialer {
   };
 }
 
-/** Calls `onEnd` once: with the first connection that is authenticated, or without one if all have failed. */
+/** Calls `onEnd` once, with the first connection that authenticates, or with no argument if all attempts fail. */
 function connectToAny(
   clock: Clock,
   endpoints: readonly Endpoint[],

@@ -1,6 +1,6 @@
 /**
- * The limits that hold for all threads together. The first thread has them, and the others call it over a port. They
- * do not use the main thread, whose pauses would stop every limited stream.
+ * Limits shared by all transfer threads. The first thread owns them, and the others access them through a message port.
+ * They do not live on the main thread, whose pauses would stall every rate-limited stream.
  */
 import type { MessagePort } from 'node:worker_threads';
 import type { PeerId } from '@quarry/content';
@@ -15,7 +15,7 @@ export type ByteLimit = Pick<RateLimit, 'slice' | 'take' | 'bytesPerSecond'>;
 export interface HostLimits {
   readonly upload: ByteLimit;
   readonly download: ByteLimit;
-  /** Each thread must get the new rates. */
+  /** Must be called on every thread. */
   setRates(rates: TransferRates): void;
   admitsProbe(peer: PeerId): Promise<boolean>;
   /** See `HandshakeQueue`. */
@@ -23,9 +23,9 @@ export interface HostLimits {
 }
 
 export interface OwnLimits extends HostLimits {
-  /** Answers the calls of another thread until the port closes. */
+  /** Serves calls from another thread until the port closes. */
   serve(port: MessagePort): void;
-  /** Whether the port of any other thread is open. */
+  /** Whether any other thread is connected. */
   isShared(): boolean;
 }
 
@@ -38,12 +38,18 @@ type Call =
   | (Question & { readonly id: number })
   | { readonly kind: 'cancel'; readonly id: number }
   | { readonly kind: 'certified'; readonly address: string; readonly peer: PeerId };
-/** For `take`: the further bytes that the thread may pass without a call. For `probe`: 1 if it is admitted. */
+/**
+ * For `take`, `value` is the number of extra bytes that the thread can transfer without another call. For `probe`, it
+ * is 1 if the probe is allowed.
+ */
 type Reply = { readonly id: number; readonly value: number };
 
-/** Probes do not wait for the limits on sending, so their number is limited for each peer. */
+/** Probes bypass the upload limits, so they have their own per-peer rate limit. */
 const PROBES = { burst: 128, perSecond: 4 };
-/** Maximum number of unused bytes of a limit that another thread gets in advance. It also gets at most one slice. */
+/**
+ * Maximum unused allowance that another thread receives in advance, in bytes. It also never receives more than one
+ * slice.
+ */
 const MAX_SPARE_BYTES = 4 * 2 ** 20;
 
 export function createOwnLimits(
@@ -59,7 +65,7 @@ export function createOwnLimits(
     if (question.kind === 'probe') return Number(admitsProbe(question.peer));
     const limit = limits[question.direction];
     await limit.take(question.bytes, { ...question.turn, signal });
-    // While any stream waits for the limit there are no spare bytes, so each stream needs its turn.
+    // No extra bytes are available while any stream is waiting for the limit, so every stream then has to queue.
     const spareBytes = limit.slice(MAX_SPARE_BYTES);
     return limit.bytesPerSecond < Infinity && limit.tryTake(spareBytes) ? spareBytes : 0;
   };
@@ -74,7 +80,7 @@ export function createOwnLimits(
       waiting.set(id, cancelled);
       void answer(call, cancelled.signal)
         .then((value) => port.postMessage({ id, value } satisfies Reply))
-        .catch(() => {}) // the caller has cancelled the call
+        .catch(() => {}) // the caller canceled the call
         .finally(() => waiting.delete(id));
     });
     port.once('close', () => {
@@ -93,9 +99,9 @@ export function createOwnLimits(
   };
 }
 
-/** `port` leads to `OwnLimits.serve`. If the first thread ends, calls wait until this thread is stopped. */
+/** `port` connects to `OwnLimits.serve`. If the first thread exits, calls block until this thread is stopped. */
 export function createRemoteLimits(clock: Clock, rates: TransferRates, port: MessagePort): HostLimits {
-  // The local limits only provide the rates, and the size of their slices.
+  // The local limits are used only for their rates and slice sizes.
   const { limits, setRates } = createRateLimits(clock, rates);
   const spareBytes = { upload: 0, download: 0 };
   const waiting = new Map<number, (value: number) => void>();

@@ -2,11 +2,13 @@ import { increase, LINK_BYTES, LINK_MS } from '../counters.ts';
 import type { Counters } from '../counters.ts';
 
 /**
- * Measures the speed of a link at its receiver, because the buffers of sockets hide it from the sender.
- * Only the time within a record counts. A source writes each record at once, so this time does not include its disk,
- * its compression, or its wait for chunks. Only idle time counts, so a busy receiver does not report a slow link.
- * @param idleMs returns the total time in which the thread has waited for events
- * @returns a function to call for each read of the connection, before its bytes are parsed
+ * Measures link speed at the receiver, because socket buffers hide it from the sender.
+ *
+ * Only time within a record is counted. A source writes each record in one go, so this excludes its disk reads,
+ * compression and waiting for chunks. Only idle time is counted, so a busy receiver does not mistake its own load for a
+ * slow link.
+ * @param idleMs returns the total time that the thread has spent waiting for events
+ * @returns a function to call for each read from the connection, before the bytes are parsed
  */
 export function createLinkMeter(
   counters: Counters,

@@ -8,20 +8,21 @@ import type { OwnKeys } from '../thread-protocol.ts';
 import { MAX_PEERS } from '../thread-protocol.ts';
 
 /**
- * The pre-shared keys of TLS. Only a client and a server that have their private keys can compute the key of their
- * pair: HKDF-SHA256 of their X25519 secret, salted with the cluster's public key, for both ids in order. The client
- * names its key by its certificate, so one handshake proves both identities, and that the client may connect.
+ * Derives TLS pre-shared keys. The key for a client and server pair is HKDF-SHA256 of their X25519 shared secret, with
+ * the cluster's public key as the salt and both peer IDs, in order, as the info. Computing it requires one of their
+ * private keys. The client uses its certificate as the PSK identity, so a single handshake proves both identities and
+ * that the client is allowed to connect.
  */
 export interface PairKeys {
-  /** The PSK identity of this host: the head of its certificate, as base64url. */
+  /** This host's PSK identity: the head of its certificate, in base64url. */
   readonly identity: string;
-  /** Undefined if the text is not the id of an Ed25519 key. */
+  /** Returns undefined if `server` is not the peer ID of an Ed25519 key. */
   forServer(server: PeerId): Buffer | undefined;
-  /** Undefined unless the PSK identity is a certificate of this cluster. */
+  /** Returns undefined unless the PSK identity is a certificate issued by this cluster. */
   forClient(identity: string): { readonly peer: PeerId; readonly psk: Buffer } | undefined;
 }
 
-/** TLS 1.3 with a pre-shared key and ephemeral keys: forward secrecy, no X.509, and no resumed sessions. */
+/** TLS 1.3 with a pre-shared key and ephemeral key exchange: forward secrecy, no X.509, and no session resumption. */
 export const tlsOptions: SecureContextOptions = {
   minVersion: 'TLSv1.3',
   ciphers: 'TLS_AES_128_GCM_SHA256',
@@ -31,9 +32,12 @@ export const tlsOptions: SecureContextOptions = {
 
 const BASE58 = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz';
 const PEER_ID = /^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/;
-/** A peer id is an identity multihash of a protobuf message with the key. This prefix lacks its leading zero byte. */
+/**
+ * A peer ID is an identity multihash of a protobuf message that contains the key. This prefix omits the leading zero
+ * byte.
+ */
 const PEER_ID_PREFIX = '2408011220';
-/** The DER encodings of X25519 keys, before their 32 bytes (RFC 8410). */
+/** The DER prefixes that precede the 32 bytes of an X25519 key (RFC 8410). */
 const PKCS8_PREFIX = Buffer.from('302e020100300506032b656e04220420', 'hex');
 const SPKI_PREFIX = Buffer.from('302a300506032b656e032100', 'hex');
 
@@ -41,7 +45,7 @@ export function createPairKeys({ peerId: self, seed, certificate, cluster }: Own
   const der = Buffer.concat([PKCS8_PREFIX, ed25519.utils.toMontgomerySecret(seed)]);
   const privateKey = createPrivateKey({ key: der, format: 'der', type: 'pkcs8' });
   const secrets = new Map<string, Buffer>();
-  /** The peers of the PSK identities that were verified. */
+  /** Maps verified PSK identities to their peers. */
   const clients = new Map<string, PeerId>();
 
   const agree = (peer: string): Buffer | undefined => {
@@ -56,7 +60,7 @@ export function createPairKeys({ peerId: self, seed, certificate, cluster }: Own
       const publicKey = createPublicKey({ key: Buffer.concat([SPKI_PREFIX, point]), format: 'der', type: 'spki' });
       return diffieHellman({ privateKey, publicKey });
     } catch {
-      return undefined; // the key is not a point of the curve, or has a small order
+      return undefined; // the key is not on the curve, or has small order
     }
   };
   const keyOf = (peer: string, pair: string): Buffer | undefined => {

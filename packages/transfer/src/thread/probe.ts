@@ -3,12 +3,12 @@ import type { JobResult, ProbeJob } from '../thread-protocol.ts';
 import { connectPort } from './connection.ts';
 import type { ReceiverDeps } from './receiver.ts';
 
-/** Time that a probe waits for its connection, and for each answer. */
+/** How long a probe waits for its connection, and for each response. */
 const TIMEOUT_MS = 3000;
 
 /**
- * Requests one byte and then ever larger blocks, on a new connection. A peer that is stopped sends none of them, and a link
- * that loses large packets passes only the byte.
+ * Requests one byte and then increasingly large blocks over a new connection. A stopped peer sends nothing at all,
+ * whereas a link that drops large packets delivers only the single byte.
  */
 export async function probe(
   { dialer, clock }: Pick<ReceiverDeps, 'dialer' | 'clock'>,
@@ -19,7 +19,7 @@ export async function probe(
   const request = (units: number): Promise<'complete' | 'absent' | 'failed'> =>
     new Promise((resolve) => {
       let bytes = 0;
-      // Two timers, so that a process that stood still reads its sockets before it gives up.
+      // Split the timeout into two timers, so that a process that was suspended reads its sockets before timing out.
       let cancel = clock.after(TIMEOUT_MS / 2, () => {
         cancel = clock.after(TIMEOUT_MS / 2, () => resolve(bytes === 0 ? 'absent' : 'failed'));
       });

@@ -5,20 +5,22 @@ import { bytesOf, matchesDigest } from '../segment-layout.ts';
 import type { GrantedSegment } from '../thread-protocol.ts';
 import { takeBuffer } from './buffers.ts';
 
-/** A record with its head, in a buffer from `takeBuffer`. */
+/** A record, including its header, in a buffer from `takeBuffer`. */
 export interface OutgoingRecord {
   readonly buffer: Buffer;
   readonly wireBytes: number;
   readonly plainBytes: number;
   readonly chunkCount: number;
   readonly isFrame: boolean;
-  /** Whether the chunks are absent because they are damaged. */
+  /** Whether the chunks are reported as absent because they are damaged. */
   readonly isDamaged?: boolean;
 }
 
 type Segment = Pick<GrantedSegment, 'layout' | 'isChecked'>;
 
-/** The requested chunks from index `at` on. A record has at least one, and more while they fit into `maxBytes`. */
+/**
+ * The requested chunks, starting at index `at`. A record contains at least one chunk, and as many as fit in `maxBytes`.
+ */
 interface Wanted {
   readonly chunks: readonly number[];
   readonly at: number;
@@ -30,12 +32,12 @@ export function absentRecord(chunkCount: number): OutgoingRecord {
   return recordIn(takeBuffer(), ABSENT, chunkCount, 0);
 }
 
-/** Another thread may write the chunk now. Its bytes are in the file before this function returns true. */
+/** Safe to call while another thread is writing the chunk. If this returns true, the data is already in the file. */
 export function isWritten(file: ChunkFile, chunk: number): boolean {
   return chunk < file.isWritten.length && Atomics.load(file.isWritten, chunk) === 1;
 }
 
-/** Reads the record that begins with `chunks[at]`, which is written in the file. */
+/** Reads the record that starts with `chunks[at]`, which must already be written to the file. */
 export function readRecord(
   { layout, isChecked }: Segment,
   file: ChunkFile,
@@ -61,7 +63,7 @@ export function readRecord(
   return recordIn(buffer, PLAIN, good, bytesOf(layout, first, good));
 }
 
-/** Returns the number of bytes that it has read. */
+/** Returns the number of bytes read. */
 function readBody({ fds, positions }: ChunkFile, buffer: Buffer, length: number, firstChunk: number): number {
   const fd = fds[firstChunk] ?? -1;
   const position = positions[firstChunk] ?? 0;
@@ -71,7 +73,7 @@ function readBody({ fds, positions }: ChunkFile, buffer: Buffer, length: number,
       bytes = readSync(fd, buffer, HEAD_BYTES + done, length - done, position + done);
     return done;
   } catch {
-    return 0; // a bad sector
+    return 0; // for example, a bad sector
   }
 }
 

@@ -12,11 +12,11 @@ import type { ByteLimit } from './host-limits.ts';
 import { createLinkMeter } from './link-meter.ts';
 import { createTargetWriter } from './target-writer.ts';
 
-/** Sends requests, and writes their answers into files. It reports one result for each job. */
+/** Sends requests and writes the responses to files. Reports exactly one result per job. */
 export interface Receiver {
   receive(job: ReceiveJob): void;
   abort(id: number): void;
-  /** Makes a job urgent, here and at its source. */
+  /** Raises a job to urgent priority, both locally and at its source. */
   prioritise(id: number): void;
 }
 
@@ -29,12 +29,12 @@ export interface ReceiverDeps {
   readonly dialer: Dialer;
   readonly download: ByteLimit;
   readonly clock: Clock;
-  /** Returns the total time in which the thread has waited for events. */
+  /** Returns the total time that the thread has spent waiting for events. */
   readonly idleMs: () => number;
   readonly post: (message: FromThread) => void;
 }
 
-/** The reason for all aborts. The default reason would record a stack trace for each job. */
+/** A shared abort reason, because the default one would capture a stack trace for every job. */
 const ENDED = new Error('the job has ended');
 
 export function createReceiver(deps: ReceiverDeps): Receiver {
@@ -52,7 +52,7 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
   };
 }
 
-/** `onEnd` is called once, and not before this function has returned. */
+/** `onEnd` is called once, and never before this function returns. */
 function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) => void): RunningJob {
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
@@ -64,7 +64,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
   let firstByteMs: number | undefined;
   let writeError: JobResult['writeError'];
   let answerEnd: AnswerEnd | 'failed' | undefined;
-  /** Bytes that were received, and that the limit has not admitted yet. */
+  /** Bytes that were received but not yet charged to the download limit. */
   let owedBytes = 0;
   let isPaying = false;
   let isOpen = true;
@@ -89,7 +89,9 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
     else connection?.stream.destroy();
     onEnd({ outcome, firstByteMs, writeError });
   };
-  /** Stops reading until the limit has admitted all received bytes. The last bytes of an answer count too. */
+  /**
+   * Pauses reading until the download limit has admitted all received bytes, including the last bytes of a response.
+   */
   const payLimit = async ({ stream }: Connection): Promise<void> => {
     const pausedMs = clock.now();
     isPaying = true;
@@ -118,7 +120,8 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
       answerEnd = writing(() => reader.read(bytes, length));
       if (isPaying || download.bytesPerSecond < Infinity) owedBytes += length;
       if (isPaying) return;
-      // A turn in the limit has up to one record. A turn for each read would cost a further thread too many messages.
+      // Charge the limit in batches of up to one record. Charging each read would cost an additional thread too many
+      // messages.
       if (owedBytes >= download.slice(BLOCK_BYTES) || (answerEnd && owedBytes > 0)) void payLimit(used);
       else if (answerEnd) finish(answerEnd);
     };
@@ -139,7 +142,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
       else if (isOpen) request(dialled, fail);
       else dialer.release(peer, dialled);
     };
-    // The source may have closed an idle connection just now.
+    // The source may have just closed the idle connection, so redial if there is no response.
     const idle = dialer.takeIdle(peer);
     if (idle) request(idle, () => void dial());
     else void dial();

@@ -14,32 +14,32 @@ import type { OutgoingRecord } from './read-record.ts';
 export interface AnswerDeps {
   readonly limits: Pick<HostLimits, 'upload' | 'admitsProbe'>;
   readonly compressor: Compressor;
-  /** Returns the number of answers that send a record now, on all threads. */
+  /** Returns the number of responses that are currently sending a record, across all threads. */
   readonly sendingAnswers: () => number;
   readonly clock: Clock;
-  /** The counters of the thread. */
+  /** This thread's counters. */
   readonly counters: Counters;
   readonly post: (message: FromThread) => void;
 }
 
-/** An answer that is being sent. Code that changes a field calls `wake`. */
+/** A response that is being sent. Call `wake` after changing any field. */
 export interface Answer {
   readonly request: Omit<GrantRequest, 'answered'>;
   readonly peer: PeerId;
   readonly stream: Duplex;
   readonly link: Link;
-  /** Aborts when the stream has closed. */
+  /** Aborts when the stream closes. */
   readonly signal: AbortSignal;
-  /** The answer reads files only while it has a grant. */
+  /** The response can read files only while it holds a grant. */
   grant: Grant | undefined;
   isGrantRequested: boolean;
   isUrgent: boolean;
-  /** Bytes that the quota has admitted. Undefined while the answer waits for them. */
+  /** The bytes granted by the quota. Undefined while the response is waiting for them. */
   quotaBytes: number | undefined;
   wake: () => void;
 }
 
-/** Resolves when the answer is complete, or when its connection is closed. */
+/** Resolves when the response is complete or its connection closes. */
 export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void> {
   const { stream, request } = answer;
   let answered = 0;
@@ -47,7 +47,7 @@ export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void
   while (!stream.destroyed) {
     const { grant } = answer;
     const writes = grant?.segment?.arriving?.writes;
-    // Read before the chunks are checked, so that no write between the two is missed.
+    // Read the counter before checking the chunks, so that a write in between is not missed.
     const seenWrites = writes ? Atomics.load(writes, 0) : 0;
     const next = grant ? nextRecord(deps, answer, grant, answered) : 'needsGrant';
     if (next === 'needsChunk' && writes) {
@@ -71,7 +71,7 @@ export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void
   }
 }
 
-/** Returns the record that follows the first `answered` chunks of the grant, or what the answer must wait for. */
+/** Returns the record that follows the grant's first `servedChunks` chunks, or what the response must wait for. */
 function nextRecord(
   { compressor }: AnswerDeps,
   answer: Answer,
@@ -91,11 +91,12 @@ function nextRecord(
   return absentRecord((end < 0 ? chunks.length : end) - answered);
 }
 
-/** Also resolves when `ArrivingFile.writes` is no longer `seen`. */
+/** Like `woken`, but also resolves when `ArrivingFile.writes` changes from `seen`. */
 async function wokenOrWritten(answer: Answer, writes: Int32Array, seen: number): Promise<void> {
   const written = Promise.resolve(Atomics.waitAsync(writes, 0, seen).value);
   const result = await Promise.race([written, woken(answer)]);
-  // A wait cannot be cancelled, and would stay in memory. Other answers wake too, and then wait again.
+  // `Atomics.waitAsync` cannot be canceled, so notify to keep it from leaking. Other responses wake up too and resume
+  // waiting.
   if (result === undefined) Atomics.notify(writes, 0);
 }
 
@@ -103,7 +104,7 @@ function woken(answer: Answer): Promise<void> {
   return new Promise((resolve) => (answer.wake = resolve));
 }
 
-/** Sends a record in the slices that the quota and the limit admit. */
+/** Sends a record in slices, as the quota and the upload limit allow. */
 async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingRecord, counters: Counters): Promise<void> {
   const { clock } = deps;
   const { upload } = deps.limits;
@@ -116,7 +117,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
     return result;
   };
   let at = 0;
-  /** The end of the bytes that the upload limit has admitted. */
+  /** The offset up to which the upload limit has admitted bytes. */
   let admitted = 0;
   while (at < record.wireBytes) {
     if (at === admitted) {
@@ -126,7 +127,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
     }
     const hasQuota = countOf(deps.counters, IS_QUOTA_LIMITED) > 0;
     const bytes = hasQuota ? await timed(takeQuota(deps, answer, admitted - at)) : admitted - at;
-    // The buffer of a closed stream is not used again, because a write may still refer to it.
+    // Do not return the buffer to the pool if the stream has closed, because a pending write may still reference it.
     if (stream.destroyed) return;
     increase(counters, record.isFrame ? WIRE_ZSTD : WIRE_PLAIN, bytes);
     if (at + bytes === record.wireBytes) increase(counters, PLAIN_BYTES, record.plainBytes);
@@ -138,7 +139,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
   returnBuffer(record.buffer);
 }
 
-/** Resolves when the stream has taken the bytes, or has closed. */
+/** Resolves when the stream has accepted the bytes or has closed. */
 async function write(answer: Answer, bytes: Uint8Array): Promise<void> {
   let isTaken = false;
   answer.stream.write(bytes, () => {

@@ -7,7 +7,7 @@ import { createLink } from './compressor.ts';
 import { sendAnswer } from './send-answer.ts';
 import type { Answer, AnswerDeps } from './send-answer.ts';
 
-/** Reads requests from authenticated connections, and answers them one after the other. */
+/** Reads requests from authenticated connections and serves them sequentially. */
 export interface Sender {
   readonly serve: (client: Client, stream: Duplex) => void;
   handle(message: Extract<ToThread, { kind: 'grant' | 'recall' | 'urgent' | 'quota' }>): void;
@@ -20,12 +20,15 @@ interface Client {
   readonly isLibp2p: boolean;
 }
 
-/** Longer than the time for which a client keeps an idle connection. */
+/** Longer than the client's timeout for idle connections. */
 const IDLE_MS = 60_000;
-/** A request and its `PRIORITISE` arrive in a few pieces. Each further piece would cost time, and a peer nothing. */
+/**
+ * A request and its `PRIORITIZE` normally arrive in a few reads. The cap stops a peer from wasting CPU time with many
+ * tiny writes.
+ */
 const MAX_PIECES_PER_REQUEST = 16;
 
-/** The ids of connections and answers depend on `threadIndex`, so no two running threads use the same one. */
+/** Connection and response IDs are derived from `threadIndex`, so they are unique across running threads. */
 export function createSender(threadIndex: number, deps: AnswerDeps): Sender {
   const connections = new Map<number, { readonly peer: PeerId; readonly stream: Duplex }>();
   const answers = new Map<number, Answer>();
@@ -65,7 +68,7 @@ export function createSender(threadIndex: number, deps: AnswerDeps): Sender {
   };
 }
 
-/** Serves one connection until it closes. Each answer is in `answers` while it runs. */
+/** Serves one connection until it closes. Each response is registered in `responses` while it is in progress. */
 function readRequests(
   deps: AnswerDeps,
   { answers, nextId }: { readonly answers: Map<number, Answer>; readonly nextId: () => number },
@@ -82,7 +85,7 @@ function readRequests(
   let prioritised: Answer | undefined;
   let cancelIdle = clock.after(IDLE_MS, close);
 
-  /** Removes empty requests from the start of the unread bytes. See `PRIORITISE`. */
+  /** Consumes empty requests at the start of the unread bytes. See `PRIORITIZE`. */
   const takePrioritise = (): void => {
     while (unread.length >= LENGTH_BYTES && unread.readUInt16BE() === 0) {
       unread = unread.subarray(LENGTH_BYTES);
@@ -102,7 +105,7 @@ function readRequests(
     answer = { request, peer, stream, signal: closed.signal, link, ...state, wake: () => {} };
     answers.set(id, answer);
     cancelIdle();
-    // This call posts the request, which the main thread must get before a `prioritised`.
+    // This call posts the request, which must reach the main thread before any message that raises its priority.
     const sending = sendAnswer(deps, answer);
     takePrioritise();
     await sending;
@@ -133,7 +136,7 @@ function readRequests(
     takePrioritise();
     if (!isAnswering) void answerAll();
   });
-  stream.on('error', () => {}).once('end', close); // 'close' follows an error
+  stream.on('error', () => {}).once('end', close); // errors are handled through 'close'
   stream.once('close', () => {
     cancelIdle();
     closed.abort();

@@ -6,20 +6,23 @@ import type { ReceiveJob } from '../thread-protocol.ts';
 import { decodeFrame } from './frames.ts';
 
 /**
- * Each announcement makes the main thread update the index, and read and send a block. So chunks that follow each
- * other within this time are announced together.
+ * Each announcement makes the main thread update the index, and read and send a block, so chunks written within this
+ * interval are announced together.
  */
 const ANNOUNCE_GAP_MS = 500;
 const URGENT_ANNOUNCE_GAP_MS = 20;
 
-/** Verifies chunks, and writes them into a target. The functions that write throw the errors of the file. */
+/** Verifies chunks and writes them to a target. The methods that write throw on file errors. */
 export interface TargetWriter {
   verify(chunk: number, bytes: Uint8Array, offset: number): boolean;
-  /** Writes verified chunks, which follow each other in `bytes` from `offset` on. */
+  /** Writes verified chunks, which are contiguous in `bytes` starting at `offset`. */
   write(chunks: readonly number[], bytes: Uint8Array, offset: number): void;
-  /** Like `decodeFrame`. Its time counts as verification. */
+  /** Like `decodeFrame`, but the time is counted as verification time. */
   decode(frame: Uint8Array): Uint8Array | undefined;
-  /** A reader waits from now on. Announces the written chunks at once, and later ones sooner. */
+  /**
+   * Called when a reader starts waiting. Announces the written chunks immediately, and later ones at a shorter
+   * interval.
+   */
   prioritise(): void;
 }
 
@@ -43,7 +46,7 @@ export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter 
     Atomics.add(writes, 0, 1);
     Atomics.notify(writes, 0);
     unwritten -= chunks.length;
-    // The end of the stream announces its last chunks.
+    // The last chunks are announced when the stream ends.
     if (unwritten > 0 && !into) announcer.announce();
   };
   const verify: TargetWriter['verify'] = (chunk, bytes, offset) => {
@@ -79,7 +82,9 @@ export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter 
   return { verify, write, decode, prioritise: announcer.prioritise };
 }
 
-/** `announce` makes the written chunks present: at once, or at the end of the gap. */
+/**
+ * `announce` makes the written chunks visible in the cache, either immediately or at the end of the current interval.
+ */
 function createAnnouncer({ target, isUrgent }: ReceiveJob, clock: Clock) {
   let gapMs = isUrgent ? URGENT_ANNOUNCE_GAP_MS : ANNOUNCE_GAP_MS;
   let announcedAtMs = -Infinity;

@@ -1,4 +1,4 @@
-// A client and a server that speak the protocol of the data port, and send whatever a test wants.
+// A client and a server that speak the data port protocol and can send arbitrary bytes.
 import { hkdfSync } from 'node:crypto';
 import { once } from 'node:events';
 import type { AddressInfo, Socket } from 'node:net';
@@ -18,7 +18,10 @@ export type { Credentials };
 
 const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' } as const;
 
-/** A second implementation of the key of a pair. `other` is the one of the two that is not `own`. */
+/**
+ * An independent implementation of the pre-shared key derivation. `other` is whichever of `client` and `server` is the
+ * remote peer.
+ */
 function pairKey({ identity, cluster }: Credentials, other: PeerId, client: PeerId, server: PeerId): Buffer {
   const own = ed25519.utils.toMontgomerySecret(identity.privateKey.raw.subarray(0, 32));
   const secret = x25519.getSharedSecret(own, ed25519.utils.toMontgomery(publicKeyOfPeer(other)));
@@ -34,7 +37,7 @@ export const plainRecord = (...chunks: readonly Uint8Array[]): Buffer => record(
 export const frameRecord = (frame: Uint8Array): Buffer => record(FRAME, frame.length, frame);
 export const absentRecord = (count: number): Buffer => record(ABSENT, count);
 
-/** By default, a request for the first eight chunks of a public pack, on a fast link. */
+/** Defaults to a request for the first eight chunks of a public pack, over a fast link. */
 export function encodeRequest(request: Partial<ChunkRequest> & { readonly pack: PackId }): Uint8Array {
   const defaults = { segment: 0, mask: Uint8Array.of(0xff), proof: new Uint8Array(0), isChecked: false };
   return withLength(
@@ -50,7 +53,7 @@ export function encodeRequest(request: Partial<ChunkRequest> & { readonly pack: 
 
 export interface RawClient {
   readonly socket: Duplex;
-  /** Resolves to exactly this number of bytes, or to fewer if the connection closes. */
+  /** Resolves to exactly this many bytes, or fewer if the connection closes. */
   readonly read: (bytes: number) => Promise<Buffer>;
   readonly closed: Promise<void>;
 }
@@ -69,7 +72,7 @@ export async function connectRaw(
   return client;
 }
 
-/** Also works on a libp2p stream. It reads only when it is asked to. */
+/** Also works on a libp2p stream. The client reads only on demand. */
 export function rawClientOn(socket: Duplex): RawClient {
   const closed = new Promise<void>((resolve) => socket.on('error', () => {}).once('close', resolve));
   let wake = (): void => {};
@@ -95,7 +98,7 @@ export interface RawServer {
   close(): Promise<void>;
 }
 
-/** `claimed`: the id that the server pretends to have. `tls` replaces the handshake with the pre-shared key. */
+/** `claimed` is the peer ID that the server pretends to have. `tls` replaces the PSK handshake options. */
 export async function serveRaw(
   own: Credentials,
   answer: (request: ChunkRequest, socket: Duplex) => unknown,
@@ -108,11 +111,11 @@ export async function serveRaw(
     return pairKey(own, client, client, claimed);
   };
   const server = createServer({ ...TLS, noDelay: true, ...(tls ?? { pskCallback }) }, (socket) => {
-    // A request is one small TLS record, so it arrives in one piece.
+    // A request is one small TLS record, so it arrives in a single read.
     socket.on('error', () => {});
     socket.on('data', (bytes: Buffer) => {
       if (bytes.readUInt16BE() === 1) return void socket.destroy(); // a probe
-      if (bytes.readUInt16BE() === 0) return; // `PRIORITISE` has no answer
+      if (bytes.readUInt16BE() === 0) return; // `PRIORITIZE` has no response
       const request = chunkRequest.decode(bytes.subarray(2));
       requests.push(request);
       answer(request, socket);

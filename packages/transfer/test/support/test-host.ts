@@ -20,21 +20,21 @@ export const newClusterKey = (): ClusterKey => parseClusterKey(generateClusterKe
 const CLUSTER_KEY = newClusterKey();
 
 export async function newCredentials(clusterKey: ClusterKey = CLUSTER_KEY): Promise<Credentials> {
-  // The longest texts must not keep a host from the data port.
+  // Use the longest allowed name and zone, which must not prevent a host from using the data port.
   const facts = { role: 'node', name: 'n'.repeat(64), zone: 'z'.repeat(64) } as const;
   return await certify(await createIdentity(systemRandom), facts, clusterKey);
 }
 
 let lastSeed = 0;
 
-/** A pack that no host has yet. By default it has one segment of two pieces. */
+/** Creates a pack that no host has yet. By default it has one segment of two pieces. */
 export function newPack(options: Partial<SamplePackOptions> = {}): SamplePack {
   return samplePack({ seed: (lastSeed += 1), chunkCount: 8, chunkBytes: (chunk) => 3000 + chunk, ...options });
 }
 
 export type TestHost = Awaited<ReturnType<typeof startHost>>;
 
-/** The clock of the main thread is virtual, so a request waits for missing chunks until the test moves the clock. */
+/** The main thread uses a virtual clock, so a request waits for missing chunks until the test advances the clock. */
 export async function startHost(options: Partial<TransferOptions> & { readonly quota?: SendQuota } = {}) {
   const directory = await mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'quarry-transfer-'));
   const credentials = await newCredentials();
@@ -65,7 +65,7 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
     otherZone,
     directory,
     pathOf,
-    /** Caches a whole pack, or these pieces of it. */
+    /** Caches an entire pack, or only the given pieces. */
     async put(pack: SamplePack, pieces = pack.pieces()): Promise<void> {
       await cache.addPack(pack.descriptor);
       for (const piece of pieces) await cache.writePiece(piece);
@@ -81,7 +81,7 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
       await cache.addPack(descriptor);
       return transfer.receive({ source: from.source, descriptor, segment, chunks }, { signal });
     },
-    /** The present chunks. Throws if one of them has wrong bytes. */
+    /** Lists the cached chunks. Throws if any of them is corrupt. */
     async chunksOf(pack: SamplePack): Promise<number[]> {
       const chunks = [...chunksOf(cache.present(pack.descriptor.id) ?? createChunkSet(1))];
       for (const chunk of chunks)
@@ -89,12 +89,12 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
           throw new Error(`chunk ${chunk} is wrong`);
       return chunks;
     },
-    /** Overwrites bytes near the start of a chunk in the file of its pack. */
+    /** Overwrites some bytes near the start of a chunk in its pack file. */
     async damage(pack: SamplePack, chunk: number): Promise<void> {
       await using file = await open(pathOf(pack), 'r+');
       await file.write(Buffer.from('rotten'), 0, 6, chunkOffset(pack.descriptor, chunk) + 100);
     },
-    /** Moves the clock until the promise has settled. */
+    /** Advances the clock until the promise settles. */
     async afterWaiting<T>(promise: Promise<T>): Promise<T> {
       const pending = Symbol('pending');
       while ((await Promise.race([promise, sleep(5, pending)])) === pending) await clock.advance(1000);

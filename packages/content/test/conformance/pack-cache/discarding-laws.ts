@@ -104,7 +104,7 @@ export function discardingLaws({ open }: Laws): void {
   });
 }
 
-/** Packs that are added again, or used while they are discarded. */
+/** Tests for packs that are re-added after a discard, or used during one. */
 export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCacheHarness): void {
   test('a pack that is wanted again afterwards is empty, and can be written', async () => {
     const cache = await open();
@@ -177,7 +177,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCach
   }
 }
 
-/** Without a reference, the cache no longer knows the pack. */
+/** Asserts that the pack is unknown to callers that hold no reference to it. */
 async function expectForgotten(cache: PackCache, pack: SamplePack): Promise<void> {
   const { id } = pack.descriptor;
   expect(knownIds(cache)).not.toContain(id);
@@ -186,7 +186,10 @@ async function expectForgotten(cache: PackCache, pack: SamplePack): Promise<void
   await expectCode(cache.writePiece(pack.piece(0)), 'CACHE_PACK_UNKNOWN');
 }
 
-/** A discarded pack is removed some time after its last reference ends. Each call lets the cache continue. */
+/**
+ * Waits for a discarded pack to be removed, which happens asynchronously after its last reference is released. Each
+ * call in the loop lets the cache make progress.
+ */
 async function untilRemoved(cache: PackCache, id: PackId): Promise<void> {
   while (await cache.findPack(id)) await cache.sync();
 }

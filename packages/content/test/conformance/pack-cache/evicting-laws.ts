@@ -109,7 +109,7 @@ export function evictingLaws({ open }: Laws): void {
   });
 }
 
-/** References and pins keep packs in the cache. */
+/** Tests that references and pins protect packs from eviction. */
 export function referenceLaws({ open }: Laws): void {
   test('a referenced pack is kept until the last of its references is released', async () => {
     const cache = await open();

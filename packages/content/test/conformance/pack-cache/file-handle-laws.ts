@@ -5,7 +5,10 @@ import { samplePack } from '../sample-pack.ts';
 import { expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';
 
-/** Only for caches that give file handles to other threads. The tests pass for others without checking anything. */
+/**
+ * Tests for caches that expose file descriptors to other threads. For all other caches, they pass without checking
+ * anything.
+ */
 export function fileHandleLaws({ open }: Laws): void {
   const cacheWithHandles = async (): Promise<Required<PackCache> | undefined> => {
     const cache = await open();

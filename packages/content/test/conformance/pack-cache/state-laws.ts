@@ -10,7 +10,7 @@ import type { Laws } from './subject.ts';
 const pack = samplePack({ seed: 1 });
 const { id } = pack.descriptor;
 
-/** All asynchronous calls. */
+/** The asynchronous methods that accept an abort signal. */
 const calls: Readonly<Record<string, (cache: PackCache, options: AbortOptions) => Promise<unknown>>> = {
   addPack: (cache, options) => cache.addPack(pack.descriptor, options),
   findPack: (cache, options) => cache.findPack(id, options),
@@ -30,7 +30,7 @@ const callsWithoutSignal: Readonly<Record<string, (cache: PackCache) => Promise<
   unpin: (cache) => cache.unpin('golden'),
   pins: (cache) => cache.pins(),
 };
-/** All synchronous calls, which answer from memory. */
+/** The synchronous methods, which do no disk I/O. */
 const memoryCalls: Readonly<Record<string, (cache: PackCache) => unknown>> = {
   inventory: (cache) => cache.inventory(),
   present: (cache) => cache.present(id),

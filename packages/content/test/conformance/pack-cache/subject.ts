@@ -4,12 +4,15 @@ import type { PackCache } from '../../../src/ports/pack-cache.ts';
 import { samplePack } from '../sample-pack.ts';
 import type { SamplePack, SamplePackOptions } from '../sample-pack.ts';
 
-/** An empty, open cache. */
+/** An open, initially empty cache under test. */
 export interface PackCacheSubject {
   readonly cache: PackCache;
-  /** Closes the cache and opens it again with its data. Absent if the cache keeps no data. */
+  /** Closes the cache and reopens it with the same data. Omitted if the cache is not persistent. */
   readonly reopen?: () => Promise<PackCache>;
-  /** Changes a byte of a present chunk without the cache's knowledge. Absent if that is impossible. */
+  /**
+   * Corrupts one byte of a present chunk without going through the cache. Omitted if the implementation does not allow
+   * this.
+   */
   readonly damage?: (pack: PackId, chunk: number) => Promise<void>;
   /** Closes the cache and removes its files. */
   dispose(): Promise<void>;
@@ -18,7 +21,7 @@ export interface PackCacheSubject {
 export interface PackCacheHarness {
   readonly create: () => Promise<PackCacheSubject>;
   readonly capabilities: {
-    /** Whether written data is still there after the cache is opened again. */
+    /** Whether written data persists when the cache is reopened. */
     readonly isDurable: boolean;
     /** Whether `damage` works for this cache. */
     readonly isDamageable: boolean;
@@ -44,7 +47,7 @@ export function lawsOf(harness: PackCacheHarness): Laws {
   return { subject, open: async () => (await subject()).cache };
 }
 
-/** Adds a pack and writes all of it. */
+/** Adds a sample pack and writes all of its pieces. */
 export async function addWhole(cache: PackCache, options: SamplePackOptions): Promise<SamplePack> {
   const pack = samplePack(options);
   await cache.addPack(pack.descriptor);

@@ -92,7 +92,7 @@ export function writingLaws({ open }: Laws): void {
   });
 }
 
-/** Listeners, buffers of the writer, and unusual packs. */
+/** Tests for listeners, buffer ownership and unusual pack sizes. */
 export function listeningLaws({ open }: Laws): void {
   test('listeners hear only the chunks that a piece added, until they stop', async () => {
     const cache = await open();

@@ -1,4 +1,6 @@
-/** `quarry audit`: who changed what on this daemon. On a seeder also which host got which private image. */
+/**
+ * `quarry audit`: shows who changed what on this daemon and, on a seeder, which hosts received which private images.
+ */
 import type { AuditEntry } from '@quarry/summaries';
 import { parseDuration, printable } from '@quarry/runtime';
 import { badOption, CliError, countOption } from '../../cli/cli-error.ts';

@@ -1,4 +1,4 @@
-/** `quarry compact`: the command for `@quarry/dedup`. It needs no daemon and no settings. */
+/** `quarry compact`: the command-line front end for `@quarry/dedup`. It needs neither a daemon nor settings. */
 import { stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import type { CompactReport } from '@quarry/dedup';
@@ -9,7 +9,7 @@ import { exitCodes } from '../../cli/exit-codes.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import type { Feature } from '../../node/node.ts';
 
-/** After Ctrl-C, the command has this time to save its index. */
+/** Time allowed for saving the index after Ctrl-C. */
 const SAVE_MS = 60_000;
 const MAX_LISTED_FAILURES = 10;
 

@@ -7,8 +7,9 @@ import { probeGlance } from '../../gateway/probe-glance.ts';
 import { withCaCertificates } from '../../node/image-sources.ts';
 
 /**
- * Checks the values that a daemon parses only when it starts. Resolves to warnings: a Glance that does not answer may
- * only be down at the moment. Opens no port and changes no file, so it can run beside the daemon.
+ * Validates the settings that a daemon otherwise parses only at startup, and resolves to a list of warnings. An
+ * unreachable Glance is only a warning, because the outage may be temporary. Opens no ports and changes no files, so it
+ * is safe to run alongside the daemon.
  * @throws ConfigError, SwarmError SWARM_BAD_ADDRESS, ControlError CONTROL_BAD_SOCKET, SeederError SEEDER_BAD_POLICY
  */
 export async function checkConfig(

@@ -1,6 +1,6 @@
 import type { SettingCatalog } from '../../config/config.ts';
 
-/** The text of docs/reference/settings.md. `quarry config docs` prints it. */
+/** Generates docs/reference/settings.md, which is also the output of `quarry config docs`. */
 export function configDocs(catalogue: SettingCatalog): string {
   const sections = new Map<string, string[]>();
   for (const [key, setting] of catalogue) {

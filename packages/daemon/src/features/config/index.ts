@@ -1,4 +1,4 @@
-/** `quarry config` and `quarry key`: what an operator prepares before a daemon starts. */
+/** `quarry config` and `quarry key`: commands for setting up a host before its daemon starts. */
 import { resolve } from 'node:path';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';

@@ -1,4 +1,7 @@
-/** What the console shows of other hosts. The tracker has their reports, and another seeder asks the tracker. */
+/**
+ * Provides the console's data about other hosts. The tracker holds the host reports, and other seeders query the
+ * tracker.
+ */
 import type { DownloadSummary, Overview, RunningSummary } from '@quarry/summaries';
 import { notableDownloads } from '@quarry/download/records';
 import { within } from '@quarry/runtime';
@@ -33,7 +36,7 @@ type ShowSummary = <Name extends keyof ClusterSummaries>(
   options: Abortable,
 ) => Promise<ClusterSummaries[Name]>;
 
-/** An answer to another seeder may have 1 MiB. */
+/** These limits keep a response to another seeder within the 1 MiB maximum. */
 const MAX_TRANSFERS = 1500;
 const MAX_FETCHES = 600;
 const REQUEST_TIMEOUT_MS = 3000;
@@ -52,7 +55,7 @@ export function createClusterSummaries(
     hosts: table.hosts().filter(({ peer }) => peer === self.peer || (isTracker() && isAdmitted(peer))),
     members: new Map([self, ...swarm.members()].map((member) => [member.peer as string, member])),
   });
-  /** A host can only report its own downloads. */
+  /** Overwrites the node and zone of each entry, so that a host can only report its own downloads. */
   const ofOthers = <T>(list: (host: KnownHost) => readonly T[] | undefined) =>
     facts().hosts.flatMap((host) =>
       host.peer === self.peer ? [] : (list(host) ?? []).map((one) => ({ ...one, node: host.peer, zone: host.zone })),
@@ -92,7 +95,7 @@ export function createClusterSummaries(
   });
   return async (name, { signal }) => {
     const tracker = swarm.tracker();
-    // The tracker answers only seeders, and only the answer of a seeder is believed.
+    // The tracker responds only to seeders, and its response is trusted only if the tracker is itself a seeder.
     const mayRequest = self.role === 'seeder' && tracker?.isTrusted && tracker.peer !== self.peer;
     const answer = mayRequest
       ? await within(clock, REQUEST_TIMEOUT_MS, signal, (options) =>

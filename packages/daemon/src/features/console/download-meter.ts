@@ -1,4 +1,4 @@
-/** Adds up the downloads of this host for the first page of the console. */
+/** Aggregates this host's downloads for the console's overview page. */
 import { isSuccess, receivedOf, sumSources, totalOf, type BytesBySource } from '@quarry/content';
 import { isDelivery, isFailure } from '@quarry/download/records';
 import type { DayTotals, DownloadRecord, DownloadTable } from '@quarry/download/records';
@@ -12,33 +12,36 @@ type OriginBytes = Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>;
 interface MeterDeps {
   readonly clock: Clock;
   readonly downloads: Pick<DownloadTable, 'running' | 'causeSince' | 'onEnded'>;
-  /** The bytes that have left the store because of this host since its start. A seeder needs no download for that. */
+  /**
+   * Bytes read from the Glance store on this host's behalf since startup. On a seeder, this can grow without any
+   * download.
+   */
   readonly originBytes: () => OriginBytes;
-  /** Called with their increase. */
+  /** Called with the increase in `originBytes` since the previous sample. */
   readonly onOriginBytes: (bytes: OriginBytes) => void;
 }
 
 export interface DownloadMeter {
-  /** Call it once a second. Returns the traffic since the last call. */
+  /** Returns the traffic since the previous call. Must be called once per second. */
   sample(): readonly Traffic[];
-  /** As of the last sample. Undefined before the first download. */
+  /** Returns the progress as of the latest sample, or undefined before the first download. */
   progress(): Progress | undefined;
 }
 
-/** `endedMs` is a time of `Clock.now`. */
+/** A finished download. `endedMs` is a `Clock.now` timestamp. */
 type Ended = DownloadRecord & Pick<Progress, 'cause' | 'bottleneck'> & { readonly endedMs: number };
 
-/** The downloads since the last long pause. */
+/** The downloads since the last long idle period. */
 interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause' | 'bottleneck'> {
   readonly beganMs: number;
   readonly endedMs: number;
   readonly endedBytes: BytesBySource;
-  /** The duration of the download that gave the cause. A failure outweighs any. */
+  /** Duration of the download from which `cause` was taken. A failed download outweighs any duration. */
   readonly causeWeight: number;
 }
 
 const CAUSE_EVERY_MS = 5000;
-/** Weight of the last sample in the rate. */
+/** Weight of the latest sample in the rate's moving average. */
 const SMOOTHING = 0.3;
 
 export function createDownloadMeter({ clock, downloads, originBytes, onOriginBytes }: MeterDeps): DownloadMeter {
@@ -86,7 +89,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
 
       const sentBytes = grown('sentBytes');
       if (sentBytes > 0) onOriginBytes({ sentBytes, plainSentBytes: grown('plainSentBytes') });
-      // Local bytes count at the end of their download, and are spread over its duration.
+      // Bytes from the local cache are counted when their download finishes, and are spread over its duration.
       const deliveries = ended.filter(isDelivery);
       const longestMs = Math.max(0, ...deliveries.map(({ durationMs }) => durationMs));
       const traffic = [
@@ -119,13 +122,16 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
   };
 }
 
-/** A pause between two segments must not add hours. A host that has stalled gets no estimate. */
+/**
+ * Estimates the remaining time, or returns null if the host has stalled. The average rate is a floor, so that a pause
+ * between two segments does not add hours to the estimate.
+ */
 function estimateMs(missingBytes: number, bytesPerMs: number, averagePerMs: number): number | null {
   if (missingBytes === 0 || bytesPerMs < 1) return null;
   return missingBytes / Math.max(bytesPerMs, averagePerMs);
 }
 
-/** Adds a sample to the burst, or begins a new one after a long pause. */
+/** Adds a sample to the current burst, or starts a new burst after a long idle period. */
 function continued(
   before: Burst | undefined,
   { beganMs, endedMs, running }: Pick<Burst, 'beganMs' | 'endedMs' | 'running'>,

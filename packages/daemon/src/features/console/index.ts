@@ -1,4 +1,4 @@
-/** The web console: its page, and the data that it shows as JSON. Each host reports itself to the tracker for it. */
+/** The web console: serves the page and its JSON data. Every host sends reports to the tracker to supply that data. */
 import { hostname } from 'node:os';
 import { summaryPaths } from '@quarry/summaries';
 import type { SessionSummary, WithHost } from '@quarry/summaries';
@@ -89,9 +89,9 @@ function addCommands(cli: Cli): void {
     .addHelpText('after', examples('quarry console', 'quarry console --name alice --role control'));
   cli.run(command, async ({ send, terminal }, { name, role }: ConsoleUser) => {
     const { port, token, expiresAtMs } = await send(openConsole, { name, role });
-    // Not "localhost": another user could listen on the same port of ::1.
+    // Avoid "localhost", because another user could be listening on the same port on ::1.
     const url = `http://127.0.0.1:${port}/`;
-    // Browsers do not send the part after # to the server.
+    // The token is in the URL fragment, which browsers do not send to the server.
     const address = `${url}#token=${token}`;
     const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
     const rights = role === 'read' ? 'read' : 'read and change settings';

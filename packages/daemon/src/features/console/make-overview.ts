@@ -1,4 +1,4 @@
-/** Makes the first page of the console from the reports of the hosts. Pure. */
+/** Builds the console's overview page from the host reports. Has no side effects. */
 import type { Finding, HostProgress, Overview, Savings } from '@quarry/summaries';
 import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/records';
 import { counted } from '@quarry/runtime';
@@ -9,25 +9,25 @@ import { STORM_GAP_MS } from './report-messages.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 
 export interface OverviewFacts {
-  /** Of `Clock.now` and `Clock.wallMs`. */
+  /** The current values of `Clock.now` and `Clock.wallMs`. */
   readonly nowMs: number;
   readonly wallMs: number;
   readonly self: string;
-  /** Without banned hosts. */
+  /** Excludes banned hosts. */
   readonly hosts: readonly KnownHost[];
-  /** The hosts that are connected, including this one. */
+  /** The connected hosts, including this one. */
   readonly members: ReadonlyMap<string, { readonly role: string }>;
   readonly outages: readonly HostOutage[];
   readonly names: ReadonlyMap<string, string>;
   readonly traffic: ReturnType<ReportTable['traffic']>;
-  /** Infinity: none. */
+  /** The cluster-wide limit on reads from Glance. Infinity if unlimited. */
   readonly limitBytesPerSecond: number;
 }
 
-/** A host reports within a second after it has joined. */
+/** Grace period for a host's first report, which normally arrives within a second of joining. */
 const FIRST_REPORT_MS = 10_000;
 const NAMED_HOSTS = 5;
-/** The finding that names the hosts on which a lasting cause slows unshelves. */
+/** Name of the check that lists the hosts whose unshelves are slow for a persistent reason. */
 export const SLOW_HOSTS_CHECK = 'slow-hosts';
 
 export function makeOverview(facts: OverviewFacts): Overview {
@@ -59,7 +59,7 @@ function totalsOf(hosts: readonly KnownHost[], wallMs: number, days: number) {
   return sumDays(hosts.flatMap((host) => host.days.filter(({ day }) => day >= first)));
 }
 
-/** The hosts that were busy since the last pause of the whole cluster. */
+/** Returns the hosts that have been downloading since the whole cluster was last idle. */
 function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
   const busy = hosts.flatMap(({ peer, host, zone, progress }) => {
     if (!progress) return [];
@@ -91,7 +91,7 @@ function findProblems(facts: OverviewFacts): Finding[] {
   const failing = hosts.filter((host) => failedOf(host) > 0).sort((a, b) => failedOf(b) - failedOf(a));
   const failed = counted(totalsOf(failing, wallMs, 1).failed, 'download');
   add('failed-downloads', failing, `${failed} failed today`, 'The page Downloads shows why.');
-  // The health checks cover this host.
+  // This host is excluded because its own health checks cover it.
   const others = hosts.filter(({ peer }) => peer !== self && members.has(peer));
   const inState = (state: string): KnownHost[] => others.filter(({ report }) => report?.stats.state === state);
   add('paused-hosts', inState('paused'), 'reads from Glance are paused', 'To continue, run "quarry resume" there.');
@@ -103,7 +103,7 @@ function findProblems(facts: OverviewFacts): Finding[] {
   add(SLOW_HOSTS_CHECK, slowHosts, 'unshelves are slow', 'Run "quarry status" there for the cause.');
   byTopic.delete(SLOW_UNSHELVES_TOPIC);
   for (const same of [...byTopic.values()].sort((a, b) => b.length - a.length).slice(0, 2 * NAMED_HOSTS)) {
-    // The details of one topic can differ between hosts.
+    // Warnings with the same topic can differ in detail between hosts.
     const [message = '', ...different] = new Set(same.map((warning) => warning.message));
     const text = different.length > 0 ? `for example, ${message}` : message;
     add('host-warnings', hostsOf(same), text, 'Run "quarry status" there.');

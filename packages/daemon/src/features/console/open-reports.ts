@@ -1,4 +1,4 @@
-/** Connects the reports of this host, and the table in which a tracker keeps those of all hosts. */
+/** Wires up this host's reporter and the table in which the tracker stores the reports of all hosts. */
 import { join } from 'node:path';
 import { notableDownloads } from '@quarry/download/records';
 import { readSaved } from '@quarry/runtime';
@@ -14,7 +14,10 @@ import type { ReportTable } from './report-table.ts';
 import { startReporter } from './reporter.ts';
 import { serveReports } from './serve-reports.ts';
 
-/** A node that stands in for the seeders does not know what they have sent, so its sums would be wrong. */
+/**
+ * Whether this daemon can show cluster-wide statistics. A node acting as fallback tracker does not know how much the
+ * seeders have sent, so its totals would be incorrect.
+ */
 export function mayShowCluster({ role, config }: Base): boolean {
   return role === 'seeder' || config.network.bootstrap.length === 0;
 }
@@ -37,7 +40,7 @@ export async function openReports(
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
     : undefined;
 
-  // An image of a directory leaves its host only when the seeder sends it.
+  // With a directory origin, reads are local to the seeder. Data counts as store traffic only when the seeder sends it.
   const isSeeder = self.role === 'seeder';
   const isBesideOrigin = isSeeder && config.origin.kind === 'directory';
   const meter = createDownloadMeter({
@@ -74,7 +77,8 @@ export async function openReports(
     onReport(report) {
       const tracker = swarm.tracker()?.peer;
       const isTracker = tracker === undefined ? wasTracker : tracker === self.peer;
-      // One chart must not mix the traffic of the cluster with that of one host.
+      // Reset the series when the tracker role changes, so that a chart never mixes cluster-wide and single-host
+      // traffic.
       if (reportTotals && wasTracker !== undefined && isTracker !== wasTracker) table.restartTraffic();
       wasTracker = isTracker;
       table.handle(self, report);

@@ -1,4 +1,4 @@
-/** What a host tells the tracker about itself, for the console. Nothing else depends on it. */
+/** The status reports that each host sends to the tracker. They are used only by the console. */
 import type { BytesBySource, DownloadSummary, HostProgress, MemberStats, RunningSummary } from '@quarry/summaries';
 import { WEEK_DAYS } from '@quarry/download/records';
 import type { DayTotals } from '@quarry/download/records';
@@ -11,21 +11,21 @@ import type { Warning } from '../../common/warnings.ts';
 export const MAX_TRANSFERS = 20;
 export const MAX_ENDED = 12;
 export const MAX_WARNINGS = 3;
-/** A storm ends when no host has downloaded anything for this time. */
+/** An unshelve storm is considered over when no host has downloaded anything for this long. */
 export const STORM_GAP_MS = 60_000;
 
-/** Bytes of the last `ms`. See `OriginTraffic`. */
+/** Bytes transferred during the last `ms` milliseconds. See `OriginTraffic`. */
 export interface Traffic {
   readonly ms: number;
   readonly sentBytes: number;
   readonly deliveredBytes: number;
 }
 
-/** The downloads of a host since its last pause of `STORM_GAP_MS`. */
+/** A host's downloads since it was last idle for `STORM_GAP_MS`. */
 export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'downloads'>, Downloads {
-  /** Time since the last one has ended. */
+  /** Time since the latest download finished. */
   readonly idleMs: number;
-  /** Delivered bytes that are not yet in the totals of a day. */
+  /** Delivered bytes that are not yet included in the daily totals. */
   readonly runningBytes: number;
 }
 type Downloads = HostProgress['downloads'];
@@ -36,21 +36,24 @@ type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'changes' | 'slowUnshelve' 
 
 export interface HostReport {
   readonly stats: Stats;
-  /** 0: unknown. */
+  /** The host's link speed, or 0 if unknown. */
   readonly linkBytesPerSecond: number;
-  /** Since the last report. */
+  /** Traffic since the previous report. */
   readonly traffic: readonly Traffic[];
-  /** The days that have changed. Each replaces the earlier totals of its day, so nothing can be counted twice. */
+  /**
+   * The daily totals that have changed. Each entry replaces the earlier totals for its day, so nothing is counted
+   * twice.
+   */
   readonly days: readonly DayTotals[];
   readonly progress: Progress | undefined;
-  // Warnings and downloads can name private images, so only a trusted tracker gets them.
+  // Warnings and downloads can identify private images, so they are sent only to a trusted tracker.
   readonly warnings: readonly Warning[];
   readonly transfers: readonly Transfer[];
-  /** Empty: unchanged. */
+  /** Finished downloads. Empty if unchanged since the previous report. */
   readonly ended: readonly Ended[];
 }
 
-/** The sender truncates a text to fit, because an invalid message would end its session. */
+/** A text field that the sender truncates to fit, because an invalid message would terminate its tracker session. */
 function shortText(length: number): FieldType<string> {
   return pb.mapped<string, string>(pb.text(3 * length), {
     encode: (text) => text.replaceAll(/\p{Cc}/gu, ' ').slice(0, length),
@@ -147,7 +150,7 @@ const ended = pb.message<Ended>('EndedDownload', {
   whyNotShared: [11, pb.optional(word)],
 });
 
-/** The notice has the totals of the tracker's own host. */
+/** The channel for host reports. The notice from the tracker carries the totals of the tracker's own host. */
 export const reportChannel: Channel<HostReport, Pick<HostReport, 'days'>> = {
   number: channelNumbers.reports,
   update: pb.message<HostReport>('HostReport', {

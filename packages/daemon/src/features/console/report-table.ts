@@ -1,6 +1,6 @@
 /**
- * The last report of each host, and the traffic of all of them. Each host counts for itself, so a new tracker knows the
- * totals at once, and the false figures of a host disappear when it is banned.
+ * Stores the latest report from each host and their combined traffic. Each host keeps its own totals, so a new tracker
+ * has the full totals immediately, and a host's false statistics disappear when it is banned.
  */
 import type { MemberSummary, OriginTraffic } from '@quarry/summaries';
 import { dayOf, daySchema, WEEK_DAYS } from '@quarry/download/records';
@@ -12,38 +12,40 @@ import type { HostReport, Progress, Traffic } from './report-messages.ts';
 
 export type Reporter = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
 
-/** What the tracker saves of a host, because the host may not come back. */
+/** The per-host data that the tracker persists, because the host may never reconnect. */
 export interface SavedHost extends Reporter {
   readonly days: readonly DayTotals[];
-  /** When it last reported or left, in Unix milliseconds. */
+  /** When the host last reported or disconnected, in Unix milliseconds. */
   readonly seenAtMs: number;
 }
 
 export interface KnownHost extends SavedHost {
-  /** Undefined: the host has left, or is of a version that does not report. */
+  /** Undefined if the host has disconnected, or runs a version that does not send reports. */
   readonly report?: HostReport | undefined;
   readonly ended?: HostReport['ended'] | undefined;
-  /** `endedMs` is a time of `Clock.now`. */
+  /** `endedMs` is a `Clock.now` timestamp. */
   readonly progress?: (Progress & { readonly endedMs: number }) | undefined;
 }
 
 export interface ReportTable {
   handle(host: Reporter, report: HostReport): void;
-  /** A host has joined or left, or is the tracker and has these totals. */
+  /**
+   * Records that a host has connected or disconnected. With `days`, records the totals of the host that is the tracker.
+   */
   note(host: Reporter, days?: readonly DayTotals[]): void;
   hosts(): readonly KnownHost[];
   saved(): readonly SavedHost[];
-  /** Forgets the traffic so far. */
+  /** Discards the traffic recorded so far. */
   restartTraffic(): void;
-  /** The last sample has ended `agoMs` ago: by then all hosts have reported it. */
+  /** Returns the traffic series. The latest sample ended `agoMs` ago, so that all hosts have had time to report it. */
   traffic(): Pick<OriginTraffic, 'everyMs' | 'sentBytes' | 'deliveredBytes'> & { readonly agoMs: number };
 }
 
 const EVERY_MS = 1000;
 const SAMPLES = 900;
-/** Beyond this number, hosts are forgotten when they leave. */
+/** Once the table exceeds this size, hosts are dropped from it when they disconnect. */
 const MAX_HOSTS = 4096;
-/** No host is believed to move more than 100 Gbit/s, on average over `BURST_MS`. */
+/** Reported traffic above 100 Gbit/s per host, averaged over `BURST_MS`, is implausible and is ignored. */
 const MAX_BYTES_PER_MS = 12.5e6;
 const BURST_MS = 60_000;
 const MAX_DAY_BYTES = MAX_BYTES_PER_MS * 86_400_000;
@@ -90,10 +92,10 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
         seenAtMs,
         report,
         spentUntilMs: spentUntilMs + (isTrustedHost ? costMs : 0),
-        // A host in another time zone may be a day ahead.
+        // A host in another time zone can be one day ahead.
         days: [...days.values()].filter(({ day }) => day > today - WEEK_DAYS && day <= today + 1),
         ended: report.ended.length > 0 ? report.ended : known?.ended,
-        // A host that has restarted has no progress, but it was in the storm.
+        // A restarted host reports no progress. Keep its earlier progress, because it did take part in the storm.
         progress: report.progress ? { ...report.progress, endedMs: nowMs - report.progress.idleMs } : known?.progress,
       });
     },
@@ -126,7 +128,7 @@ function isPossible({ sentBytes, plainSentBytes, bytesBySource }: DayTotals): bo
   return Math.max(sentBytes, plainSentBytes, ...Object.values(bytesBySource)) <= MAX_DAY_BYTES;
 }
 
-/** If the downloads go on, the next report of the host corrects this. */
+/** Marks a host's running downloads as failed. If they are in fact continuing, the host's next report corrects this. */
 function interrupted<T extends Progress>(progress: T): T {
   const { running, failed } = progress;
   if (running === 0) return progress;
@@ -140,7 +142,7 @@ function interrupted<T extends Progress>(progress: T): T {
   };
 }
 
-/** @throws if the text is not what `ReportTable.saved` gave */
+/** @throws if the text is not the serialized result of `ReportTable.saved` */
 export const parseSavedHosts: (text: string) => readonly SavedHost[] = fromJson(
   v.array(
     v.looseObject({

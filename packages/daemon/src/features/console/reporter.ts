@@ -1,4 +1,4 @@
-/** Reports this host to the tracker: at most once a second, and only if something has changed. */
+/** Sends this host's status to the tracker, at most once per second and only when something has changed. */
 import type { DayTotals } from '@quarry/download/records';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Member, TrackerClient } from '@quarry/tracker';
@@ -13,31 +13,31 @@ export interface ReporterDeps {
   readonly days: () => readonly DayTotals[];
   readonly state: () => Pick<HostReport, 'stats' | 'linkBytesPerSecond' | 'warnings' | 'transfers'>;
   readonly ended: () => HostReport['ended'];
-  /** Grows when `ended` changes. */
+  /** A counter that increases whenever `ended` changes. */
   readonly endedCount: () => number;
   readonly logger: Logger;
-  /** Gets the totals of a trusted tracker's own host, and is called without them when that tracker is lost. */
+  /** Receives the totals of a trusted tracker's own host. Called without `days` when that tracker disconnects. */
   readonly onTracker: (host: Member, days?: readonly DayTotals[]) => void;
-  /** Gets each report, whoever the tracker is. */
+  /** Receives every report, regardless of which host is the tracker. */
   readonly onReport: (report: HostReport) => void;
 }
 
 const SECOND_MS = 1000;
-/** A timer that fires this much too early still counts for its second, so no second gets two reports. */
+/** A timer that fires up to this much early still counts toward its intended second, so no second has two reports. */
 const EARLY_TIMER_MS = 100;
-/** A host counts as busy for this time after a download. */
+/** A host is considered busy for this long after a download. */
 const RECENT_DOWNLOAD_MS = 2000;
-/** An idle host looks at its state less often. */
+/** An idle host checks its state only at this interval. */
 const IDLE_SECONDS = 5;
 
-/** The values of the last check. A report is sent only if they change. */
+/** The values seen at the previous check. A report is sent only when they change. */
 interface Seen {
   readonly stateJson: string;
   readonly days: readonly DayTotals[];
   readonly endedCount: number;
 }
 
-/** Call it before the client starts. Returns the function that stops it. */
+/** Starts reporting and returns a function that stops it. Must be called before the tracker client starts. */
 export function startReporter(deps: ReporterDeps): () => void {
   const { clock, client, meter } = deps;
   let lastSeen: Seen | undefined;
@@ -91,11 +91,11 @@ export function startReporter(deps: ReporterDeps): () => void {
     try {
       report();
     } catch (error) {
-      deps.logger.debug('cannot report this host to the tracker', { error }); // as when no file can be opened
+      deps.logger.debug('cannot report this host to the tracker', { error }); // e.g. out of file descriptors
     }
   };
   const wait = (): void => {
-    // At whole seconds, together with the other samples: each wake-up costs an idle host CPU time.
+    // Align to whole seconds, like the other samplers, because every extra wake-up costs CPU time on an idle host.
     const dueMs = (Math.floor((clock.now() + EARLY_TIMER_MS) / SECOND_MS) + 1) * SECOND_MS;
     cancel = clock.after(dueMs - clock.now(), () => {
       wait();
@@ -109,12 +109,12 @@ export function startReporter(deps: ReporterDeps): () => void {
   };
 }
 
-/** `rssBytes` and `idleMs` always change, so they alone cause no report. */
+/** `rssBytes` and `idleMs` change constantly, so they are ignored when deciding whether to send a report. */
 function withoutDrift(name: string, value: unknown): unknown {
   return name === 'rssBytes' || name === 'idleMs' ? 0 : value;
 }
 
-/** The cause of a failure is an error message, which may name the image. */
+/** Removes everything that could identify an image, including the cause of a failure, which is an error message. */
 function withoutNames({ progress, ...report }: HostReport): HostReport {
   const cause = progress?.failed === 0 ? progress.cause : '';
   return { ...report, progress: progress && { ...progress, cause }, warnings: [], transfers: [], ended: [] };

@@ -5,8 +5,9 @@ import { reportChannel } from './report-messages.ts';
 import type { ReportTable } from './report-table.ts';
 
 /**
- * The tracker's half: puts the reports into the table. Returns the function that tells the tracker's own totals to the
- * other seeders. Without them a successor would not know what this seeder has sent, and overstate the savings.
+ * The tracker side of host reporting: stores incoming reports in the table. Returns a function that sends the tracker's
+ * own totals to the other seeders. Without those totals, the next tracker would not know how much this seeder has sent,
+ * and would overstate the savings.
  */
 export function serveReports(
   tracker: Tracker,

@@ -1,4 +1,4 @@
-/** The files of the page, the rights of its user, and the list of hosts that it shows. */
+/** Serves the console's static files, the user's permissions and the host list. */
 import { readdir, readFile } from 'node:fs/promises';
 import type { Caller, ClusterSummary, MemberStats, MemberSummary, SessionSummary } from '@quarry/summaries';
 import { messageOf } from '@quarry/runtime';
@@ -9,7 +9,7 @@ import type { BannedPeer } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { ControlAnswer, ControlRoute } from '../../control/control-call.ts';
 
-/** The name of the caller, and whether it may change anything. */
+/** Returns the caller's name and whether the caller is allowed to make changes. */
 export function rightsOf(caller: Caller): Pick<SessionSummary, 'caller' | 'mayControl'> {
   switch (caller.via) {
     case 'console':
@@ -21,7 +21,7 @@ export function rightsOf(caller: Caller): Pick<SessionSummary, 'caller' | 'mayCo
   }
 }
 
-/** The only files that the page can load, by path. */
+/** The only files that the console serves, by URL path. */
 const FILES: Readonly<Record<string, { readonly name: string; readonly type: string }>> = {
   '/': { name: 'index.html', type: 'text/html; charset=utf-8' },
   '/page.js': { name: 'page.js', type: 'text/javascript; charset=utf-8' },
@@ -30,12 +30,15 @@ const FILES: Readonly<Record<string, { readonly name: string; readonly type: str
 
 type PageFiles = ReadonlyMap<string, Uint8Array>;
 
-/** The page is public, because it contains the login form. The first request loads or builds it. */
+/**
+ * Routes for the static files, which are public because the page contains the login form. The files are loaded or built
+ * on the first request.
+ */
 export function pageRoutes(load: () => Promise<PageFiles>): readonly ControlRoute[] {
   let loading: Promise<PageFiles> | undefined;
   const loaded = (): Promise<PageFiles> => {
     loading ??= load().catch((error: unknown) => {
-      loading = undefined; // what was not there may be there next time
+      loading = undefined; // retry on the next request
       throw error;
     });
     return loading;
@@ -52,8 +55,9 @@ export function pageRoutes(load: () => Promise<PageFiles>): readonly ControlRout
 }
 
 /**
- * The bundle has the page in `page/` beside the code; from source it is built first. @throws DaemonError
- * DAEMON_FILE_UNUSABLE
+ * Loads the console's static files. A bundle ships them in `page/` next to the code. When Quarry runs from source, they
+ * are built first.
+ * @throws DaemonError DAEMON_FILE_UNUSABLE
  */
 export async function loadPage(): Promise<PageFiles> {
   const folder = new URL('../page/', import.meta.url);
@@ -74,11 +78,11 @@ async function readPage(folder: URL): Promise<PageFiles> {
 }
 
 async function madePage(): Promise<PageFiles> {
-  const { buildPage } = await import('@quarry/console/build-page'); // which needs esbuild: only where there are sources
+  const { buildPage } = await import('@quarry/console/build-page'); // needs esbuild, so only from source
   return new Map((await buildPage()).map(({ name, bytes }) => [name, bytes]));
 }
 
-/** A member with the addresses that it announces. */
+/** A cluster member and the addresses that it announces. */
 type PlacedMember = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'> & {
   readonly addresses: readonly string[];
 };
@@ -86,30 +90,33 @@ type PlacedMember = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'> & {
 interface ClusterSummaryDeps {
   readonly clock: Clock;
   readonly self: Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
-  /** Of this daemon. */
+  /** This daemon's addresses. */
   readonly addresses: () => readonly string[];
   readonly selfStats: () => MemberStats;
   /** All other members. */
   readonly members: () => readonly (PlacedMember & Pick<Member, 'passthroughReason'>)[];
-  /** Peer id of the host that is the tracker. */
+  /** The tracker's peer ID. */
   readonly tracker: () => string | null;
   readonly banned: () => readonly BannedPeer[];
-  /** Peer ids. The set changes while the daemon runs. */
+  /** Peer IDs of removed hosts. The set changes while the daemon runs. */
   readonly removed: ReadonlySet<string>;
 }
 
-/** What the tracker knows of the hosts. */
+/** The tracker's view of the hosts. */
 export interface ReportedHosts {
-  /** By peer id. */
+  /** Keyed by peer ID. */
   readonly stats: Readonly<Record<string, MemberStats>>;
-  /** Hosts that have left. */
+  /** Hosts that have disconnected. */
   readonly silent: readonly Omit<PlacedMember, 'addresses'>[];
 }
 
-/** How long a member that disappeared is shown as silent. */
+/** How long a disconnected member is still listed, in the `silent` state. */
 const SHOW_SILENT_MS = 900_000;
 
-/** Works only when it is called. A member that was seen earlier and is missing now is shown as silent. */
+/**
+ * Returns a function that summarizes the cluster on demand, with no background work. A member that was present in an
+ * earlier call and is now missing is reported as `silent`.
+ */
 export function createClusterSummary(deps: ClusterSummaryDeps): (reported: ReportedHosts) => ClusterSummary {
   const { clock, self } = deps;
   const seen = new Map<string, { readonly member: Omit<PlacedMember, 'addresses'>; readonly atMs: number }>();

@@ -1,4 +1,7 @@
-/** The daemon's side of `quarry doctor --verify` for Nova's base files: it finds their signed images. */
+/**
+ * The daemon side of `quarry doctor --verify`: finds the signed image for each of Nova's base files and verifies the
+ * file against it.
+ */
 import { resolve } from 'node:path';
 import { asImage, rawImageRef, imageKeyOf } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
@@ -21,7 +24,10 @@ interface CompareDeps extends OffersDeps {
   readonly compute: Compute;
 }
 
-/** A daemon without a gateway serves no Nova, and has no base files. Rejects with the signal's reason. */
+/**
+ * Resolves to an empty list on a daemon without a gateway, which does not serve Nova and has no base files. Rejects
+ * with the signal's reason.
+ */
 export async function compareBaseFiles(
   node: CompareDeps,
   { signal, onProgress }: WorkOptions,
@@ -44,7 +50,10 @@ export async function compareBaseFiles(
   }
 }
 
-/** A record of an earlier cluster key only names the size and the hash for which the seeder is asked. */
+/**
+ * Finds the signed forms of an image. A record signed with an earlier cluster key is used only for the size and hash
+ * with which the seeder is queried.
+ */
 async function findSigned(deps: OffersDeps, ref: ImageRef, { signal }: Abortable): Promise<SignedForms> {
   const { catalog, swarm, trust } = deps;
   const own = [...(await catalog.findRecords(ref)), ...(await catalog.findRecords(rawImageRef(ref)))];

@@ -14,7 +14,7 @@ export { keyReader } from '../../cluster/open-network.ts';
 
 type Check = (host: ExaminedHost, looking: Abortable) => Promise<readonly Finding[]>;
 
-/** Quick checks. They write a few small files at most, and the console repeats them. */
+/** Fast checks, which the console runs repeatedly. At most, they write a few small files. */
 const quickChecks: Readonly<Record<string, Check>> = {
   key: checkKey,
   exposure: checkExposure,
@@ -37,7 +37,7 @@ const thoroughChecks: Readonly<Record<string, Check>> = {
 const WITHIN_MS = 10_000;
 
 /**
- * Runs all checks at once. A check that fails to run or takes too long is a finding, too. Rejects only with the
+ * Runs all checks concurrently. A check that throws or times out is itself reported as a finding. Rejects only with the
  * signal's reason.
  */
 export async function examine(
@@ -62,7 +62,7 @@ export async function examine(
     }
   };
   try {
-    // Two checks use the same answer of Glance.
+    // The clock and Glance checks share a single probe of Glance.
     const glance = describeGlance(host, { signal: ending });
     const all: Readonly<Record<string, Check>> = { ...quickChecks, ...(isThorough && thoroughChecks) };
     const found = await Promise.all([

@@ -6,16 +6,16 @@ import type { KeyReader } from '../../cluster/open-network.ts';
 import type { HostOutage, OriginBudgetSummary, TrackerSummary } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
 
-/** The host to examine, with everything that a check needs. Tests pass in hosts with problems. */
+/** Everything that the checks need to know about a host. Tests inject hosts with simulated problems. */
 export interface ExaminedHost {
   readonly config: Config;
-  /** Undefined if no daemon runs. */
+  /** Undefined if no daemon is running. */
   readonly role: Role | undefined;
-  /** Facts from the running daemon. Undefined if none runs. */
+  /** The state of the running daemon. Undefined if no daemon is running. */
   readonly daemon: DaemonFacts | undefined;
   readonly clock: Clock;
   readonly random: Random;
-  /** Directory that contains `proc`, `sys` and `etc`. */
+  /** The directory that contains `proc`, `sys` and `etc`. */
   readonly root: string;
   readonly keys: KeyReader;
 }
@@ -24,28 +24,31 @@ export interface ExaminedHost {
 export interface DaemonFacts {
   readonly version: string;
   readonly uptimeMs: number;
-  /** Multiaddrs of the daemon. */
+  /** The daemon's multiaddrs. */
   readonly addresses: readonly string[];
   readonly members: readonly MemberFacts[];
   readonly outages: readonly HostOutage[];
   readonly tracker: TrackerSummary | null;
-  /** Hosts that the tracker of this daemon does not use as sources for now. */
+  /** Hosts that this daemon's tracker has temporarily suspended as sources. */
   readonly setAside: readonly { readonly host: string; readonly reason: string }[];
-  /** Hosts that tried to connect without a certificate of this cluster, the latest first. */
+  /** Hosts that tried to connect without a certificate for this cluster, most recent first. */
   readonly strangers: readonly { readonly host: string; readonly attempts: number; readonly agoMs: number }[];
-  /** Bootstrap addresses that the daemon could not connect to at its last attempt, with the error. */
+  /** Bootstrap addresses whose latest connection attempt failed, mapped to the error. */
   readonly unreachable: ReadonlyMap<string, unknown>;
   readonly banned: readonly { readonly peer: string; readonly reason: string }[];
   readonly dataFinding: DataFinding | undefined;
-  /** Current limits. `quarry limits` may have changed the configured ones. */
+  /** The limits in effect, which differ from the configured ones if `quarry limits` has changed them. */
   readonly limits: Pick<Limits, 'originBytesPerSecond' | 'originReads'>;
   readonly originBudget: OriginBudgetSummary | undefined;
   readonly cachedBytes: number;
   readonly maxBytes: number;
   readonly pinnedPacks: number;
-  /** Returns the daemon's own token for Glance. A login for each check could lock an account with a wrong password. */
+  /**
+   * Returns the daemon's own Glance token. Logging in for every check could lock the account if the password is
+   * incorrect.
+   */
   readonly readToken?: (() => Promise<string>) | undefined;
-  /** Checks of features, by name. */
+  /** Checks registered by features, keyed by name. */
   readonly checks: ReadonlyMap<string, (looking: Abortable) => Promise<readonly Finding[]>>;
 }
 
@@ -57,16 +60,16 @@ export interface MemberFacts {
   readonly zone: string;
   readonly version: string;
   readonly addresses: readonly string[];
-  /** Difference between this clock and the clock of the node. Positive: this one is ahead. */
+  /** Clock skew relative to this member. Positive if the local clock is ahead. */
   readonly clockAheadMs: number;
 }
 
-/** Creates the findings of one check. `check` is its name for scripts and the console. */
+/** Factories for the findings of one check. Scripts and the console identify the check by its name, `check`. */
 export interface Findings {
   readonly ok: (message: string) => Finding;
-  /** The checked part works, but badly or not for long. */
+  /** The component works, but is degraded or will fail soon. */
   readonly warning: (message: string, advice: string) => Finding;
-  /** The checked part does not work. */
+  /** The component does not work. */
   readonly error: (message: string, advice: string) => Finding;
 }
 

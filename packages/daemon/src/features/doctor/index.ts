@@ -1,4 +1,4 @@
-/** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
+/** `quarry doctor`: diagnoses problems on this host and suggests fixes. The checks are listed in `examine.ts`. */
 import type { BaseFileVerdict } from '@quarry/nova/host';
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
@@ -16,14 +16,16 @@ import { healthOf } from './host.ts';
 import type { DaemonFacts } from './host.ts';
 
 /**
- * Examines the daemon's host. `isThorough` includes checks that take seconds, write to the disk or connect to other
- * hosts.
+ * Runs the health checks on the daemon's host. `isThorough` adds the checks that take several seconds, write to disk or
+ * connect to other hosts.
  */
 export const examineHost = work<HealthSummary, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
-/** Compares Nova's base files with their signed images. */
+/** Verifies Nova's base files against their signed images. */
 export const verifyBases = work<readonly BaseFileVerdict[]>('/v1/verify-base-files', { isRecorded: false });
 
-/** The console polls in every open browser. Glance is not asked each time. */
+/**
+ * How long health results are cached. Every open console polls them, which must not cause a Glance request each time.
+ */
 const MAX_AGE_MS = 15_000;
 
 export const doctor: Feature = {
@@ -56,7 +58,8 @@ export const doctor: Feature = {
       ),
     );
     node.serve(showHealth, () => {
-      // The status and the console show the current state beside the findings, so they must not be about an earlier one.
+      // `quarry status` and the console show findings next to the current state, so rerun the checks if that state has
+      // changed.
       const unshelve = cluster.downloads
         .records()
         .findLast(({ via, slowUnshelve }) => via === 'unshelve' || slowUnshelve);
@@ -104,7 +107,7 @@ function factsOf({ base, disk, operator, cluster, images }: Core) {
   } satisfies Omit<DaemonFacts, 'uptimeMs' | 'checks'>;
 }
 
-/** Scripts can tell from the exit code how bad the worst finding is. */
+/** The exit code reflects the most severe finding, for use in scripts. */
 const exitCodes: Readonly<Record<HealthSummary['level'], number>> = { ok: 0, warning: 1, error: 2 };
 
 interface DoctorFlags {
@@ -143,7 +146,7 @@ function addCommands(cli: Cli): void {
   );
 }
 
-/** Runs the checks in the daemon, or in this process if no daemon runs. */
+/** Runs the checks in the daemon, or in this process if no daemon is running. */
 async function runChecks({ send, config, clock, signal }: Session, isThorough: boolean): Promise<HealthSummary> {
   try {
     return await send(examineHost, { isThorough });
@@ -168,7 +171,7 @@ async function examineNova({ config, clock, signal }: Session): Promise<readonly
   return await checkNova({ config: config(), root: '/', clock }, { signal });
 }
 
-/** Hashes every chunk in the cache. */
+/** Verifies the digest of every chunk in the cache. */
 async function examineChunks({ send }: Session): Promise<Finding> {
   const { checkedBytes, badChunks } = await send(verifyCache);
   const message = `checked ${formatBytes(checkedBytes)}, ${badChunks.length} bad chunks`;

@@ -1,4 +1,4 @@
-/** `quarry explain`: why a download took as long as it did. It reads the table of downloads. */
+/** `quarry explain`: shows where a download spent its time, based on the download table. */
 import { purposeOf, summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { PeerId } from '@quarry/content';
@@ -13,14 +13,14 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import { query, textOf } from '../../control/control-call.ts';
 import type { Feature, Node } from '../../node/node.ts';
 
-/** `host` names another node: a peer id, the end of one, an address, or a zone with one node. */
+/** `host` selects another node by peer ID, peer ID suffix, address, or the name of a zone that has only one node. */
 export const listFetches = query<readonly DownloadSummary[], { host?: string }>(summaryPaths.fetches);
-/** `rest` names a fetch, or an image: then its latest fetch. */
+/** `rest` is a download ID, or an image, in which case its latest download is explained. */
 export const explainFetch = query<DownloadExplanation, { rest: string; host?: string }>(`${summaryPaths.fetches}/*`);
 
 export const explain: Feature = { name: 'explain', addCommands, open };
 
-/** Serves the downloads of this node, and those of other nodes that trust it. */
+/** Serves the download records of this node and of other nodes that trust it. */
 async function open(node: Node): Promise<void> {
   const { disk, cluster, images } = node;
   const { self } = disk;
@@ -30,7 +30,7 @@ async function open(node: Node): Promise<void> {
   const { explanationWithHosts, notableDownloads, summaryWithHosts } = await import('@quarry/download/records');
   const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');
   const { matchImages } = await import('../../images/image-names.ts');
-  /** `what`: id of a download, or an image by its name, id or the first characters of the id. */
+  /** `what` is a download ID, or an image name, ID or ID prefix. */
   const find = (what: string): DownloadExplanation | undefined => {
     const known = downloads.recent().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
     const [named] = matchImages(what, known);
@@ -61,7 +61,7 @@ async function open(node: Node): Promise<void> {
       );
     }
   };
-  /** The peer id of the node that the caller named. Undefined: this one. */
+  /** Returns the peer ID of the node that the caller selected, or undefined for the local node. */
   const hostOf = ({ host }: { readonly host?: unknown }): PeerId | undefined => {
     const peer =
       typeof host !== 'string' || host === ''

@@ -5,7 +5,7 @@ import * as v from 'valibot';
 import { DaemonError } from '../../common/daemon-error.ts';
 
 /**
- * Checks the list of downloads that another node sent, because it is shown to users.
+ * Validates and sanitizes a list of downloads received from another node, because the list is shown to users.
  * @throws DaemonError DAEMON_BAD_REQUEST
  */
 export function parseRemoteDownloads(value: unknown): readonly DownloadSummary[] {
@@ -38,7 +38,7 @@ const explanation = v.looseObject({
   ),
 });
 
-/** A terminal obeys control characters. */
+/** Replaces control characters, which a terminal would interpret, and truncates long strings. */
 function clean(value: unknown): unknown {
   if (typeof value === 'string') return value.replaceAll(/\p{Cc}/gu, ' ').slice(0, 4096);
   if (Array.isArray(value)) return value.map(clean);

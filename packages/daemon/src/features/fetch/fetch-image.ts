@@ -1,4 +1,4 @@
-/** The client of `startFetch`: reads an image from the daemon of this host, checks its hash, and writes it. */
+/** The client side of `startFetch`: reads an image from the local daemon, verifies its hash, and writes it out. */
 import { randomBytes } from 'node:crypto';
 import type { ImageHash } from '@quarry/content';
 import { createImageHasher, ImageError } from '@quarry/image';
@@ -13,12 +13,12 @@ import { openImageTarget, type ImageTarget } from './image-target.ts';
 import { readData, type FetchAddress } from './read-data.ts';
 
 export interface FetchRequest {
-  /** Name, id or the first characters of the id. */
+  /** Image name, ID or ID prefix. */
   readonly image: string;
   /** Path of a regular file, or `-` for standard output. */
   readonly destination: string;
   readonly overwrite?: boolean | undefined;
-  /** Also hash the complete image, even if a seeder has signed it. */
+  /** Verify the hash of the entire image even if a seeder has signed it. */
   readonly checkHash?: boolean | undefined;
   /** Expected hash of the image, as `sha512:<hex>`. */
   readonly expectedHash?: string | undefined;
@@ -26,16 +26,19 @@ export interface FetchRequest {
 
 export interface FetchToFileReport extends ServedImage {
   readonly destination: string;
-  /** Whether the complete image was hashed. Each chunk of a signed image always is. */
+  /**
+   * Whether the hash of the entire image was verified. The chunks of a signed image are always verified individually.
+   */
   readonly isHashChecked: boolean;
 }
 
 const ID_BYTES = 16;
 
 /**
- * A file gets its name only when it is complete and correct. `client` must use the unix socket of the daemon.
+ * Downloads an image to its destination. A file is moved to its final name only once it is complete and verified.
+ * `client` must be connected to the daemon's Unix socket.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE, IMAGE_HASH_MISMATCH;
- * DaemonError DAEMON_BAD_REQUEST; ControlError; the signal's reason
+ *   DaemonError DAEMON_BAD_REQUEST; ControlError; the signal's reason
  */
 export async function fetchImage(
   client: ControlClient,
@@ -50,10 +53,13 @@ export async function fetchImage(
   const id = randomBytes(ID_BYTES).toString('hex');
   const failed = new AbortController();
   const working = { signal: signal ? AbortSignal.any([signal, failed.signal]) : failed.signal };
-  /** The daemon needs the reason before the connection closes. If the daemon has failed, it knows the better reason. */
+  /**
+   * Reports a failure to the daemon before the connection closes. If the failure came from the daemon, its own error is
+   * more informative and takes precedence.
+   */
   const fail = async (error: unknown): Promise<void> => {
     const failure = { id, code: codesOf(error)[0] ?? 'failed', message: messageOf(error) };
-    // If this call fails too, the caller still gets the first error.
+    // If this call also fails, the caller still receives the original error.
     const isSent = await client.call(endFetch, failure, working).then(
       () => true,
       () => false,
@@ -95,7 +101,10 @@ function knownHash({ image, hash }: ReadyImage): ImageHash {
   throw new DaemonError('DAEMON_BAD_REQUEST', message);
 }
 
-/** `wanted` is the hash that the user wants checked. Resolves to whether a hash was checked. */
+/**
+ * Copies the image to `target` and resolves to whether a hash was verified. `wanted` is the hash that the user asked to
+ * verify.
+ */
 async function copyImage(
   address: FetchAddress,
   ready: ReadyImage,
@@ -103,7 +112,7 @@ async function copyImage(
   { wanted, signal }: Abortable & { readonly wanted: ImageHash | undefined },
 ): Promise<boolean> {
   const hash = wanted ?? (ready.isSigned ? undefined : ready.hash);
-  // Standard output cannot take back what it has received, so the image is read twice for it.
+  // Writes to standard output cannot be undone, so the image is read twice: once to verify it and once to write it.
   const isCheckedFirst = wanted !== undefined && !target.isTemporary;
   if (isCheckedFirst) await readChecked(address, ready, { hash, signal, onData: async () => {} });
   const isVerified = isCheckedFirst && ready.isSigned;

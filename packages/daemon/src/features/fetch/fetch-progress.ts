@@ -1,15 +1,15 @@
-/** Reports the progress of one `quarry fetch` to the command. */
+/** Reports the progress of one `quarry fetch` from the daemon to the CLI. */
 import { receivedOf, totalOf, type DownloadBytes } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { Progress, Progressing } from '../../common/call-types.ts';
 
-/** Each report of progress wakes the process that asked for the image. */
+/** Progress reports are throttled, because each one wakes up the requesting process. */
 const REPORT_EVERY_MS = 100;
 
 interface FetchProgress {
-  /** Called when data has arrived on this host. */
+  /** Called when data arrives on this host. */
   readonly onArrived: () => void;
-  /** Called when the command has received `doneBytes` of the `totalBytes` that it will ask for. */
+  /** Called when the CLI has received `doneBytes` of the `totalBytes` that it will request. */
   readonly onSent: (doneBytes: number, totalBytes: number) => void;
 }
 

@@ -1,4 +1,4 @@
-/** The control calls of `quarry fetch`: see `startFetch`. */
+/** The control routes behind `quarry fetch`. See `startFetch`. */
 import type { ImageRef } from '@quarry/content';
 import type { Downloads } from '@quarry/download/records';
 import { codesOf, messageOf, type Abortable } from '@quarry/runtime';
@@ -12,7 +12,7 @@ import { RunningFetch } from './running-fetch.ts';
 
 export interface FetchRoutesDeps extends OpenFetchDeps {
   readonly downloads: Downloads;
-  /** Returns the id of the image that the user means. */
+  /** Resolves the user's input to an image ID. */
   readonly findImage: (text: string, options: Abortable) => Promise<ImageRef>;
   readonly nameOf: (image: ImageRef) => string;
   readonly isDraining: () => boolean;
@@ -76,7 +76,7 @@ async function runRecorded(
   try {
     const { readerMs, rivals, ...result } = await fetch.run(image, download, options);
     const { bytesBySource } = download.end({ result: 'ok', readerMs });
-    // The origin never compresses.
+    // Data from the origin is never compressed.
     const wireBytesBySource = { ...result.wireBytesBySource, origin: bytesBySource.origin };
     const counts = { bytesBySource, wireBytesBySource, fetchMs: clock.now() - foundMs };
     const served = { image, name: deps.nameOf(image), ...result, ...counts };

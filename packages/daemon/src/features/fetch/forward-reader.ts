@@ -1,28 +1,34 @@
 /**
- * Reads many ranges of an image from one download. That download fetches all chunks in parallel, so the start of a
- * range does not wait for the network.
+ * Serves a sequence of ranges from a single download of an image. The download fetches all chunks in parallel, so the
+ * start of each range does not wait for a network round trip.
  */
 import type { ByteRange, Manifest, OpenedImage } from '@quarry/content';
 import type { RangeBody } from '@quarry/gateway/ranges';
 
 type Download = Pick<OpenedImage, 'bytes' | 'recycle'>;
 
-/** Zeros need no I/O, so a long run of them would block the thread. */
+/**
+ * Yield to the event loop after this many skipped blocks. Zeros require no I/O, so a long run of them would block the
+ * thread.
+ */
 const SKIPS_PER_TURN = 64;
-/** A shorter run of zeros costs less to send than a further request. */
+/** Sending a shorter run of zeros is cheaper than making an additional request. */
 const MIN_HOLE_BYTES = 2 ** 20;
 
 export class ForwardReader {
   readonly #reopen: () => Promise<Download>;
   #download: Download;
   #blocks: AsyncIterator<Uint8Array>;
-  /** The unread part of the last block, and its position in the image. */
+  /** The unread remainder of the current block, and its offset in the image. */
   #rest: Uint8Array = new Uint8Array(0);
   #position = 0;
-  /** Whether a part of the last block was passed on. That part may be in use, so the block is never recycled. */
+  /**
+   * Whether part of the current block has been handed out. That part may still be in use, so the block is never
+   * recycled.
+   */
   #isSplit = false;
 
-  /** Both downloads begin at the first byte of the image. */
+  /** Both `download` and the downloads returned by `reopen` must start at the first byte of the image. */
   constructor(download: Download, reopen: () => Promise<Download>) {
     this.#download = download;
     this.#blocks = download.bytes[Symbol.asyncIterator]();
@@ -30,9 +36,9 @@ export class ForwardReader {
   }
 
   /**
-   * Resolves when the first bytes are ready. One range at a time. A range that begins before the end of the previous
-   * one opens the download again.
-   * @throws the errors of the download
+   * Opens a range and resolves when its first bytes are available. Only one range can be open at a time. A range that
+   * starts before the end of the previous one reopens the download.
+   * @throws any error from the download
    */
   async open({ offset, length }: ByteRange): Promise<RangeBody> {
     if (offset < this.#position) await this.#rewind();
@@ -79,7 +85,7 @@ export class ForwardReader {
     }
   }
 
-  /** Returns the bytes of the last block that lie before `end`. */
+  /** Consumes and returns the bytes of the current block up to image offset `end`. */
   #take(end: number): Uint8Array {
     const bytes = this.#rest.subarray(0, end - this.#position);
     this.#rest = this.#rest.subarray(bytes.length);
@@ -88,7 +94,7 @@ export class ForwardReader {
     return bytes;
   }
 
-  /** The old download ends after the new one has begun, so that the cache cannot evict the image in between. */
+  /** Opens the new download before closing the old one, so that the cache cannot evict the image in between. */
   async #rewind(): Promise<void> {
     const download = await this.#reopen();
     await this.close();
@@ -99,7 +105,7 @@ export class ForwardReader {
   }
 }
 
-/** Returns ranges in ascending order that contain all bytes other than zeros. */
+/** Returns ranges, in ascending order, that cover all non-zero bytes of the image. */
 export function dataRangesOf({ imageBytes, extents }: Pick<Manifest, 'imageBytes' | 'extents'>): ByteRange[] {
   const ranges: { offset: number; length: number }[] = [];
   for (let i = 0; i < extents.count; i += 1) {

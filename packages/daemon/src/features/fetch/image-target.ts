@@ -1,4 +1,4 @@
-/** Where `quarry fetch` writes an image: a regular file, or standard output. */
+/** The destination of `quarry fetch`: a regular file or standard output. */
 import { fdatasync, fstatSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { checkDestination, createPartFile, ImageError } from '@quarry/image';
@@ -10,26 +10,26 @@ export interface ImageTarget {
   /** Whether `discard` undoes all writes. */
   readonly isTemporary: boolean;
   /**
-   * Called before the first byte, and again if another version of the image is sent instead. Rejects if there is no
-   * room.
+   * Called before the first byte, and again if a different version of the image is sent instead. Rejects if there is
+   * not enough space.
    */
   readonly onFound: (size: ImageSize) => Promise<void>;
-  /** Called in order. Bytes that are left out are zeros. */
+  /** Called in offset order. Skipped ranges are zeros. */
   readonly onData: (bytes: Uint8Array, offset: number) => Promise<void>;
-  /** The image is whole: fills up its end, waits for the disk, and gives a file its name. */
+  /** Completes the image: pads it with trailing zeros, syncs it to disk and, for a file, moves it to its final name. */
   finish(options?: AbortOptions): Promise<void>;
-  /** After a failure: removes an unfinished file. Does nothing after `finish`. */
+  /** Removes the partial file after a failure. Does nothing after `finish`. */
   discard(): Promise<void>;
 }
 
-/** Writes to standard output. Resolves when it takes more. */
+/** Writes to standard output, and resolves when the stream can accept more data. */
 type WriteOut = (bytes: Uint8Array) => Promise<void>;
 
 const STDOUT = 1;
 const zeros = new Uint8Array(2 ** 20);
 
 /**
- * The command writes the image itself, because the daemon may have its own /tmp and other permissions than the user.
+ * The CLI writes the image itself, because the daemon may have a private /tmp and different permissions than the user.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
  */
 export async function openImageTarget(
@@ -60,7 +60,7 @@ async function fileTarget(destination: string, mayOverwrite: boolean): Promise<I
   };
 }
 
-/** Also writes the zeros between and after the parts that arrive. */
+/** A target for standard output, which writes explicit zeros between and after the ranges that it receives. */
 function outputTarget(writeOut: WriteOut): ImageTarget {
   let at = 0;
   let endBytes = 0;
@@ -93,7 +93,7 @@ function failOutput(cause: unknown): never {
   throw new ImageError('IMAGE_DESTINATION_UNUSABLE', message, { cause });
 }
 
-/** A disk reports some errors only now, for example a thin volume that is full. */
+/** Some disk errors, such as a full thin-provisioned volume, are reported only on sync. */
 async function syncStandardOutput(): Promise<void> {
   const found = fstatSync(STDOUT);
   if (found.isFile() || found.isBlockDevice()) await promisify(fdatasync)(STDOUT);

@@ -1,4 +1,4 @@
-/** `quarry fetch`: the daemon downloads an image, and the command writes it with the rights of its own user. */
+/** `quarry fetch`: the daemon downloads an image, and the CLI writes it with the invoking user's permissions. */
 import { fstatSync } from 'node:fs';
 import { formatBytes, formatDuration, printableData } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
@@ -58,7 +58,7 @@ function addCommands(cli: Cli): void {
   });
 }
 
-/** Node.js puts this character into an argument in the place of bytes that are not UTF-8. */
+/** Node.js substitutes this character for bytes in an argument that are not valid UTF-8. */
 const REPLACEMENT_CHARACTER = '\uFFFD';
 
 /** @throws CliError CLI_BAD_ARGUMENT */
@@ -70,7 +70,7 @@ function refuseBadDestination(destination: string): void {
     throw new CliError('CLI_BAD_ARGUMENT', 'standard output is a terminal: redirect it to a file or a pipe');
   const image = fstatSync(process.stdout.fd, { bigint: true });
   const messages = fstatSync(process.stderr.fd, { bigint: true });
-  // A device such as /dev/null keeps nothing that a message could damage.
+  // Sharing a character device such as /dev/null is harmless, because it stores nothing that messages could corrupt.
   if (image.dev !== messages.dev || image.ino !== messages.ino || image.isCharacterDevice()) return;
   const message = 'standard output would get both the image and messages: redirect standard error elsewhere';
   throw new CliError('CLI_BAD_ARGUMENT', message);
@@ -94,10 +94,10 @@ function checksText({ isHashChecked, isSigned }: FetchToFileReport): string {
   return isSigned ? 'All parts are correct.' : 'Not checked: no seeder has signed the image, and it has no hash.';
 }
 
-/** A lower ratio is not worth showing. */
+/** Compression ratios below this are not shown. */
 const MIN_RATIO = 1.01;
 
-/** Returns the bytes on the link, and the compression ratio. */
+/** Formats the number of bytes received over the network, and the compression ratio. */
 function wireText({ bytesBySource, wireBytesBySource }: FetchToFileReport): string {
   const plain = bytesBySource.peer + bytesBySource.seeder + bytesBySource.origin;
   const wire = wireBytesBySource.peer + wireBytesBySource.seeder + wireBytesBySource.origin;

@@ -1,4 +1,4 @@
-/** Finds the image that `quarry fetch` asks for, and opens its download. */
+/** Finds the image requested by `quarry fetch` and opens a download for it. */
 import { imageKeyOf, isRawImage } from '@quarry/content';
 import type { ImageRef, Manifest, OpenedImage, Origin, OriginImage, Swarm } from '@quarry/content';
 import { createDownload, findImage, findManifest } from '@quarry/download';
@@ -11,13 +11,15 @@ import { DaemonError } from '../../common/daemon-error.ts';
 export interface OpenFetchDeps extends DownloadDeps {
   readonly origin?: Origin | undefined;
   readonly cacheLoss?: OpenOptions['cacheLoss'];
-  /** Connected members now. */
+  /** Returns the number of currently connected peers. */
   readonly peers: () => number;
   /** Whether a bootstrap address is configured. */
   readonly expectsPeers: boolean;
-  /** Why this host cannot connect to others, and what to do. Undefined if no connection has failed. */
+  /**
+   * Explains why this host cannot connect to others, and how to fix it. Returns undefined if no connection has failed.
+   */
   readonly isolationReason: () => string | undefined;
-  /** Whether a seeder closes all connections of this host, for example because the host is banned. */
+  /** Whether a seeder is closing all connections from this host, for example because the host is banned. */
   readonly isRefused: () => boolean;
 }
 
@@ -26,31 +28,35 @@ interface OpenFetchOptions extends Abortable, Pick<OpenOptions, 'follow' | 'onCo
   readonly onFound: (size: ImageSize) => void;
 }
 
-/** The download of a whole image. It ends when the signal of `openFetch` aborts. */
+/** A download of an entire image. It is canceled when the signal passed to `openFetch` aborts. */
 export interface OpenedFetch {
   readonly image: OriginImage;
-  /** Undefined if the bytes come from the origin, and are not verified. */
+  /** Undefined if the data is read from the origin and is not verified. */
   readonly manifest: Manifest | undefined;
-  /** How many other images the seeders have under this name. The latest was chosen. */
+  /** Number of other images that the seeders hold under the same name. The most recent image is used. */
   readonly rivals: number;
   readonly download: OpenedImage;
-  /** Opens the same version from its first byte again. */
+  /** Reopens the same version of the image from its first byte. */
   readonly reopen: () => Promise<OpenedImage>;
 }
 
-/** How long a fetch waits for a first peer. Without one it uses what this host and the origin have. */
+/** How long a fetch waits for the first peer. Without a peer, it uses only the local cache and the origin. */
 const MEET_WITHIN_MS = 8_000;
 const MEET_EVERY_MS = 50;
-/** How long peers are asked for the record and the parts of an image. */
+/** How long to search peers for an image's record and chunks. */
 const SEARCH_MS = 5_000;
-/** Without an origin there is nothing else to try. The swarm ends such a download, after `limits.giveUpMs`. */
+/**
+ * Effectively disables stall detection when there is no origin to fall back to. The swarm fails such a download after
+ * `limits.giveUpMs`.
+ */
 const NO_STALL_MS = 24 * 3_600_000;
-/** Errors of a download for which other hosts are missing. */
+/** Download errors that can be caused by having no peers. */
 const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
- * Resolves when the first bytes are ready. If no seeder has signed the image, it asks one to, and else reads the origin.
- * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_LAYOUT; those of `Download.open`
+ * Resolves when the first bytes are available. If the image is unsigned, asks a seeder to sign it, and falls back to
+ * reading from the origin.
+ * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_LAYOUT; any error from `Download.open`
  */
 export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: OpenFetchOptions): Promise<OpenedFetch> {
   const isAlone = deps.peers() === 0;
@@ -69,7 +75,7 @@ export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: Ope
     return await open(found);
   } catch (error) {
     if (!found || errorCode(error) !== 'IMAGE_CHUNKS_ABSENT') throw error;
-    // No host has all chunks of this version. Its seeder may have read the image again, and published a new version.
+    // No host has all chunks of this version. The seeder may have reread the image and published a newer version.
     const { found: newer } = await findImage(usable, ref, { ...search, publishedAfterMs: found.record.publishedAtMs });
     if (!newer) throw error;
     return await open(newer);
@@ -91,7 +97,7 @@ async function openVersion(
     return found;
   };
   const patience = origin ? {} : { stallMs: NO_STALL_MS, spreadMs: NO_STALL_MS };
-  // An operator may pause the reads from the origin for any time.
+  // There is no queue timeout, because an operator can pause origin reads indefinitely.
   const downloads = createDownload(deps, { ...patience, searchMs, queueMs: Infinity });
   const options = { signal, origin, cacheLoss, find, follow };
 
@@ -102,12 +108,15 @@ async function openVersion(
   return { manifest, download, reopen: () => downloads.open(image, {}, options) };
 }
 
-/** Describes an image that the origin does not have. */
+/** Builds the metadata for an image that the origin does not have. */
 function imageOf({ record: { ref }, manifest }: FoundManifest): OriginImage {
   return { ref, name: ref, imageBytes: manifest.imageBytes, hash: undefined, format: undefined, version: manifest.id };
 }
 
-/** Missing chunks are an error at once. The swarm itself waits a minute for a peer that has them. */
+/**
+ * Returns a swarm that fails immediately on missing chunks. The real swarm would wait a minute for a peer that has
+ * them.
+ */
 function withoutPeers(swarm: Swarm): Swarm {
   const fetch = async (): Promise<never> => {
     throw new CodedError('SWARM_NO_SOURCE', 'no other host is connected');
@@ -116,8 +125,9 @@ function withoutPeers(swarm: Swarm): Swarm {
 }
 
 /**
- * Waits some seconds for a first peer: a node that has just started has none yet. If a seeder refuses this host, it
- * waits only if there is an origin: the seeder may have too many connections at the moment.
+ * Waits a few seconds for the first peer, because a node that has just started is not connected yet. If a seeder is
+ * refusing this host, waits only if there is an origin, since the seeder may just have too many connections at the
+ * moment.
  */
 export async function meetPeer(deps: OpenFetchDeps, { signal }: Abortable): Promise<void> {
   const untilMs = deps.clock.now() + (deps.expectsPeers ? MEET_WITHIN_MS : 0);
@@ -125,7 +135,10 @@ export async function meetPeer(deps: OpenFetchDeps, { signal }: Abortable): Prom
   while (deps.peers() === 0 && mayMeet()) await deps.clock.sleep(MEET_EVERY_MS, { signal });
 }
 
-/** Returns DAEMON_NO_PEERS if a download has failed because this host is alone, and else the same error. */
+/**
+ * Returns a DAEMON_NO_PEERS error if the download failed because this host is isolated, and otherwise the original
+ * error.
+ */
 export function withMissingPeers(deps: OpenFetchDeps, image: string, cause: unknown): unknown {
   if (deps.peers() > 0 || !deps.expectsPeers || deps.origin || !NEEDS_PEERS.has(errorCode(cause))) return cause;
   const why = deps.isolationReason() ?? '"quarry doctor" finds the reason';

@@ -1,4 +1,4 @@
-/** Reads the ranges of a running download from the daemon (`readFetch`), and leaves out the zeros in them. */
+/** Reads ranges of an active download from the daemon (`readFetch`), skipping blocks of zeros. */
 import { isZero, type ByteRange } from '@quarry/content';
 import { messageOf, readOverHttp, type Abortable, type DataAnswer } from '@quarry/runtime';
 import { controlSockets } from '../../common/spare-path.ts';
@@ -7,21 +7,21 @@ import { ControlError } from '../../control/control-error.ts';
 
 export interface FetchAddress {
   readonly socketPath: string;
-  /** The id of `startFetch`. */
+  /** The ID that was passed to `startFetch`. */
   readonly id: string;
 }
 
 export interface DataPart {
   readonly bytes: Uint8Array;
-  /** Position in the image. */
+  /** Offset in the image. */
   readonly offset: number;
 }
 
-/** Zeros are looked for in blocks of this size. It is the cluster size of qcow2. */
+/** Granularity of zero detection, equal to the qcow2 cluster size. */
 const BLOCK_BYTES = 64 * 1024;
 
 /**
- * Yields the parts in order. A buffer is valid until the next part is requested.
+ * Yields the non-zero parts in order. Each buffer is valid only until the next part is requested.
  * @throws ControlError CONTROL_LOST
  */
 export async function* readData(
@@ -52,14 +52,17 @@ async function requestRange(address: FetchAddress, range: ByteRange, { signal }:
   const headers = ['Host', 'quarry', 'Range', wanted];
   const requestAt = (socketPath: string) => readOverHttp({ socketPath, path, headers, signal });
   const [usual, spare] = controlSockets(address.socketPath);
-  // A daemon whose disk has failed listens at the spare path.
+  // A daemon whose disk has failed listens on the fallback socket.
   const answer = await requestAt(usual).catch(() => requestAt(spare));
   if (answer?.status === 206) return answer;
   answer?.body.destroy();
   throw new Error(`it answered with status ${answer?.status}`);
 }
 
-/** Returns the longest runs without a block of zeros. Blocks are aligned in the image, so that they become holes. */
+/**
+ * Splits data into maximal runs that contain no all-zero block. Blocks are aligned to image offsets, so that the
+ * skipped ones become holes in the file.
+ */
 function withoutZeros({ bytes, offset }: DataPart): DataPart[] {
   const runs: { from: number; to: number }[] = [];
   for (let from = 0; from < bytes.length; ) {

@@ -1,4 +1,4 @@
-/** One `quarry fetch` in the daemon: a download, and the file with ranges from which the command reads it. */
+/** The daemon's state for one `quarry fetch`: the download, and the virtual file from which the CLI reads ranges. */
 import { NO_BYTES, type BytesBySource, type ImageRef, type OpenedImage } from '@quarry/content';
 import type { ChunkCounts } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
@@ -11,12 +11,12 @@ import { dataRangesOf, ForwardReader } from './forward-reader.ts';
 import { openFetch, type OpenFetchDeps } from './open-fetch.ts';
 
 export interface FetchResult {
-  /** Of the chunks from other hosts, after compression. */
+  /** Compressed size of the chunks received from other hosts. */
   readonly wireBytesBySource: BytesBySource;
   readonly imageBytes: number;
   readonly isSigned: boolean;
   readonly rivals: number;
-  /** Time in which the command did not wait for the download. */
+  /** Time during which the CLI was not waiting for the download. */
   readonly readerMs: number;
 }
 
@@ -33,8 +33,8 @@ export class RunningFetch {
   }
 
   /**
-   * Downloads the image until the command calls `finish`.
-   * @throws as `openFetch`; the errors of the download; the reason of `stop` or of the signal
+   * Runs the download until the CLI calls `finish`.
+   * @throws any error from `openFetch` or the download; the reason passed to `stop`; the signal's reason
    */
   async run(
     ref: ImageRef,
@@ -88,7 +88,10 @@ export class RunningFetch {
     }
   }
 
-  /** Answers a request for a range. @throws ControlError CONTROL_BAD_REQUEST; as `serveRanges` */
+  /**
+   * Serves a range request.
+   * @throws ControlError CONTROL_BAD_REQUEST; any error from `serveRanges`
+   */
   async serve(exchange: RangeExchange): Promise<void> {
     const file = this.#file;
     if (!file) throw new ControlError('CONTROL_BAD_REQUEST', 'the download is not ready yet');
@@ -96,12 +99,12 @@ export class RunningFetch {
     await this.#requests.run(() => serveRanges({ ...exchange, signal }, file), { signal });
   }
 
-  /** The command has all that it needs. */
+  /** Called when the CLI has received all the data that it needs. */
   finish(): void {
     this.#finished.resolve();
   }
 
-  /** Makes `run` fail. Only the first reason counts. */
+  /** Makes `run` reject with `reason`. Only the first call has an effect. */
   stop(reason: unknown): void {
     this.#stop.abort(reason);
   }
@@ -116,7 +119,7 @@ export class RunningFetch {
     }
   }
 
-  /** A body that breaks off cannot carry an error, so `run` reports the errors of the download. */
+  /** An interrupted response body cannot carry an error, so download errors are reported through `run` instead. */
   async #waitFor<T>(reading: Promise<T>): Promise<T> {
     const { clock } = this.#deps;
     const beganMs = clock.now();

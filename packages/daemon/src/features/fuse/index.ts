@@ -1,4 +1,4 @@
-/** `quarry fuse` shows lazy base files to Nova and QEMU through FUSE. */
+/** `quarry fuse`: the FUSE server that exposes lazy base files to Nova and QEMU. */
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import type { Feature } from '../../node/node.ts';

@@ -1,4 +1,4 @@
-/** Connects `quarry fuse` to the settings and the log. */
+/** Provides the FUSE server with its settings and logger. */
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { runFuseServer } from '@quarry/files/run-fuse-server';

@@ -1,4 +1,4 @@
-/** What other programs see of this feature: control calls, and what they send and return. */
+/** The public API of this feature: its control calls and their request and response types. */
 import { summaryPaths } from '@quarry/summaries';
 import type { ListedHost } from '@quarry/summaries';
 import type { KnownHost } from '../../cluster/host-list.ts';
@@ -11,7 +11,7 @@ export const previewApproval = work<ApprovalPlan & { readonly digest: string }, 
   '/v1/hosts/approve/preview',
   onlyLooks,
 );
-/** With the `digest` of a preview, it rejects if it would now do something else. */
+/** If `digest` from a preview is given, the call rejects when the plan has changed since that preview. */
 export const approveHosts = work<ApprovalPlan, ApprovalRequest & { readonly digest?: string | undefined }>(
   '/v1/hosts/approve',
 );
@@ -20,38 +20,44 @@ export const previewRemoval = work<readonly PlannedRemoval[], { readonly hosts: 
   onlyLooks,
 );
 export const removeHost = work<Removal, { readonly host: string }>('/v1/hosts/remove');
-/** A seeder repeats this call on the host that it removes, until the host has deleted its private images. */
+/** A seeder repeats this call to a host that is being removed until the host has deleted its private images. */
 export const leaveCluster = work<LeaveProgress>('/v1/hosts/leave', { isForMembers: true });
 
 export interface ApprovalRequest {
-  /** Names or peer ids. */
+  /** Host names or peer IDs. */
   readonly hosts: readonly string[];
-  /** Whether to approve all hosts that wait. */
+  /** Whether to approve all hosts that are awaiting approval. */
   readonly isAll?: boolean | undefined;
-  /** Default: a host keeps its group, or gets that of its predecessor, or the default group. */
+  /**
+   * If omitted, a host keeps its current group, or else inherits its predecessor's group, or else joins the default
+   * group.
+   */
   readonly group?: string | undefined;
 }
 
 export interface Approval {
   readonly host: KnownHost;
   readonly group: string;
-  /** The other certificates with this name. They end. */
+  /** Other certificates with the same host name, which the approval revokes. */
   readonly replaces: readonly KnownHost[];
 }
 
 export interface ApprovalPlan {
   readonly approvals: readonly Approval[];
-  /** The hosts that `isAll` leaves waiting. */
+  /** The hosts that `isAll` leaves unapproved. */
   readonly skipped: readonly { readonly host: KnownHost; readonly reason: string }[];
 }
 
 export interface PlannedRemoval {
   readonly host: KnownHost;
-  /** Number of its lazy files for which this seeder keeps chunks. Their instances may lose their base images. */
+  /**
+   * Number of the host's lazy files for which this seeder retains chunks. The instances that use them could lose their
+   * base images.
+   */
   readonly lazyFiles: number;
 }
 
-/** `leftBytes`: the private data that a running download or a lazy file still uses. */
+/** `leftBytes` is the private data that is still in use by an active download or a lazy file. */
 export type LeaveProgress =
   | { readonly state: 'deleting' }
   | { readonly state: 'refused'; readonly reason: string }
@@ -59,10 +65,10 @@ export type LeaveProgress =
 
 export interface Removal {
   readonly host: KnownHost;
-  /** What the host reports. Null: it was absent, or did not answer. */
+  /** The deletion result reported by the host. Null if the host was offline or did not respond. */
   readonly deleted: Extract<LeaveProgress, { state: 'deleted' }> | null;
-  /** The private images whose keys the host got, the latest first. Empty if it has deleted all. */
+  /** The private images whose keys the host received, most recent first. Empty if the host deleted all of them. */
   readonly mayRemain: readonly { readonly image: string; readonly name: string }[];
-  /** Whether that list may lack images: the host is a seeder, or a part of the audit log is missing. */
+  /** Whether `mayRemain` could be incomplete, because the host is a seeder or part of the audit log is missing. */
   readonly mayHaveMore: boolean;
 }

@@ -1,4 +1,4 @@
-/** The seeder's side of `quarry hosts`, and of `quarry hosts approve`. */
+/** The seeder side of `quarry hosts` and `quarry hosts approve`. */
 import type { ListedHost } from '@quarry/summaries';
 import { digestHex } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
@@ -44,7 +44,7 @@ export async function connectHosts(node: Node): Promise<void> {
     const plan = planApproval(requestOf(args), sorted());
     return { ...plan, digest: digestOfPlan(plan) };
   });
-  /** Two approvals at once could each end the certificate of the other. */
+  /** Approvals are serialized, because two concurrent approvals could each revoke the other's certificate. */
   const approving = createSemaphore(1);
   node.serve(api.approveHosts, ({ args }) =>
     approving.run(async () => {
@@ -87,7 +87,7 @@ function digestOfPlan({ approvals }: api.ApprovalPlan): string {
   return digestHex(Buffer.from(JSON.stringify(facts)));
 }
 
-/** By peer id, for the hosts that answer. */
+/** Returns the bytes that each host stores for others, keyed by peer ID. Hosts that do not respond are omitted. */
 async function requestKeptBytes(
   { base, disk, cluster, images }: Node,
   { signal }: Abortable,
@@ -105,7 +105,10 @@ async function requestKeptBytes(
   return keptBytes;
 }
 
-/** An image with several pins counts once. A host's own pins do not count, nor do the snapshots that it has shelved. */
+/**
+ * An image with several pins is counted once. The host's own pins and the snapshots that it shelved itself are
+ * excluded.
+ */
 function countKeptBytes(host: PeerId, pins: readonly PinStatus[]): number {
   const byImage = new Map<string, number>();
   for (const { owner, image, shelvedOn, presentBytes } of pins) {

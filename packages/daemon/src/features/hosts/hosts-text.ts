@@ -1,11 +1,11 @@
-/** What the commands of `quarry hosts` print. */
+/** Text output of the `quarry hosts` commands. */
 import type { ListedHost } from '@quarry/summaries';
 import { counted, formatBytes } from '@quarry/runtime';
 import { textTable } from '../../cli/terminal.ts';
 import type { KnownHost } from '../../cluster/host-list.ts';
 import type { ApprovalPlan, PlannedRemoval, Removal } from './api.ts';
 
-/** Commands accept the end of a peer id. */
+/** Commands accept a suffix of a peer ID in place of the full ID. */
 const SHORT_ID_LETTERS = 12;
 const MAX_IMAGES = 20;
 

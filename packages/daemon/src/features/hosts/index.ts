@@ -1,4 +1,4 @@
-/** `quarry hosts`: lists the certificates of the cluster, approves hosts, and removes them. Documentation: docs/hosts.md. */
+/** `quarry hosts`: lists the cluster's host certificates, and approves and removes hosts. See docs/hosts.md. */
 import { printableData } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
@@ -53,7 +53,7 @@ function addCommands(cli: Cli): void {
     .description('On a seeder: list, approve and remove hosts')
     .enablePositionalOptions()
     .hook('preSubcommand', (parent, child) => {
-      // Otherwise "quarry hosts --data DIR approve" would talk to another daemon.
+      // Forward the parent's options. Otherwise "quarry hosts --data DIR approve" would contact the wrong daemon.
       for (const [name, value] of Object.entries(parent.opts())) child.setOptionValue(name, value);
     })
     .addHelpText('after', examples('quarry hosts', 'quarry hosts approve --all'));
@@ -94,7 +94,7 @@ async function approve(
   if (preview) {
     const text = approvalText(printableData(preview), { isDone: false });
     if (dryRun || preview.approvals.length === 0) return terminal.result(preview, () => text);
-    // An approval gives away tenants' disks. So a script must say yes, too.
+    // An approval grants access to tenants' disks, so even a script must confirm explicitly.
     if (terminal.isJson) throw new CliError('CLI_BAD_ARGUMENT', '--json needs --yes or --dry-run');
     if (!(await promptToContinue(session, text))) return;
   }

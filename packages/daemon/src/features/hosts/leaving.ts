@@ -1,4 +1,7 @@
-/** The side of the host that `quarry hosts remove` retires. It takes no new images, and deletes the private ones. */
+/**
+ * Runs on a host that is being retired by `quarry hosts remove`. The host stops accepting new images and deletes its
+ * private ones.
+ */
 import type { Finding } from '@quarry/summaries';
 import { asImage, countChunks, limits, publicScope } from '@quarry/content';
 import type { ImageCatalog, PackCache } from '@quarry/content';
@@ -23,13 +26,13 @@ interface LeavingDeps {
 }
 
 export interface Leaving {
-  /** Begins to delete, or waits a few seconds for the deletion that runs. */
+  /** Starts the deletion unless it is already running, and waits a few seconds for it to finish. */
   leave(options: Abortable): Promise<LeaveProgress>;
   findings(): readonly Finding[];
   close(): Promise<void>;
 }
 
-/** A call between hosts ends after ten seconds without an answer. */
+/** Respond within this time, because a call between hosts times out after 10 seconds. */
 const ANSWER_AFTER_MS = 5000;
 const REMOVED: Finding = {
   check: 'removed',
@@ -65,7 +68,10 @@ export async function openLeaving(deps: LeavingDeps): Promise<Leaving> {
   };
 }
 
-/** A lazy file needs the cluster until it is complete. Undefined: the removal harms no instance. */
+/**
+ * Returns the reason that this host cannot be removed yet, or undefined if the removal would not harm any instance. A
+ * lazy file depends on the cluster until it is complete.
+ */
 async function findDependents(
   { lazyFiles, pins, hostNames }: LeavingDeps,
   options: Abortable,
@@ -87,13 +93,13 @@ async function deletePrivateImages({ cache, catalog, pins, images }: LeavingDeps
   const refs = new Set(records.flatMap(({ ref, dedupScope }) => (dedupScope === publicScope ? [] : ref)));
   let bytes = 0;
   for (const ref of refs) bytes += (await images.forget(ref, 'purged')).bytes;
-  // The chunks of a failed upload or download belong to no image.
+  // Chunks left by a failed upload or download do not belong to any image, so discard the private packs as well.
   bytes += (await cache.discard(packs)).bytes;
   const leftBytes = packs.reduce((sum, pack) => sum + bytesOf(cache.readable(pack)), 0);
   return { state: 'deleted', images: refs.size, bytes, leftBytes };
 }
 
-/** An estimate: most chunks of a disk have this size. */
+/** Estimates the size of the chunks. Most chunks of a disk image have the fixed chunk size. */
 function bytesOf(chunks: ReturnType<PackCache['readable']>): number {
   return chunks ? countChunks(chunks) * limits.fixedChunkBytes : 0;
 }

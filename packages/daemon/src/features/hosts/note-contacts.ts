@@ -1,4 +1,7 @@
-/** A seeder notes when it has last seen each host. The one that is the tracker also lists the hosts that it meets. */
+/**
+ * Every seeder records when it last saw each host. The seeder that is the tracker also adds connected hosts to the host
+ * list.
+ */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Network } from '@quarry/network';
@@ -14,7 +17,7 @@ import { version } from '../../version.ts';
 
 export interface Contacts {
   start(): void;
-  /** Unix milliseconds. Null: this seeder has never seen the host. */
+  /** Returns the time in Unix milliseconds, or null if this seeder has never seen the host. */
   lastContactMs(peer: string): number | null;
 }
 
@@ -29,15 +32,18 @@ interface ContactDeps {
 }
 
 const EVERY_MS = 1000;
-/** The address of a host that this one has dialled can be a long DNS name. */
+/** The address of a host that this seeder dialed can be a long DNS name. */
 const MAX_ADDRESS_LENGTH = 64;
-/** All hosts save each new entry. So a host that claims one version after another gets only one entry in this time. */
+/**
+ * Minimum interval between version updates for one host. Every host persists each new entry, so a host that keeps
+ * reporting different versions must be rate-limited.
+ */
 const NEW_VERSION_AFTER_MS = 600_000;
 
 export async function openContacts(deps: ContactDeps, lifecycle: Lifecycle): Promise<Contacts> {
   const { self, swarm, clock, logger } = deps;
   const path = join(deps.config.node.dataDirectory, 'contacts.json');
-  // Without the file, only the times of absent hosts are unknown.
+  // If the file is unreadable, only the last contact times of offline hosts are lost.
   const saved = tryJson(v.record(v.string(), v.number()), await readFile(path, 'utf8').catch(() => ''));
   const seenAtMs = new Map(Object.entries(saved ?? {}));
   const save = createSaver(deps, lifecycle, {
@@ -78,7 +84,10 @@ async function listMember(
   if (entry) await swarm.publishSetting({ ...entry, kind: 'host' });
 }
 
-/** Undefined if the known entry can stay. A node without the cluster key changes its name and zone only by a join. Pure. */
+/**
+ * Returns the updated host list entry, or undefined if the known entry can be kept. A node without the cluster key can
+ * change its name and zone only by joining again.
+ */
 export function findNewEntry(
   known: (HostEntry & Pick<ClusterSetting, 'issuedAtMs'>) | undefined,
   shown: HostEntry,

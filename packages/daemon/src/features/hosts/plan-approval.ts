@@ -1,4 +1,7 @@
-/** Decides what `quarry hosts approve` does. Afterwards each approved name has one certificate. Pure. */
+/**
+ * Plans `quarry hosts approve`, without side effects. Once the plan is applied, each approved host name has one
+ * certificate.
+ */
 import { DEFAULT_GROUP } from '@quarry/pins';
 import type { KnownHost } from '../../cluster/host-list.ts';
 import { findMember, isSameHostName } from '../../cluster/member-names.ts';
@@ -7,7 +10,7 @@ import type { Approval, ApprovalPlan, ApprovalRequest } from './api.ts';
 
 const GROUP_NAME = /^\w[\w.-]{0,63}$/;
 
-/** @throws DaemonError DAEMON_BAD_REQUEST if a named host cannot be approved. Then no host is. */
+/** @throws DaemonError DAEMON_BAD_REQUEST if a named host cannot be approved, in which case no host is approved */
 export function planApproval({ hosts: names, isAll, group }: ApprovalRequest, all: readonly KnownHost[]): ApprovalPlan {
   if (group !== undefined && !GROUP_NAME.test(group))
     throw new DaemonError(
@@ -36,8 +39,8 @@ export function planApproval({ hosts: names, isAll, group }: ApprovalRequest, al
 }
 
 /**
- * Finds a host by its name or its peer id. A zone or an address does not count, because a host can claim any.
- * @throws DaemonError DAEMON_BAD_REQUEST unless exactly one host with the lowest rank fits
+ * Finds a host by name or peer ID. Zones and addresses are not matched, because a host can claim any zone or address.
+ * @throws DaemonError DAEMON_BAD_REQUEST unless exactly one of the matching hosts has the lowest rank
  */
 export function findHost(text: string, hosts: readonly KnownHost[], rankOf: (host: KnownHost) => number): KnownHost {
   const members = hosts.map((host) => ({
@@ -51,7 +54,10 @@ export function findHost(text: string, hosts: readonly KnownHost[], rankOf: (hos
   return hosts.find((host) => host.peer === peer) as KnownHost;
 }
 
-/** If no node with the name is connected, the operator means the one that has just joined. Seeders need no approval. */
+/**
+ * Ranks hosts that share a name, lowest first. If none of the nodes is connected, the operator most likely means the
+ * one that has just joined. Seeders rank last because they need no approval.
+ */
 function rankForApproval({ role, isConnected, state }: KnownHost): number {
   const preferences = [
     role === 'node' && isConnected && state === 'approved',
@@ -64,20 +70,29 @@ function rankForApproval({ role, isConnected, state }: KnownHost): number {
   return preferences.indexOf(true);
 }
 
-/** Several nodes may run on the machine of a seeder, as in a trial. They all have its name, and none replaces another. */
+/**
+ * Returns the other hosts with the same name and role. Several nodes can run on a seeder's machine, for example in a
+ * trial. They all share its name, and none of them replaces another.
+ */
 function namesakesOf(host: KnownHost, hosts: readonly KnownHost[]): readonly KnownHost[] {
   const others = hosts.filter((other) => other !== host && isSameHostName(other.name, host.name));
   if (host.role === 'node' && others.some(({ role, isConnected }) => role === 'seeder' && isConnected)) return [];
   return others.filter(({ role }) => role === host.role);
 }
 
-/** The certificate that was approved last under this name, also a removed one. A dedicated host must stay dedicated. */
+/**
+ * Returns the most recently approved certificate with this host name, even if it was removed. A host inherits its
+ * predecessor's group, so that a dedicated host stays dedicated.
+ */
 function findPredecessor(host: KnownHost, all: readonly KnownHost[]): KnownHost | undefined {
   const earlier = namesakesOf(host, all).filter((other) => other.group !== null && !isInService(other));
   return earlier.toSorted((a, b) => (b.approvedAtMs ?? 0) - (a.approvedAtMs ?? 0))[0];
 }
 
-/** A reinstalled host usually keeps its address. Another machine may have taken the name during a reboot. */
+/**
+ * Returns a reason to skip the host if its address differs from its predecessor's. A reinstalled host usually keeps its
+ * address, so another machine may have claimed the name during a reboot.
+ */
 function findDoubt(host: KnownHost, predecessor: KnownHost | undefined): string | undefined {
   if (!predecessor || predecessor.address === host.address) return undefined;
   const addresses = `it has joined from ${host.address}, and the earlier host with this name from ${predecessor.address}`;

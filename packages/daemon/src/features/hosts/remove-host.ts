@@ -1,4 +1,7 @@
-/** The seeder's side of `quarry hosts remove`. The host deletes its private images first, because it is cut off afterwards. */
+/**
+ * The seeder side of `quarry hosts remove`. The host deletes its private images first, because it is disconnected from
+ * the cluster afterwards.
+ */
 import type { PinService } from '@quarry/pins';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { amount } from '@quarry/runtime/schema';
@@ -27,11 +30,12 @@ const progressSchema = v.variant('state', [
   v.object({ state: v.literal('refused'), reason: v.string() }),
   v.object({ state: v.literal('deleted'), images: amount, bytes: amount, leftBytes: amount }),
 ]);
-/** Each request takes five seconds. A host that was broken into must not delay its removal for ever. */
+/** Each request takes 5 seconds. The limit stops a compromised host from delaying its removal indefinitely. */
 const MAX_REQUESTS = 60;
 
 /**
- * A removal cannot be undone, so a name with two valid certificates is refused. A second removal changes nothing.
+ * A removal cannot be undone, so a name that matches two valid certificates is rejected. Removing a host again has no
+ * effect.
  * @throws DaemonError DAEMON_BAD_REQUEST
  */
 export function planRemoval(
@@ -45,7 +49,7 @@ export function planRemoval(
   return { host, lazyFiles: lazyPins.length };
 }
 
-/** @throws DaemonError DAEMON_BAD_REQUEST if instances still need the host to be in the cluster */
+/** @throws DaemonError DAEMON_BAD_REQUEST if instances still depend on the host's cluster membership */
 export async function removeHost(
   deps: RemovalDeps,
   host: KnownHost,
@@ -75,7 +79,7 @@ export async function removeHost(
   return { host, deleted, mayRemain: [...images.values()], mayHaveMore };
 }
 
-/** Undefined if the host fails or does not answer. */
+/** Waits for the host to delete its private images. Resolves to undefined if the host fails or does not respond. */
 async function awaitLeaving(
   deps: RemovalDeps,
   { peer }: KnownHost,

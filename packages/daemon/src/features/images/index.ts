@@ -1,4 +1,4 @@
-/** `quarry images`, `gc` and `purge`: list the images in the cache, evict them, and delete them. */
+/** `quarry images`, `quarry gc` and `quarry purge`: list, evict and delete cached images. */
 import type { ImageListing } from '@quarry/summaries';
 import { counted, formatBytes } from '@quarry/runtime';
 import { InvalidArgumentError, Option } from 'commander';

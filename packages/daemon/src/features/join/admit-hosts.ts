@@ -1,4 +1,4 @@
-/** The seeder's side of `quarry join`. Each certificate enters the list of hosts before the new host gets it. */
+/** The seeder side of `quarry join`. A certificate is added to the host list before it is sent to the new host. */
 import { networkInterfaces } from 'node:os';
 import type { JoinHandler } from '@quarry/network';
 import { createTokenBucket, type Clock, type Logger } from '@quarry/runtime';
@@ -17,10 +17,13 @@ interface AdmitDeps {
   readonly logger: Logger;
 }
 
-/** A host with a token could rename itself again and again, and so push all other entries out of the audit log. */
+/**
+ * Rate limit for host list changes. Without it, a host with a token could rename itself repeatedly and push all other
+ * entries out of the audit log.
+ */
 const CHANGES = { burst: MAX_UNAPPROVED_HOSTS, tokensPerSecond: 0.1 };
 
-/** `redeem` checks the token, and signs the certificate. */
+/** Wraps `redeem`, which validates the token and signs the certificate, with the admission checks. */
 export function admitHosts(
   { self, swarm, hostList, operator, clock, logger }: AdmitDeps,
   redeem: JoinHandler,
@@ -33,7 +36,8 @@ export function admitHosts(
   };
   return async (request) => {
     const { peer, name, zone, address } = request;
-    // A ban also ends the token, but a new token would not help this host.
+    // Check this before the token. A ban also revokes the token, but reporting that would be misleading, because a new
+    // token would not help this host.
     if (operator.hosts.removed.has(peer)) return { verdict: 'removed' };
     if (operator.banned.has(peer)) return { verdict: 'banned' };
     const answer = await redeem(request);

@@ -1,4 +1,7 @@
-/** Decides whether a node with a valid token gets a certificate. A token never ends another certificate. Pure. */
+/**
+ * Decides, without side effects, whether a node with a valid token is issued a certificate. Joining with a token never
+ * revokes another certificate.
+ */
 import type { JoinRefusal } from '@quarry/network';
 import { MAX_CERTIFICATES } from '@quarry/tracker';
 import type { KnownHost } from '../../cluster/host-list.ts';
@@ -9,11 +12,11 @@ export const MAX_UNAPPROVED_HOSTS = 2048;
 export interface JoiningHost {
   readonly peer: string;
   readonly name: string;
-  /** Whether the request comes from the machine of this seeder. */
+  /** Whether the request originates from the given seeder's machine. */
   readonly isBeside: (seeder: KnownHost) => boolean;
 }
 
-/** Undefined: the node gets its certificate. */
+/** Returns the reason for rejecting the node, or undefined if it can be issued a certificate. */
 export function findJoinRefusal(
   { peer, name, isBeside }: JoiningHost,
   hosts: readonly KnownHost[],
@@ -21,7 +24,7 @@ export function findJoinRefusal(
   const own = hosts.find((host) => host.peer === peer);
   if (own?.name === name) return undefined;
   const rivals = hosts.filter((host) => host.isConnected && host !== own && isSameHostName(host.name, name));
-  // Nodes on the machine of a seeder have its name.
+  // Nodes that run on a seeder's machine share its host name.
   if (rivals.length > 0 && !rivals.some((host) => host.role === 'seeder' && isBeside(host))) return 'name-taken';
   const waiting = hosts.filter(({ state }) => state === 'waiting').length;
   return !own && (waiting >= MAX_UNAPPROVED_HOSTS || hosts.length >= MAX_CERTIFICATES) ? 'too-many' : undefined;

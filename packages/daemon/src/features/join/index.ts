@@ -1,4 +1,4 @@
-/** `quarry join`: makes this host a node of a cluster with one token, which a seeder prints. */
+/** `quarry join`: adds this host to a cluster as a node, using a single token issued by a seeder. */
 import { join as joinPath } from 'node:path';
 import { parseDuration } from '@quarry/runtime';
 import type { Role } from '@quarry/tracker';

@@ -30,11 +30,11 @@ export interface JoinOptions {
   readonly start: boolean;
 }
 
-/** Maximum time for a new daemon to connect to a seeder that this command has reached already. */
+/** How long a newly started daemon may take to connect to a seeder that this command has already reached. */
 const CONNECTED_WITHIN_MS = 15_000;
 const FIND_NOVA_MS = 10_000;
 
-/** Checks that this host can join the cluster of the token, and changes nothing if it cannot. Rejects with CliError. */
+/** Joins the cluster that issued the token. Changes nothing if this host cannot join. Rejects with CliError. */
 export async function joinCluster(session: Session, word: string | undefined, options: JoinOptions): Promise<void> {
   const { terminal, signal } = session;
   const token = parseJoinToken((await readToken(word, options.tokenFile, signal)).replace(/^\s*quarry join /, ''));
@@ -61,7 +61,7 @@ export async function joinCluster(session: Session, word: string | undefined, op
   await start(session, { file, isChanged, needsWriter });
 }
 
-/** A seeder needs its origin in its configuration, so the operator starts it. */
+/** Does not start the seeder, because the operator has to configure its origin first. */
 async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOptions): Promise<void> {
   if (options.fastUnshelve === true)
     throw new CliError('CLI_BAD_ARGUMENT', 'this token is for a seeder, and --fast-unshelve is for compute hosts');
@@ -79,7 +79,7 @@ async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOpt
   );
 }
 
-/** Gets the key for the token, and writes it and the settings. Resolves to whether anything changed. */
+/** Exchanges the token for a key, and writes the key and the settings. Resolves to whether anything changed. */
 async function redeem(
   { terminal, clock, signal }: Session,
   token: JoinToken,
@@ -99,7 +99,9 @@ async function redeem(
   return isChanged;
 }
 
-/** The setting that turns fast unshelves on, unless this host has it already. */
+/**
+ * Discovers the Nova API and returns the setting that enables fast unshelves. Returns no settings if it is already set.
+ */
 async function findNova({ clock, signal, terminal }: Session, config: Config): Promise<GivenSettings> {
   const { glance } = config.gateway;
   if (glance === '')
@@ -124,7 +126,10 @@ function explainMissingNova(cause: unknown): CliError {
   return new CliError('CLI_BAD_ARGUMENT', `${message}. Nothing was changed on this host`, { details });
 }
 
-/** The daemon would send the tokens of the new cloud to the Nova of the old one. */
+/**
+ * Rejects a change of Glance endpoint that keeps the old Nova URL, because the daemon would send the new cloud's tokens
+ * to the old cloud's Nova.
+ */
 function refuseOldNova({ gateway, nova }: Settings, chosen: GivenSettings): void {
   const isOtherGlance = 'gateway.glance' in chosen && chosen['gateway.glance'] !== gateway?.glance;
   if (!isOtherGlance || !nova?.url || novaKeyOf('url') in chosen) return;
@@ -134,7 +139,10 @@ function refuseOldNova({ gateway, nova }: Settings, chosen: GivenSettings): void
   );
 }
 
-/** The settings from the command line. Paths become absolute, because the daemon has another working directory. */
+/**
+ * Returns the settings given on the command line. Paths are made absolute, because the daemon has a different working
+ * directory.
+ */
 function chosenSettings(flags: GivenSettings, { node, control, gateway }: Config): GivenSettings {
   const hasGateway = 'gateway.glance' in flags;
   return {
@@ -145,7 +153,7 @@ function chosenSettings(flags: GivenSettings, { node, control, gateway }: Config
   };
 }
 
-/** Starts the daemon: as a service if systemd runs, else in this process until it is stopped. */
+/** Starts the daemon as a systemd service if possible, and otherwise runs it in this process until it is stopped. */
 async function start(
   session: Session,
   {
@@ -188,7 +196,7 @@ async function waitForPeer(session: Session): Promise<DaemonStatus> {
   }
 }
 
-/** Undefined if no daemon runs on this host. */
+/** Resolves to undefined if no daemon is running on this host. */
 async function findStatus({ send }: Session): Promise<DaemonStatus | undefined> {
   return await send(showStatus).catch((error: unknown) => {
     if (codesOf(error).includes('CONTROL_NO_DAEMON')) return undefined;
@@ -219,17 +227,17 @@ async function readToken(word: string | undefined, file: string | undefined, sig
 const run = promisify(execFile);
 const NODE_SERVICE = 'quarry-node';
 
-/** Whether systemd runs on this host and has the service of the node, and this user may start it. */
+/** Whether systemd is running, the node's unit is installed, and the current user is allowed to start it. */
 async function hasService(): Promise<boolean> {
   if (!existsSync('/run/systemd/system') || process.getuid?.() !== 0) return false;
-  // The command fails if there is no such unit.
+  // `systemctl cat` fails if the unit does not exist.
   return await run('systemctl', ['cat', NODE_SERVICE]).then(
     () => true,
     () => false,
   );
 }
 
-/** Starts the service now and at each boot. Resolves when the daemon is ready. */
+/** Enables and starts the service. Resolves when the daemon is ready. */
 async function startService({ isRestart }: { readonly isRestart: boolean }): Promise<void> {
   try {
     await run('systemctl', ['enable', NODE_SERVICE, 'quarry-standby']);
@@ -243,20 +251,20 @@ async function startService({ isRestart }: { readonly isRestart: boolean }): Pro
   }
 }
 
-/** Starts the services for base files and disks, now and at each boot. */
+/** Enables and starts the disk writer and the FUSE server. */
 async function startNovaServices({ terminal, signal }: Session, socketPath: string): Promise<void> {
   terminal.note('Starting quarry-writer.socket and quarry-fuse ...');
   await run('systemctl', ['enable', '--now', 'quarry-writer.socket']).catch((cause: unknown) => {
     const message = 'this host has joined, but the writer did not start. Run "systemctl status quarry-writer.socket"';
     throw new CliError('CLI_INCOMPLETE', message, { cause });
   });
-  // `quarry doctor` reports a writer that does not answer.
+  // An unresponsive disk writer is ignored here, because `quarry doctor` reports it.
   const status = await createWriterClient({ socketPath })
     .status({ signal })
     .catch(() => signal.throwIfAborted());
   const unfit = status?.problems.find(({ isPermanent }) => isPermanent);
   if (unfit) return terminal.note(`This host cannot have fast unshelves, because ${unfit.message}. ${unfit.advice}`);
-  // Without FUSE, systemd skips the service and reports success.
+  // Without FUSE, systemd skips the service but reports success, so check that the service is active.
   await run('systemctl', ['enable', '--now', 'quarry-fuse'])
     .then(() => run('systemctl', ['is-active', 'quarry-fuse']))
     .catch(() =>
@@ -269,8 +277,9 @@ async function startNovaServices({ terminal, signal }: Session, socketPath: stri
 type Settings = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
 
 /**
- * The settings of a node that joins the cluster of `token`. `bootstrap` has its earlier addresses in that cluster,
- * `chosen` the settings that the operator gives now, and `earlier` those of the last `quarry join`. Pure.
+ * Computes the settings for a node that joins the cluster of `token`. `bootstrap` holds the node's existing bootstrap
+ * addresses for that cluster, `chosen` the settings given on the command line, and `earlier` the settings written by
+ * the previous `quarry join`.
  */
 export function joinedSettings(
   token: { readonly seeder: string; readonly addresses: readonly string[] },
@@ -278,7 +287,7 @@ export function joinedSettings(
   chosen: GivenSettings,
   earlier: Settings = {},
 ): Settings {
-  // The seeder replaces its own old addresses, and any seeder that was at one of its addresses before.
+  // The token's seeder replaces its own old addresses, as well as any seeder that previously used one of its addresses.
   const isReplaced = (group: readonly string[]): boolean =>
     group.some((old) => old.endsWith(`/p2p/${token.seeder}`) || token.addresses.some((one) => isSamePlace(one, old)));
   const others = groupByPeer(bootstrap).filter((group) => !isReplaced(group));
@@ -296,8 +305,8 @@ function isSamePlace(address: string, other: string): boolean {
 }
 
 /**
- * Writes the key and `join.toml` beside the configuration file. Resolves to whether anything changed.
- * The key belongs to the user of the daemon. The settings do not, because commands of root read paths from them.
+ * Writes the key, and `join.toml` next to the configuration file. Resolves to whether anything changed. The daemon's
+ * user owns the key but not the settings, because commands that run as root read paths from the settings.
  */
 async function writeNodeConfig(
   file: string,
@@ -313,26 +322,27 @@ async function writeNodeConfig(
   return (await changeFile(path, text, { mode: 0o644 })) || isNewKey;
 }
 
-/** What the last `quarry join` wrote. Empty if there was none. */
+/** Returns the settings written by the previous `quarry join`, or an empty object if this host has never joined. */
 export async function readJoinedSettings(file: string): Promise<Settings> {
-  // The file is missing before the first join. Loading the configuration has reported other errors.
+  // The file does not exist before the first join. Any other error was already reported when the configuration was
+  // loaded.
   const text = await readFile(joinFileOf(file), 'utf8').catch(() => '');
   return parse(text) as Settings;
 }
 
-/** The file that `quarry join` writes beside the configuration file. */
+/** Returns the path of the drop-in file that `quarry join` writes for the given configuration file. */
 function joinFileOf(file: string): string {
   return join(dropInsOf(file), 'join.toml');
 }
 
-/** Resolves to false if the file has this content already. */
+/** Writes the file, or resolves to false if it already has this content. */
 async function changeFile(path: string, content: string, options: Parameters<typeof replaceFile>[2]): Promise<boolean> {
-  // A file that cannot be read is replaced. If that fails too, its error is reported.
+  // An unreadable file is replaced. If that also fails, the write error is reported.
   if ((await readFile(path, 'utf8').catch(() => undefined)) === content) return false;
   const directory = dirname(path);
   if (!existsSync(directory)) {
     await makeDirectory(directory).catch(refused(path));
-    await chmod(directory, 0o755).catch(refused(path)); // The daemon has another user, and the umask may exclude it.
+    await chmod(directory, 0o755).catch(refused(path)); // The umask could lock out the daemon's user.
   }
   await replaceFile(path, content, options).catch(refused(path));
   return true;

@@ -1,4 +1,7 @@
-/** Exchanges a join token for the key file of this host: its credentials for a node, the cluster key for a seeder. */
+/**
+ * Exchanges a join token for this host's key file, which holds host credentials on a node and the cluster key on a
+ * seeder.
+ */
 import { hostname } from 'node:os';
 import { systemRandom, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
@@ -10,21 +13,21 @@ import { hostKeyFileOf } from '../../config/config.ts';
 import type { Config } from '../../config/config.ts';
 
 export interface ObtainedKey {
-  /** Undefined: the host keeps the key that it has. */
+  /** Undefined if the host keeps its existing key. */
   readonly file: { readonly path: string; readonly content: string } | undefined;
-  /** Whether the host has belonged to this cluster before, and keeps its other seeders. */
+  /** Whether the host was already a member of this cluster, in which case it keeps its other seeders' addresses. */
   readonly isSameCluster: boolean;
-  /** What the operator should know or do next. */
+  /** A status message or next step for the operator. */
   readonly notice: string | undefined;
 }
 
-/** Hosts that all join at once can be too many for the seeder. Each tries again after a random part of this time. */
+/** Maximum random delay before a retry. Many hosts joining at the same time can overload the seeder. */
 const MAX_PAUSE_MS = 15_000;
 const MAX_ATTEMPTS = 5;
 
 /**
- * Changes nothing on this host. Rejects with CliError, or with SWARM_BAD_IDENTITY if the seeder refuses.
- * With `isForced` the host gets a new identity, and may change its cluster.
+ * Obtains the key without changing anything on this host. With `isForced`, the host is given a new identity and can
+ * switch to another cluster. Rejects with CliError, or with SWARM_BAD_IDENTITY if the seeder refuses.
  */
 export async function obtainKey(
   token: JoinToken,
@@ -48,7 +51,8 @@ export async function obtainKey(
       throw new CliError('CLI_BAD_ARGUMENT', `this host stays "${name}" in the zone "${zone}": ${messageOf(failure)}`, {
         cause: error,
       });
-    // Playbooks and containers repeat the command, also after the token has ended or while the seeder is down.
+    // Not an error, because playbooks and containers rerun the command, even after the token has expired or while the
+    // seeder is down.
     const reason = failure === error ? messageOf(error) : explainConnection(token.addresses[0] ?? '', error).message;
     return {
       file: undefined,
@@ -70,13 +74,13 @@ export async function obtainKey(
   return { file, isSameCluster: own !== undefined, notice: isWaiting ? nextStep : undefined };
 }
 
-/** Whether the seeder has refused the host, and not only its token. */
+/** Whether the seeder rejected the host itself, rather than just its token. */
 function isAboutHost(error: unknown): boolean {
   const verdict = isCodedError(error) ? error.details.verdict : undefined;
   return verdict !== undefined && verdict !== 'expired' && verdict !== 'revoked';
 }
 
-/** Tries again while the port of the seeder is open, but the seeder does not answer in time. */
+/** Requests admission, and retries as long as the seeder's port is open but the request times out. */
 export async function waitForAdmission(
   token: JoinToken,
   host: Parameters<typeof fetchAdmission>[1],

@@ -1,4 +1,4 @@
-/** `quarry node`: runs the daemon of a compute host. */
+/** `quarry node`: runs the node daemon on a compute host. */
 import { examples, HIDE_DISKS_HELP } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';

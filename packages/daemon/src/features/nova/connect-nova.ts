@@ -1,4 +1,4 @@
-/** Gives the package `nova` the settings, images and metrics of this daemon. */
+/** Connects the `nova` package to this daemon's settings, images and metrics. */
 import { join, resolve } from 'node:path';
 import process from 'node:process';
 import type { ImageRef, Manifest } from '@quarry/content';
@@ -26,7 +26,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const instancesPath = resolve(node.settings.instancesPath);
   const { writer } = disk;
   cluster.memberReports.provide('prepares-disks', () => url !== '');
-  // The lazy files of an earlier run need this, whatever the settings are now.
+  // Registered regardless of the current settings, because lazy files from an earlier run still need it.
   lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(writer, base.logger));
   const use = watchNovaUse(base.clock, instancesPath);
   const notes = createUnshelveNotes(base.clock);
@@ -59,9 +59,11 @@ async function openPreparer(
   const { url, baseFiles, readTimeoutMs } = node.settings;
   const { writer } = disk;
   const baseDirectory = join(instancesPath, '_base');
-  // This succeeds if the daemon has Nova's user. Otherwise its unit has done it, or the doctor reports it.
+  // This succeeds if the daemon runs as Nova's user. Otherwise the systemd unit has already created the directory, or
+  // `quarry doctor` reports the problem.
   await createBaseDirectory(baseDirectory, process.getuid?.() ?? -1).catch(() => {});
-  // This also starts the writer, so the first instance need not wait for that. The doctor reports a failure.
+  // This call also starts the disk writer, so that the first instance does not have to wait for it. `quarry doctor`
+  // reports a failure.
   node.onStart(() => void writer.removeDeadLinks().catch(() => {}));
   const isLazy = baseFiles === 'lazy';
   const host = { isLazy, preparesDisks: url !== '', baseDirectory };
@@ -102,7 +104,10 @@ async function openPreparer(
   return createPreparer(deps, notes);
 }
 
-/** An operator brings an image to a host so that its first boot needs no network. */
+/**
+ * Whether an operator has pinned or prefetched the image on this host, but its raw image is not fully cached. The
+ * operator's intent is that the first boot needs no network transfer.
+ */
 async function isBroughtWithoutRawImage(node: NovaNode, ref: ImageRef, rawImage: Manifest): Promise<boolean> {
   const { disk, images } = node;
   const { cache, catalog } = disk;
@@ -120,7 +125,7 @@ function observerOf({ base, images, metrics }: NovaNode, use: NovaUse): Preparer
     placedBase(described, { isLazy, durationMs, fetchedBytes }) {
       const { ref: image } = described;
       const kind = isLazy ? 'lazy' : 'whole';
-      use.noteDownload(image); // no client asks for the base image of a prepared disk
+      use.noteDownload(image); // no client requests the base image of a prepared disk
       labels.note(image, described);
       noteRequested(image);
       logger.info('placed a base file', { audit: true, image, kind, fetchedBytes, durationMs });
@@ -129,7 +134,7 @@ function observerOf({ base, images, metrics }: NovaNode, use: NovaUse): Preparer
     },
     preparedDisk(described, { durationMs, fetchedBytes }) {
       const { ref: image, instance } = described;
-      labels.note(image, described); // `quarry explain` finds a snapshot by its name
+      labels.note(image, described); // lets `quarry explain` find the snapshot by name
       logger.info('prepared the disk of an instance', { audit: true, image, instance, fetchedBytes, durationMs });
       metrics.count('quarry_unshelve_disks_total', 1, { result: 'prepared' });
       metrics.observe('quarry_unshelve_seconds', durationMs / 1000);

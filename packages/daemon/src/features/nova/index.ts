@@ -1,5 +1,5 @@
 /**
- * Prepares base files and the disks of unshelved instances, so that Nova need not download their images. Documentation:
+ * Prepares base files and the disks of unshelved instances, so that Nova does not have to download their images. See
  * docs/how-it-works.md.
  */
 import { resolve } from 'node:path';

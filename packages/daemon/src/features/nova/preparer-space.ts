@@ -25,7 +25,7 @@ export function createPreparerSpace(
   return {
     isShared,
     async reserveInCache(bytes) {
-      const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing, and only counts
+      const { keptBytes, protectedBytes } = await cache.evict(Infinity); // only counts; evicts nothing
       const capacityBytes = (await isShared())
         ? Math.min(maxBytes - protectedBytes, await cacheBudget.reachableBytes())
         : (await cacheBudget.freeBytes()) + keptBytes - protectedBytes;

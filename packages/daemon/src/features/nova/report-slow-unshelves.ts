@@ -1,4 +1,4 @@
-/** Puts the causes of slow unshelves into the records of downloads, a metric and the log. */
+/** Reports the causes of slow unshelves in the download records, a metric and the log. */
 import type { DownloadTable, SlowUnshelve } from '@quarry/download/records';
 import type { PreparedDisks } from '@quarry/gateway';
 import { hasShelvedName, FIXES, slowBecause, type UnshelveNotes } from '@quarry/nova';
@@ -15,16 +15,19 @@ interface ReportDeps {
 
 type NoteSnapshot = NonNullable<PreparedDisks['noteNoHash']>;
 
-/** Returns the functions for snapshots that get no plan. Nova is not asked about these, so their name decides. */
+/**
+ * Returns the callbacks for snapshots for which no disk is planned. Nova is not queried about these, so the image name
+ * determines whether a download counts as an unshelve.
+ */
 export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: ReportDeps, notes: UnshelveNotes) {
-  // Prometheus misses the first increase of a counter that has not begun at 0.
+  // Initialize every counter to 0, because Prometheus would otherwise miss its first increase.
   const counts = new Map(Object.keys(FIXES).map((cause) => [cause, 0]));
   metrics.onScrape(() => {
     for (const [cause, count] of counts) metrics.set('quarry_slow_unshelves_total', count, { cause });
   });
   downloads.explainUnshelves((record) => notes.explain(record));
   downloads.onEnded(({ image, via, result, slowUnshelve }) => {
-    // A ready snapshot needs no wait for a signature, which would end that warning.
+    // Clear the warning here, because a ready snapshot skips the wait for a signature that would normally clear it.
     if (via === 'unshelve' && result === 'ok') warnings.set(UNSIGNED_TOPIC, undefined);
     if (!slowUnshelve) return;
     const { cause, reason } = slowUnshelve;

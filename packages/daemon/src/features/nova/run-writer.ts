@@ -8,17 +8,20 @@ import { novaSectionOf } from '../../config/nova-section.ts';
 import { coreSettings } from '../../config/settings.ts';
 import { removeStaleSocket, listenForGroup } from '../../control/sockets.ts';
 
-/** `FileDescriptorName=` of the socket's systemd unit. */
+/** The `FileDescriptorName=` in the systemd socket unit. */
 const SOCKET_NAME = 'writer';
 
 export interface WriterOptions {
-  /** Path of a socket, if systemd provides none. */
+  /** The socket path to use if systemd does not provide a socket. */
   readonly listen?: string;
   readonly novaConfig?: readonly string[];
   readonly novaSet?: readonly string[];
 }
 
-/** Each call reads the writer's own settings, which `quarry join` may have changed. The daemon cannot write them. */
+/**
+ * Rereads the disk writer's own settings on every call, because `quarry join` may have changed them. The daemon cannot
+ * modify these settings.
+ */
 function novaApiOf(readConfig: Session['config']): WriterDeps['api'] {
   const connect = (): WriterDeps['api'] => {
     const config = readConfig();
@@ -32,7 +35,7 @@ function novaApiOf(readConfig: Session['config']): WriterDeps['api'] {
   };
 }
 
-/** Serves the daemon of this host until the signal aborts. */
+/** Runs the disk writer for this host's daemon until the signal aborts. */
 export async function runWriter(
   { listen, novaConfig: files, novaSet: overrides }: WriterOptions,
   { clock, config, signal, stopLater }: Session,
@@ -53,7 +56,8 @@ export async function runWriter(
   }
   logger.info('ready', { instancesPath: nova.instancesPath });
   await untilAborted(signal);
-  // An interrupted request can fail Nova's action. In a socket of systemd, new requests wait for the next writer.
+  // Let active requests finish, because interrupting one can fail a Nova operation. With a systemd socket, new requests
+  // wait for the next disk writer process.
   stopLater(coreSettings['gateway.drainMs'].default);
   await new Promise((resolve) => server.close(resolve));
   await writer.close();

@@ -10,10 +10,13 @@ interface WarningDeps {
   readonly logger: Logger;
 }
 
-/** While the warning lasts, the check is repeated at this interval, because a repair is no event. */
+/**
+ * While the warning is active, the check is repeated at this interval, because no event signals that the problem was
+ * fixed.
+ */
 const RECHECK_MS = 60_000;
 
-/** Keeps the result of `findProblems` among the warnings, which this host reports to the seeders. */
+/** Publishes the result of `findProblems` as a warning, which this host reports to the seeders. */
 export function warnOfLastingCauses(
   { downloads, warnings, clock, logger }: WarningDeps,
   findProblems: (options: Abortable) => Promise<readonly Finding[]>,

@@ -1,4 +1,7 @@
-/** The daemon's side of `limits`, `pause`, `drain` and `ban`. With `--node`, a seeder passes them on to another host. */
+/**
+ * The daemon side of `quarry limits`, `pause`, `drain` and `ban`. With `--node`, a seeder forwards the call to another
+ * host.
+ */
 import type { PeerId } from '@quarry/content';
 import { parsePeerId } from '@quarry/network';
 import { findMember, rankOfHost } from '../../cluster/member-names.ts';
@@ -43,12 +46,12 @@ export function connectOperator(node: Node): void {
   swarm.handle({ onSetting: (setting) => live.follow(setting) });
 }
 
-/** The peer id of the host that an operator has named, also of an absent or banned one. */
+/** Resolves a host specified by an operator to its peer ID, including offline and banned hosts. */
 function findHost({ disk, operator, cluster }: Node, host: string, purpose: Purpose | undefined): PeerId {
   const { self } = disk;
   const { swarm } = cluster;
   const members = [{ ...self, addresses: cluster.network.addresses() }, ...swarm.members()];
-  // A banned host is no member any more.
+  // Banned hosts are no longer members, so they are added separately.
   const names = cluster.hostNames();
   const banned = operator.banned.all.map(({ peer, host: name = '' }) => ({
     peer: parsePeerId(peer),
@@ -58,7 +61,8 @@ function findHost({ disk, operator, cluster }: Node, host: string, purpose: Purp
   const others = [...listed, ...banned].map(({ peer, name }) => ({ peer, host: name, zone: '', addresses: [] }));
   const rankOf = (peer: PeerId): number => {
     if (purpose === 'unban') return Number(!operator.banned.has(peer));
-    // After a reinstallation, a ban may be meant for the old certificate or the new one. So it needs the peer id.
+    // After a reinstallation, a ban could target either the old or the new certificate. Rank them equally, so that the
+    // operator has to specify the peer ID.
     if (purpose === 'ban') return Number(operator.banned.has(peer));
     return rankOfHost(cluster.hostList.find(peer) ?? { isConnected: false, state: 'banned' });
   };

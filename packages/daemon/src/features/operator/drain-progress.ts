@@ -1,4 +1,7 @@
-/** Reports the progress of a drain. This host copies nothing: the seeder that decides moves the copies of snapshots. */
+/**
+ * Reports the progress of a drain. The draining host copies nothing itself: the seeder responsible for replica
+ * placement moves the snapshot replicas.
+ */
 import { asImage, imageKeyOf, isRawImage, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
@@ -58,8 +61,9 @@ export async function readDrainProgress(deps: DrainDeps, options: Abortable): Pr
 }
 
 /**
- * The images of which only this host has some chunks. On a node only private chunks count, because the seeders keep the
- * public ones. Raw images do not count, because a seeder can make them again. Nor do the copies on `drainedHosts`.
+ * Returns the images that have chunks stored only on this host. On a node, only private chunks count, because the
+ * seeders retain the public ones. Raw images are ignored because a seeder can regenerate them, and so are replicas on
+ * `drainedHosts`.
  */
 export async function findSoleImages(
   deps: DrainDeps,
@@ -69,7 +73,7 @@ export async function findSoleImages(
   const isCounted = (pack: PackId): boolean => deps.self.role === 'seeder' || cache.access(pack)?.kind !== 'open';
   const own = [...cache.inventory({ skipsEmpty: true })].filter(({ pack }) => isCounted(pack));
   const chunks = new Map(own.map(({ pack, present }) => [pack, present]));
-  // A tracker that is no seeder could invent what other hosts have.
+  // A tracker that is not a seeder could misreport what other hosts hold.
   const members = swarm.tracker()?.isTrusted ? swarm.members() : [];
   const hosts = members.map(({ peer }) => peer).filter((peer) => !drainedHosts.includes(peer));
   const sole = await findUnreplicated(swarm.holdings, { chunks, hosts }, { signal }).catch((error: unknown) => {
@@ -82,7 +86,7 @@ export async function findSoleImages(
 }
 
 async function readCopyProgress(deps: DrainDeps, options: Abortable): Promise<CopyProgress> {
-  // The order matters: a seeder knows an upload as a snapshot before it ends the offer.
+  // The order of these two calls matters: a seeder registers an upload as a snapshot before it closes the offer.
   const uploads = await findUploadsInWork(deps, options);
   const moves = await requestMoves(deps, options);
   const pinned = deps.pins.imagesOf('shelve');
@@ -99,7 +103,10 @@ async function readCopyProgress(deps: DrainDeps, options: Abortable): Promise<Co
   return { movingReplicas, stayingReplicas: unplaced, isSeederMissing: false, ...hostStates };
 }
 
-/** Undefined if no seeder decides on the copies now, or if it does not answer. */
+/**
+ * Resolves to undefined if no seeder is currently responsible for replica placement, or if that seeder does not
+ * respond.
+ */
 async function requestMoves(
   { swarm, logger }: DrainDeps,
   { signal }: Abortable,
@@ -115,7 +122,7 @@ async function requestMoves(
   }
 }
 
-/** The private uploads of this host that a seeder is signing. Such a snapshot has no pin yet. */
+/** Returns this host's private uploads that a seeder is still signing. These snapshots are not pinned yet. */
 async function findUploadsInWork(deps: DrainDeps, options: Abortable): Promise<ImageRef[]> {
   const { catalog, signer, trust } = deps;
   const refs: ImageRef[] = [];

@@ -1,4 +1,4 @@
-/** `quarry drain` and `quarry undrain`, for hosts that leave service. */
+/** `quarry drain` and `quarry undrain`, for taking hosts out of service. */
 import { counted, printableData } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
@@ -67,7 +67,7 @@ function endLines(summary: DrainSummary): string[] {
   if (onlyInGlance.length === 0) return [`${state} No image depends on its cache.`];
   const listed = onlyInGlance.slice(0, MAX_LISTED_IMAGES).map(({ image, name }) => `  ${name}  ${image}`);
   const more = onlyInGlance.length - listed.length;
-  // Without a seeder, this host cannot know what the others have.
+  // Without a seeder, this host cannot tell what the other hosts hold.
   const verb = summary.isSeederMissing ? 'may be' : 'will be';
   return [
     `${state} Without this host, ${counted(onlyInGlance.length, 'image')} ${verb} only in Glance:`,
@@ -76,7 +76,7 @@ function endLines(summary: DrainSummary): string[] {
   ];
 }
 
-/** Why the host is still of use to the cluster. Undefined: it may leave. */
+/** Returns the reason that the cluster still needs this host, or undefined if the host can be removed. */
 function problemOf({ lazyHosts, stayingReplicas, isSeederMissing }: DrainSummary): string | undefined {
   const snapshots = counted(stayingReplicas.length, 'shelved snapshot');
   if (lazyHosts.length > 0)

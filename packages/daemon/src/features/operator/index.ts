@@ -1,4 +1,4 @@
-/** Commands that change a running daemon: `limits`, `drain`, `pause` and `ban`. */
+/** Commands that control a running daemon: `limits`, `drain`, `pause` and `ban`. */
 import type { Limits } from '@quarry/summaries';
 import { formatRate } from '@quarry/runtime';
 import { badOption, CliError } from '../../cli/cli-error.ts';
@@ -27,7 +27,7 @@ export const operator: Feature = {
   },
 };
 
-/** The text of `--help` for each limit. */
+/** The `--help` text for each limit. */
 const limitHelp: readonly (readonly [keyof Limits, string])[] = [
   ['uploadBytesPerSecond', 'What this host sends to others, such as 100MiB/s or unlimited'],
   ['downloadBytesPerSecond', 'What this host receives from others'],
@@ -35,7 +35,7 @@ const limitHelp: readonly (readonly [keyof Limits, string])[] = [
   ['originReads', 'Number of reads from Glance at the same time, of all hosts together'],
 ];
 
-/** Adds `limits`, which changes the given limits and prints all. */
+/** Adds `quarry limits`, which changes the given limits and then prints all limits. */
 function addLimits(cli: Cli): void {
   const command = cli.program.command('limits').description('Show or change the limits of the running daemon');
   for (const [name, about] of limitHelp)
@@ -67,7 +67,7 @@ function addLimits(cli: Cli): void {
   });
 }
 
-/** Null: no limit. Undefined: the option was not given. */
+/** Returns null for "unlimited", and undefined if the option was not given. */
 function parseLimit(key: `limits.${keyof Limits}`, given: GivenSettings): number | null | undefined {
   if (given[key] === undefined) return undefined;
   const { kind, flag } = coreSettings[key];
@@ -115,7 +115,7 @@ interface BanFlags {
   readonly node?: string;
 }
 
-/** Adds `ban`, which also ends bans. Without a host, it lists the banned ones. */
+/** Adds `quarry ban`, which also lifts bans. Without a host argument, it lists the banned hosts. */
 function addBan(cli: Cli): void {
   const command = cli.program
     .command('ban')

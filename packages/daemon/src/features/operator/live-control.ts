@@ -1,6 +1,6 @@
 /**
- * Bans and limits, which an operator changes on this host or with a setting for the whole cluster. Each change
- * is saved first and then applied, so it survives a restart.
+ * Applies bans and limits, which an operator changes either on this host or through a cluster-wide setting. Each change
+ * is persisted before it is applied, so that it survives a restart.
  */
 import type { Limits } from '@quarry/summaries';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
@@ -24,7 +24,7 @@ interface LiveControlDeps {
   readonly settings: SettingFile;
   readonly banned: BannedPeers;
   readonly audit: AuditLog;
-  /** The configured limits. Null: none. */
+  /** Returns the configured limits, in which null means unlimited. */
   readonly configured: () => Pick<Limits, 'originBytesPerSecond' | 'originReads'>;
   readonly logger: Logger;
 }
@@ -63,7 +63,8 @@ export function createLiveControl(deps: LiveControlDeps) {
   };
   const apply = async (setting: ClusterSetting): Promise<void> => {
     const { change } = setting;
-    // A full disk must not let a banned host stay. If that host receives the setting, it only logs it.
+    // Apply a ban before saving the setting, so that a full disk cannot leave a banned host connected. If the banned
+    // host itself receives the setting, it only logs it.
     if (change.kind === 'ban' && change.peer !== self) await ban(change.peer, change.reason);
     await settings.keep(setting);
     if (change.kind === 'ban' && change.peer === self)
@@ -78,7 +79,10 @@ export function createLiveControl(deps: LiveControlDeps) {
         : { originBytesPerSecond, originReads },
     );
   };
-  /** No operator has made this change, so the audit log leaves it out. It also applies if the disk is full. */
+  /**
+   * Applies a seeder's configured limit, even if the disk is full. The change is not audited, because no operator made
+   * it.
+   */
   const followLimit = async (setting: ClusterSetting, limit: OriginLimit): Promise<void> => {
     swarm.setSignedLimit(limit);
     await settings
@@ -88,17 +92,17 @@ export function createLiveControl(deps: LiveControlDeps) {
   return {
     limits,
     setLimits,
-    /** Throws for this host itself. */
+    /** Throws if the peer is this host. */
     checkPeer,
     ban,
     /** Resolves to false if the peer was not banned. */
     unban,
-    /** Called by the swarm with a setting that a seeder has signed. */
+    /** Called by the swarm for each setting signed by a seeder. */
     async follow(setting: ClusterSetting): Promise<void> {
       if (isHostChange(setting.change)) return await followHostChange(deps, setting);
       if (setting.change.kind === 'seederBudget') return await followLimit(setting, setting.change.budget);
       const issuer = peerOfPublicKey(setting.issuer);
-      // A setting of this host is already in the log, with the operator who made it.
+      // A setting issued by this host is already in the audit log, along with the operator who made it.
       if (issuer === self) return await apply(setting);
       const change = { action: 'order', who: { via: 'swarm', peer: issuer } as const, what: setting.change };
       await audit.record(change, async (note) => {
@@ -120,7 +124,7 @@ async function followHostChange(deps: LiveControlDeps, setting: ClusterSetting):
   if (change.kind !== 'removal') return;
   swarm.disconnect(change.peer);
   if (!banned.has(change.peer)) return;
-  // The removal keeps the host out from now on, so the warning about its ban can end.
+  // The removal now keeps the host out, so the ban and its warning can be cleared.
   await hosts.save();
   await banned.remove(change.peer);
 }

@@ -21,7 +21,7 @@ import type { BannedPeers, SavedState, SettingFile } from '../../operator/operat
 const MAX_REASON_BYTES = 255;
 const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
 
-/** The changes that both an operator and a setting of the cluster can make. */
+/** The changes that can be made either by an operator or by a cluster-wide setting. */
 interface LiveChanges {
   limits(): Limits;
   setLimits(change: LimitsChange): Limits;
@@ -38,14 +38,14 @@ interface LiveRoutesDeps {
   readonly logger: Logger;
   readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting'>;
   readonly isSeeder: boolean;
-  /** The images with chunks that no other host has. */
+  /** Returns the images that have chunks stored only on this host. */
   readonly previewDrain: (options: Abortable) => Promise<AffectedImages>;
   readonly drain: (options: Abortable) => Promise<DrainSummary>;
-  /** Returns the peer id of the host that an operator means. */
+  /** Resolves a host specified by an operator to its peer ID. */
   readonly findPeer: (host: string, purpose: 'ban' | 'unban') => string;
 }
 
-/** What operators change while the daemon runs. Seeders may call these, too. */
+/** Control routes for changing a running daemon. Seeders can also call them remotely. */
 export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
   const { live, swarm, state, settings, banned, drain, logger } = deps;
   const summary = (): ControlSummary => summaryOf(state.value, settings);
@@ -133,7 +133,10 @@ function limitsChange(args: { readonly [Name in keyof LimitsChange]?: unknown })
   };
 }
 
-/** Sets the cluster's limits on reads from Glance. Omitted limits keep the value that this node has. */
+/**
+ * Builds the setting that changes the cluster-wide limits on reads from Glance. An omitted limit keeps this host's
+ * current value.
+ */
 function budgetChange({ isReset }: { readonly isReset?: unknown }, change: LimitsChange, now: Limits): SettingChange {
   if (change.uploadBytesPerSecond !== undefined || change.downloadBytesPerSecond !== undefined)
     throw new ControlError(
@@ -154,7 +157,7 @@ function budgetChange({ isReset }: { readonly isReset?: unknown }, change: Limit
 
 function reasonOf(args: { readonly reason?: unknown }): string {
   const reason = textOf(args, 'reason').toWellFormed();
-  // oxlint-disable-next-line no-control-regex -- they are what is refused
+  // oxlint-disable-next-line no-control-regex -- the pattern exists to reject control characters
   if (Buffer.byteLength(reason) <= MAX_REASON_BYTES && !/[\u0000-\u001f\u007f]/.test(reason)) return reason;
   throw new ControlError('CONTROL_BAD_REQUEST', `"reason" must be one line of at most ${MAX_REASON_BYTES} bytes`);
 }

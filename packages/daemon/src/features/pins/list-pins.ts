@@ -15,7 +15,7 @@ interface ListDeps {
   readonly clock: Clock;
 }
 
-/** See `showPins`. Rejects only with the signal's reason. */
+/** Implements `showPins`. Rejects only with the signal's reason. */
 export async function listPins(
   { self, swarm, requestPins, labels, clock }: ListDeps,
   { signal }: Abortable,

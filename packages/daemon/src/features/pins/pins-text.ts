@@ -1,4 +1,4 @@
-/** The output of `quarry pin`. Pure. */
+/** Formats the output of `quarry pin`. */
 import { counted, formatBytes } from '@quarry/runtime';
 import { absentHostsText } from '../../cli/absent-hosts.ts';
 import type { AbsentHost } from '../../cli/absent-hosts.ts';
@@ -10,7 +10,9 @@ const MAX_ROWS = 100;
 const MAX_NAMED_HOSTS = 3;
 const SHORT_ID_LENGTH = 8;
 
-/** One row for each image and owner. Shelved snapshots come last, because a cloud can have thousands. */
+/**
+ * Formats one row per image and owner. Shelved snapshots are listed last, because a cloud can have thousands of them.
+ */
 export function pinsText(report: PinsReport & { readonly absent: readonly AbsentHost[] }, names: Names): string {
   const { pins, unreachable, absent } = report;
   const orderOf = ({ owner, name }: ListedPin): string => `${Number(owner === 'shelve')} ${owner} ${name}`;
@@ -36,7 +38,7 @@ function rowOf(group: readonly ListedPin[], names: Names): string[] {
     requesters.size > 0 ? `for ${hostsText([...requesters].sort())}` : undefined,
     failure && `${names.host(failure.host)}: ${failure.reason}`,
   ];
-  // Users choose the names of their instances, so snapshots often share one.
+  // Users choose their own instance names, so snapshots often have the same name. The ID prefix tells them apart.
   const title = owner === 'shelve' && name !== image ? `${name} (${image.slice(0, SHORT_ID_LENGTH)})` : name;
   return [title, owner, hostsText(hosts), progressText(group), endText(group), remarks.filter(Boolean).join('; ')];
 }
@@ -52,7 +54,7 @@ function progressText(group: readonly ListedPin[]): string {
   return `${Math.floor((100 * presentBytes) / (wantedBytes * group.length))} % of ${formatBytes(wantedBytes)}`;
 }
 
-/** The pins of one row can come from several requests, and end at different times. */
+/** The pins in one row can come from different requests and expire at different times. */
 function endText(group: readonly ListedPin[]): string {
   const ends = group.map(({ untilMs }) => untilMs ?? Infinity);
   const first = timeText(Math.min(...ends));

@@ -1,4 +1,4 @@
-/** What other programs see of this feature: control calls, and what they send and return. */
+/** The public API of this feature: its control calls and their request and response types. */
 import { summaryPaths } from '@quarry/summaries';
 import type { PinTask, PrefetchTargets } from '@quarry/pins';
 import { query, work } from '../../control/control-call.ts';
@@ -8,21 +8,24 @@ export const metrics = {
   quarry_prefetches_total: counter('Prefetches that were awaited, by result: complete, incomplete.', 'result'),
 };
 
-/** Resolves when the copies have ended, or with `watch: false` as soon as each host has answered. */
+/** Resolves when all transfers have finished or, with `watch: false`, as soon as every host has responded. */
 export const startPrefetch = work<PrefetchReport, PrefetchRequest & { watch?: boolean | undefined }>('/v1/prefetch');
-/** Ends the pins of earlier prefetches. Resolves to the peer ids of the hosts that have not confirmed that. */
+/** Removes the pins of earlier prefetches. Resolves to the peer IDs of the hosts that did not confirm the removal. */
 export const removePrefetch = work<{ readonly unconfirmed: readonly string[] }, PrefetchRequest>('/v1/prefetch/remove');
-/** Only on a seeder: the `count` images that the whole cluster has requested most. It changes nothing. */
+/** Lists the `count` most requested images in the cluster. Read-only, and available only on a seeder. */
 export const listPopular = work<PopularReport, { count: number }>('/v1/prefetch/popular', { isRecorded: false });
-/** `rest` is the id of an image. The result is that of `Coverage.copies`. */
+/** Returns an image's replica count, as defined in `Coverage`. `rest` is the image ID. */
 export const showReplicas = query<number | null, { rest: string }>(`${summaryPaths.copies}/*`);
 
-/** The images, and the nodes that should keep them. */
+/** The images to prefetch, and the nodes that should hold them. */
 export interface PrefetchRequest extends PrefetchTargets {
   readonly images: readonly string[];
-  /** The `nodes` that a number or a zone has selected. They get a private image only in its own group. */
+  /**
+   * The `nodes` that were selected by count or zone rather than by name. They receive a private image only if they are
+   * in the image's host group.
+   */
   readonly unnamed?: readonly string[] | undefined;
-  /** Time until the pins end. A pin that ends later keeps its end. Default: `DEFAULT_LIFE_MS`. */
+  /** Lifetime of the pins. An existing pin with a later expiry is not shortened. Default: `DEFAULT_LIFETIME_MS`. */
   readonly lifeMs?: number | undefined;
 }
 
@@ -35,18 +38,18 @@ export interface PrefetchedNode extends Pick<PinTask, 'state' | 'reason' | 'want
   readonly zone: string;
 }
 
-/** Which part of an image is on the nodes, 0 to 1. */
+/** The fraction of an image that is present on the nodes, from 0 to 1. */
 export interface Coverage {
   readonly image: string;
-  /** Part of the image that the chosen nodes report to have: in total, and for each zone. */
+  /** The fraction of the image that the selected nodes report holding, overall and per zone. */
   readonly all: number;
   readonly zones: Readonly<Record<string, number>>;
-  /** Number of other compute hosts in the cluster that have the rarest chunk of the image. Null: unknown. */
+  /** Number of other compute hosts in the cluster that hold the image's rarest chunk. Null if unknown. */
   readonly copies: number | null;
 }
 
 export interface PrefetchReport {
-  /** `incomplete`: some nodes have refused, failed or not answered. */
+  /** `incomplete` means that some nodes refused, failed or did not respond. */
   readonly state: 'running' | 'complete' | 'incomplete';
   readonly nodes: readonly PrefetchedNode[];
   readonly coverage: readonly Coverage[];
@@ -56,23 +59,23 @@ export interface PopularImage {
   readonly image: string;
   readonly name: string;
   readonly imageBytes: number;
-  /** Id of the project that owns the image. Null: the origin states none. */
+  /** ID of the project that owns the image. Null if the origin does not report an owner. */
   readonly project: string | null;
-  /** Requests per day on all hosts. */
+  /** Requests per day across all hosts. */
   readonly perDay: number;
 }
 
-/** Each list begins with the most requested image, and has at most the requested number of entries. */
+/** Each list is sorted by demand, highest first, and has at most the requested number of entries. */
 export interface PopularImages {
   /** The public images to prefetch. */
   readonly taken: readonly PopularImage[];
-  /** Public images that would be taken if a seeder had signed them as public. */
+  /** Public images that would have been selected if a seeder had signed them as public. */
   readonly unsigned: readonly PopularImage[];
-  /** Private, shared and community images. The operator decides about them. */
+  /** Private, shared and community images. Whether to prefetch them is left to the operator. */
   readonly ofProjects: readonly PopularImage[];
 }
 
 export interface PopularReport extends PopularImages {
-  /** Peer ids of the connected hosts that did not report their requests. */
+  /** Peer IDs of the connected hosts that did not report their request counts. */
   readonly unreachable: readonly string[];
 }

@@ -21,9 +21,9 @@ interface PopularDeps {
 }
 
 /**
- * Finds the images that the whole cluster has requested most. It starts from the list of the origin, and not from the
- * reports of hosts. So an id that a host has invented causes no work, and a deleted image takes no place.
- * @throws DaemonError DAEMON_BAD_REQUEST on a node, and on a seeder without an origin; as `Origin.list`
+ * Finds the most requested images in the cluster. The search starts from the origin's image list rather than from host
+ * reports, so that an ID fabricated by a host causes no work and a deleted image does not take up a slot.
+ * @throws DaemonError DAEMON_BAD_REQUEST on a node, or on a seeder without an origin; any error from `Origin.list`
  */
 export async function findPopular(
   { self, origin, demand, catalog, swarm, trust }: PopularDeps,

@@ -13,7 +13,9 @@ interface FindShelvedDeps {
   readonly shelved: Pick<Shelved, 'readiness'>;
 }
 
-/** The ids of the snapshots for `--shelved`. Without Glance, the images of this host are listed. */
+/**
+ * Returns the snapshot IDs selected by `--shelved`. Without access to Glance, only this host's images are considered.
+ */
 export async function findShelved(
   { glance, catalog, labels, shelved }: FindShelvedDeps,
   { signal }: Abortable,
@@ -21,7 +23,8 @@ export async function findShelved(
   const ids = new Set<string>();
   for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal }))
     if (isShelvedName(('name' in image ? image : labels.of(image.ref)).name)) ids.add(image.ref);
-  // An old cloud has thousands of these, and a prefetch would read them all from the store.
+  // Skip old snapshots. A long-running cloud has thousands of them, and a prefetch would read them all from the Glance
+  // store.
   for (const { image, unready } of (await shelved.readiness())?.forecasts ?? [])
     if (unready?.reason === 'old') ids.delete(image);
   if (ids.size > 0) return [...ids].sort();

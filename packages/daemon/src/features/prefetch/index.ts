@@ -1,4 +1,4 @@
-/** `quarry prefetch`: pins images on nodes before a guest needs them. Documentation: docs/planning.md. */
+/** `quarry prefetch`: pins images on nodes before a guest needs them. See docs/planning.md. */
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { absentHostsText, findAbsentHosts } from '../../cli/absent-hosts.ts';
@@ -136,7 +136,7 @@ function addCommands(cli: Cli): void {
   });
 }
 
-/** @throws CliError CLI_BAD_ARGUMENT for a wrong number, and for arguments that contradict `--popular` */
+/** @throws CliError CLI_BAD_ARGUMENT if the count is invalid, or if other arguments conflict with `--popular` */
 function popularCountOf({ popular = '', images, shelved, remove }: PrefetchFlags, args: readonly string[]): number {
   const count = countOption('--popular', popular);
   if (args.length > 0 || images || shelved)
@@ -152,7 +152,8 @@ function popularCountOf({ popular = '', images, shelved, remove }: PrefetchFlags
 async function prefetchPopular({ send, print, terminal }: Session, flags: PrefetchFlags, count: number): Promise<void> {
   const targets = await readTargets(send, flags);
   const popular = { ...(await send(listPopular, { count })), absent: await findAbsentHosts(send) };
-  // The copies can take long, so a person sees the choice first. A program gets one JSON object at the end.
+  // The downloads can take a long time, so show the selection first. With --json, a single object is printed at the
+  // end.
   if (!terminal.isJson) await print(popular, popularText);
   const images = popular.taken.map(({ image }) => image);
   if (images.length === 0) return terminal.result({ ...EMPTY_REPORT, popular }, () => '');
@@ -161,7 +162,7 @@ async function prefetchPopular({ send, print, terminal }: Session, flags: Prefet
   failIfIncomplete(report);
 }
 
-/** The hosts that the options choose, and the life of the pins. */
+/** Returns the hosts selected by the options, and the lifetime of the pins. */
 async function readTargets(send: Session['send'], flags: PrefetchFlags): Promise<Omit<PrefetchRequest, 'images'>> {
   const hosts = flags.hosts && chosenHosts(flags, (await send(showStatus)).swarm.members);
   return {
@@ -183,7 +184,10 @@ function failIfIncomplete({ nodes }: PrefetchReport): void {
     );
 }
 
-/** A host that is named must be connected. A number of hosts may have chosen any. */
+/**
+ * Whether the options could have selected this offline host. An explicitly named host must be connected, whereas a host
+ * count could have selected any host.
+ */
 function mayBeMeant({ role, zone }: AbsentHost, { hosts, zone: zones, allZones }: BatchFlags): boolean {
   if (role !== 'node') return false;
   if (zones && !allZones) return zones.includes(zone);
@@ -227,7 +231,7 @@ function coverageText({ image, all, zones, copies }: Coverage, names: Names): st
   return `${selected}. Each part is on at least ${counted(copies, 'compute host')}`;
 }
 
-/** Not rounded up: 100.0 % is all of it. */
+/** Rounds down, so that 100.0% always means complete. */
 function percent(part: number): string {
   return `${(Math.floor(part * 1000) / 10).toFixed(1)} %`;
 }

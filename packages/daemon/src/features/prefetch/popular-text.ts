@@ -1,4 +1,4 @@
-/** The first part of the output of `quarry prefetch --popular`. Pure. */
+/** Formats the image selection that `quarry prefetch --popular` prints first. */
 import { formatBytes } from '@quarry/runtime';
 import { absentHostsText } from '../../cli/absent-hosts.ts';
 import type { AbsentHost } from '../../cli/absent-hosts.ts';
@@ -7,12 +7,12 @@ import { shortened, textTable } from '../../cli/terminal.ts';
 import type { PopularImage, PopularReport } from './api.ts';
 
 export interface ShownPopular extends PopularReport {
-  /** The hosts that are not connected. */
+  /** The hosts that are offline. */
   readonly absent: readonly AbsentHost[];
 }
 
 const HEADINGS = ['name', 'id', 'size', 'requests per day'];
-/** Users choose the names of their images. */
+/** Image names are chosen by users and can be long. */
 const MAX_NAME_LENGTH = 40;
 
 export function popularText(

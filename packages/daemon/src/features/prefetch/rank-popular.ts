@@ -1,18 +1,19 @@
-/** Decides which images `quarry prefetch --popular` takes. Pure. */
+/** Selects the images for `quarry prefetch --popular`. Has no side effects. */
 import type { OriginImage } from '@quarry/content';
 import type { PopularImage, PopularImages } from './api.ts';
 
-/** An image in the list of the origin. Only `perDay` comes from hosts, which can invent it. */
+/** An image from the origin's list. Only `perDay` is reported by hosts, which could falsify it. */
 export interface RequestedImage extends Pick<OriginImage, 'ref' | 'name' | 'imageBytes' | 'isOfUser' | 'owner'> {
-  /** Requests per day on all hosts. */
+  /** Requests per day across all hosts. */
   readonly perDay: number;
-  /** Whether a seeder has signed this content as a public image. A host can pin only a signed image. */
+  /** Whether a seeder has signed this content as a public image. Hosts can pin only signed images. */
   readonly isSignedAsPublic: boolean;
 }
 
 /**
- * Takes the `count` most requested public images that a seeder has signed. A tenant can request its own images at will,
- * so they are only listed. Equal demand is ordered by id, so that two runs take the same images.
+ * Selects the `count` most requested public images that a seeder has signed. Tenant images are only listed, because a
+ * tenant can inflate the demand for its own images. Ties are broken by ID, so that repeated runs select the same
+ * images.
  */
 export function rankPopular(images: readonly RequestedImage[], count: number): PopularImages {
   const ranked = images.filter(({ perDay }) => perDay > 0).sort(byDemand);

@@ -1,4 +1,4 @@
-/** A prefetch is a pin of each image on each chosen host. This daemon saves nothing: the hosts have the pins. */
+/** A prefetch pins each image on each selected host. The hosts persist the pins, and this daemon stores nothing. */
 import { chunkNeeds, isGlanceId, publicScope } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackCache } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
@@ -21,16 +21,19 @@ export interface PrefetchDeps extends Pick<Shelved, 'findObstacle'> {
   readonly cache: Pick<PackCache, 'findPack'>;
   readonly swarm: Pick<QuarrySwarm, 'members' | 'holdings' | 'findDescriptor'>;
   readonly requestPins: RequestPins;
-  /** Finds the image that an operator means, here or on other hosts. */
+  /** Finds the image specified by an operator, locally or on other hosts. */
   readonly find: (image: string, options: Abortable) => Promise<FoundManifest>;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
-/** The calls reject with DAEMON_BAD_REQUEST for an unknown host or zone, DAEMON_NO_NODES and DAEMON_IMAGE_NOT_FOUND. */
+/**
+ * The returned methods reject with DAEMON_BAD_REQUEST (unknown host or zone), DAEMON_NO_NODES or
+ * DAEMON_IMAGE_NOT_FOUND.
+ */
 export function createPrefetch(deps: PrefetchDeps) {
   const { swarm, logger } = deps;
-  /** Each count has a long answer from the tracker. */
+  /** Replica counts run one at a time, because each requires a large response from the tracker. */
   const counting = createSemaphore(1);
   const copiesOf = async (image: string, { signal }: Abortable): Promise<number | null> => {
     try {
@@ -73,7 +76,7 @@ export function createPrefetch(deps: PrefetchDeps) {
       for (const [image, own] of Map.groupBy(nodes, (node) => node.image)) {
         const byZone = [...Map.groupBy(own, ({ zone }) => zone)].map(([zone, some]) => [zone, partOf(some)] as const);
         const announced = isWatched ? await copiesOf(image, { signal }) : null;
-        // The answer of a host can overtake its last update to the tracker.
+        // A host's response can arrive before its latest update reaches the tracker.
         const completeHosts = own.filter(({ state }) => state === 'complete').length;
         const copies = announced === null ? null : Math.max(announced, completeHosts);
         coverage.push({ image, all: partOf(own), zones: Object.fromEntries(byZone), copies });
@@ -83,10 +86,11 @@ export function createPrefetch(deps: PrefetchDeps) {
     async remove(all: PrefetchRequest, options: Abortable): Promise<{ readonly unconfirmed: readonly string[] }> {
       const request = { ...all, images: await withoutUnsigned(deps, all.images, options) };
       const unconfirmed: string[] = [];
-      // The groups may have changed since the prefetch, and with them the choice of hosts.
+      // Host groups, and therefore the host selection, may have changed since the prefetch.
       const now = await findTasks(deps, request, options);
       const withoutGroups = await findTasks({ ...deps, findObstacle: () => undefined }, request, options);
-      // The name of a private pin has the id of its manifest, which only the readers of the image may know.
+      // A private pin's name contains its manifest ID, which must be revealed only to hosts that are allowed to read
+      // the image.
       const mayHavePin = ({ host, pin }: PinTask): boolean =>
         pin.record.dedupScope === publicScope || deps.hostList.lastGroupOf(host) !== undefined;
       const byHost = Map.groupBy([...now, ...withoutGroups].filter(mayHavePin), ({ host }) => host);
@@ -100,7 +104,10 @@ export function createPrefetch(deps: PrefetchDeps) {
   };
 }
 
-/** No host has a pin of an image that no seeder has signed. A name that finds nothing stays, so that it is an error. */
+/**
+ * Filters out unsigned images, which cannot be pinned on any host. A name that matches nothing is kept, so that it
+ * causes an error later.
+ */
 async function withoutUnsigned(
   { find }: PrefetchDeps,
   images: readonly string[],
@@ -134,7 +141,7 @@ async function findTasks(
     rank: Number(hostList.groupOf(one.peer) === undefined),
   }));
   const targets = { ...request, nodes: request.nodes.map((host) => findMember(host, certified)) };
-  // The name of a zone also finds its only host.
+  // A zone name also matches the only host in that zone, but does not count as naming that host.
   const isName = (text: string): boolean =>
     !unnamed.includes(text) && !members.some(({ zone, host }) => zone === text && host !== text);
   const named = new Set(request.nodes.filter(isName).map((host) => findMember(host, certified)));
@@ -153,7 +160,7 @@ async function findTasks(
     );
     const candidates = nodes.filter(({ peer }) => targets.nodes.includes(peer) || obstacles.get(peer) === undefined);
     const allowed = chooseHosts(candidates, targets, record.ref).chosen;
-    // If no host may have the image, the report shows why.
+    // If no host is allowed to hold the image, keep the refused hosts so that the report shows why.
     return (allowed.length > 0 ? allowed : chosen).map(({ peer }): PinTask => {
       const task = createTask(peer, { owner: 'prefetch', record, lifeMs });
       const reason = obstacles.get(peer);

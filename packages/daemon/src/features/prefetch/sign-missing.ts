@@ -6,7 +6,7 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import type { PrefetchRequest } from './api.ts';
 
 interface SignDeps {
-  /** Undefined unless this is a seeder that reads Glance. */
+  /** Undefined unless this daemon is a seeder whose origin is Glance. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
   readonly swarm: Pick<Swarm, 'awaitSignature'>;
   readonly hostList: Pick<HostGroups, 'allGroups'>;
@@ -16,9 +16,9 @@ interface SignDeps {
 }
 
 /**
- * Has a seeder read the images of Glance that none has signed, such as old snapshots. A host can pin only a signed image.
- * Resolves to the signed ones, and to an error about those that the seeders have refused.
- * @throws DaemonError DAEMON_BAD_REQUEST; as `find` and `start`
+ * Asks a seeder to read and sign the Glance images that are still unsigned, such as old snapshots, because hosts can
+ * pin only signed images. Resolves to the signed images, plus an error that describes any that the seeders refused.
+ * @throws DaemonError DAEMON_BAD_REQUEST; any error from `find` or `start`
  */
 export async function signMissing(
   deps: SignDeps,
@@ -30,7 +30,7 @@ export async function signMissing(
   for (const [index, image] of request.images.entries()) {
     try {
       const wasRead = await signIfMissing(deps, image, request, options);
-      // One at a time, because the seeder's cache must hold each of these images until its hosts have it.
+      // Prefetch these one at a time, because the seeder's cache must hold each image until the target hosts have it.
       if (wasRead && index < request.images.length - 1)
         await deps.prefetching.start({ ...request, images: [image] }, true, options);
       images.push(image);
@@ -57,7 +57,7 @@ async function signIfMissing(
     return false;
   } catch (error) {
     if (errorCode(error) !== 'DAEMON_IMAGE_NOT_FOUND') throw error;
-    // `error` says more, for example if the text is a name.
+    // If this fails, rethrow the original error, which is more informative, for example when `image` is a name.
     const described = await glance.describe(imageRef(image), { signal }).catch(() => undefined);
     if (!described?.hash) throw error;
     const { ref, imageBytes, hash, dedupScope } = described;

@@ -17,9 +17,13 @@ import { findNovaUse } from './find-nova-use.ts';
 
 const STATUS_MS = 20_000;
 
-/** Reads Nova's files, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
+/**
+ * Fails if anything depends on Quarry on this host. Reads Nova's files directly, so it also works while the daemon is
+ * down.
+ * @throws CliError CLI_IN_USE
+ */
 export async function refuseDependents(session: Session, { isOnlyFiles }: { readonly isOnlyFiles: boolean }) {
-  // `quarry fuse` keeps its mount when the operator changes `nova.instancesPath`.
+  // The FUSE server keeps its existing mount when the operator changes `nova.instancesPath`, so check those paths too.
   const served = (await listMountPoints()).flatMap((path) => instancesPathOf(dirname(path)));
   const instancesPaths = [...new Set([resolve(novaSectionOf(session.config()).instancesPath), ...served])];
   const lines = [
@@ -41,7 +45,10 @@ export async function refuseDependents(session: Session, { isOnlyFiles }: { read
   if (lines.length > 0) throw new CliError('CLI_IN_USE', 'Quarry is still needed on this host', { details: { lines } });
 }
 
-/** Keeps the keys and the settings. @throws CliError CLI_IN_USE */
+/**
+ * Deletes all cached images, but keeps the keys and settings.
+ * @throws CliError CLI_IN_USE
+ */
 export async function removeImages(session: Session): Promise<void> {
   const config = session.config();
   const { dataDirectory } = config.node;
@@ -52,7 +59,7 @@ export async function removeImages(session: Session): Promise<void> {
   const cache = join(dataDirectory, 'cache');
   const earlierPaths = (await readImageDirectories(cache)).flatMap(instancesPathOf);
   for (const path of new Set([instancesPath, ...earlierPaths])) {
-    // An earlier path can be an old copy of Nova's directory, so its disks do not stop the removal.
+    // A previously used path can be a stale copy of Nova's directory, so its disks do not block the removal.
     if ((await findLazyInstances(path)).length > 0)
       session.terminal.note(`${novaLazyDirectory(path)} stays, because disks in ${path} need its files.`);
     else if (await exists(path)) await asOwnerOf(path, () => removeOwnFiles(path));
@@ -60,26 +67,33 @@ export async function removeImages(session: Session): Promise<void> {
   if (await exists(join(cache, 'FORMAT')))
     await asOwnerOf(dataDirectory, async () => {
       await removeStateOfCache(dataDirectory);
-      // The cache may be a disk of its own. FORMAT stays, so that this can be repeated after a crash.
+      // The cache directory may be a mount point, so delete only its contents. Keep FORMAT so that the command can be
+      // rerun after a crash.
       const names = (await readdir(cache)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');
       for (const name of names) await rm(join(cache, name), { recursive: true, force: true });
     });
   session.terminal.result({ dataDirectory }, () => `No images are left in ${dataDirectory}.`);
 }
 
-/** The ids of the hosts for which a stopped seeder keeps raw images. It may have the only copy of a deleted image. */
+/**
+ * Returns the peer IDs of the hosts for which a stopped seeder retains raw images. The seeder may hold the only
+ * remaining copy of a deleted image.
+ */
 async function findSavedLazyHosts({ config, clock }: Session): Promise<string[]> {
   const { dataDirectory } = config().node;
   const cache = join(dataDirectory, 'cache');
   if (!(await exists(join(cache, 'index')))) return [];
-  // A broken cache serves no host, and must not keep the operator from removing Quarry.
+  // A corrupt cache cannot serve any host, and must not prevent the operator from uninstalling Quarry.
   const reasons = await asOwnerOf(dataDirectory, () => readPinReasons(cache)).catch(() => []);
   const pins = reasons.flatMap((reason) => pinOfReason(reason) ?? []);
   const live = pins.filter(({ owner, untilMs }) => owner === 'lazy' && untilMs > clock.wallMs());
   return [...new Set(live.map(({ requester }) => requester))];
 }
 
-/** The owner of a directory can put links into it. So root does not delete there with its own rights. */
+/**
+ * Runs `work` as the directory's owner. The owner can plant symlinks in the directory, so deleting there with root
+ * privileges would be unsafe.
+ */
 async function asOwnerOf<T>(directory: string, work: () => Promise<T>): Promise<T> {
   if (process.geteuid?.() !== 0) return await work();
   const { uid, gid } = await stat(directory);
@@ -94,7 +108,7 @@ async function asOwnerOf<T>(directory: string, work: () => Promise<T>): Promise<
   }
 }
 
-/** Undefined if no daemon runs. */
+/** Resolves to undefined if no daemon is running. */
 async function findStatus({ send, clock, signal }: Session): Promise<DaemonStatus | undefined> {
   try {
     return await within(clock, STATUS_MS, signal, (options) => send(showStatus, {}, options));
@@ -104,7 +118,9 @@ async function findStatus({ send, clock, signal }: Session): Promise<DaemonStatu
   }
 }
 
-/** Nova's directory of instances above a directory of lazy files. Empty for other directories. */
+/**
+ * Returns the Nova instances directory that contains a lazy file directory, or an empty list for any other directory.
+ */
 function instancesPathOf(directory: string): string[] {
   const path = resolve(directory, '../..');
   return novaLazyDirectory(path) === directory ? [path] : [];

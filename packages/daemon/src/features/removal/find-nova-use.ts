@@ -8,15 +8,16 @@ import { novaSectionOf } from '../../config/nova-section.ts';
 import { parseHostAndPort } from '../../config/value-kind.ts';
 
 /**
- * Resolves to a line for each reason why Nova on this host still needs the gateway. `root` is the root directory of the
- * host. A stopped Nova counts too, if its settings are in /etc/nova. Those of a stopped container cannot be found.
+ * Resolves to one line for each reason that Nova on this host still depends on the gateway. `root` is the host's root
+ * directory. A stopped Nova is included if its settings are in /etc/nova. The settings of a stopped container cannot be
+ * found.
  */
 export async function findNovaUse(
   { config, clock, root }: { readonly config: Config; readonly clock: Clock; readonly root: string },
   { signal }: Abortable,
 ): Promise<string[]> {
   const gateway = parseHostAndPort(config.gateway.listen);
-  // A seeder has no such directory.
+  // The instances directory does not exist on a seeder.
   const owner = await stat(join(root, novaSectionOf(config).instancesPath)).catch(() => undefined);
   const processes = await findNovaProcesses(root, owner?.uid || undefined);
   const reading = processes.length > 0 ? processes.map(readFilesOfProcess) : [readNovaFiles({ root })];
@@ -24,7 +25,7 @@ export async function findNovaUse(
     const url = URL.parse(address);
     if (!url) return false;
     if (gateway && isAddressOf(gateway, url)) return true;
-    // This finds a gateway behind a proxy, and the standby of a node that has lost its settings.
+    // Probing also detects a gateway behind a proxy, and the standby of a node that has lost its settings.
     return await isGateway(clock, url, { signal }).catch(() => false);
   };
   const lines = new Set<string>();

@@ -1,4 +1,7 @@
-/** Keeps an operator from taking Quarry away below Nova. The packages and `quarry-fuse.service` run these commands. */
+/**
+ * Commands that prevent an operator from removing Quarry while Nova depends on it. The package scripts and
+ * `quarry-fuse.service` run them.
+ */
 import { examples } from '../../cli/command-help.ts';
 import type { Feature } from '../../node/node.ts';
 

@@ -1,4 +1,4 @@
-/** `quarry scan`: reads images, and estimates what Quarry would save. It starts and writes nothing. */
+/** `quarry scan`: reads images and estimates Quarry's savings. It does not start a daemon or write anything. */
 import type { StormPlan } from '@quarry/dedup';
 import { CliError, countOption, percentOption, rateOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
@@ -19,7 +19,7 @@ const originKeys: readonly ConfigKey[] = [
   'origin.idleTimeoutMs',
 ];
 
-/** After Ctrl-C, the scan has this time to print its report. */
+/** Time allowed for printing the report after Ctrl-C. */
 const REPORT_MS = 10_000;
 
 interface ScanFlags {

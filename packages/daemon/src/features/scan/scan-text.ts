@@ -2,7 +2,7 @@ import type { ScanReport, StormCase, StormEstimate } from '@quarry/dedup';
 import { formatBytes, formatDuration, formatRate } from '@quarry/runtime';
 import { textTable } from '../../cli/terminal.ts';
 
-/** What `quarry scan` prints: the savings, and an estimate of a storm. */
+/** Formats the output of `quarry scan`: the deduplication savings and an estimate for an unshelve storm. */
 export function scanText(report: ScanReport, storm: StormEstimate | undefined, isStopped: boolean): string {
   const blocks = [
     readText(report, isStopped),

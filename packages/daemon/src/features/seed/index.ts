@@ -1,4 +1,4 @@
-/** `quarry seed`: runs a seeder, which first reads the files or images that the command names. */
+/** `quarry seed`: runs a seeder, which starts by reading the files or images given on the command line. */
 import { readdir, stat } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { formatBytes, formatDuration } from '@quarry/runtime';
@@ -63,21 +63,22 @@ async function runSeeder(session: Session, what: readonly string[]): Promise<voi
   });
 }
 
-/** @throws CliError CLI_INCOMPLETE if each image has failed */
+/** @throws CliError CLI_INCOMPLETE if every image failed */
 async function seedAtStart(
   { terminal, signal }: Session,
   daemon: ControlClient,
   config: Config,
   paths: readonly string[],
 ): Promise<void> {
-  // A watched store is read by its policy, and not as a whole.
+  // For a watched store, the watch policy decides which images to read, so do not read all of them here.
   const isWatchOnly = config.watch.everyMs > 0 && paths.length === 0;
   const report = isWatchOnly
     ? { images: [], failures: [] }
     : await daemon.call(
         seedImages,
         { what: paths },
-        // A log file has one JSON object per line, and names each image that was read.
+        // Show progress only on a terminal. A log file holds one JSON object per line and already lists every image
+        // that was read.
         { signal, onProgress: (progress) => process.stderr.isTTY && terminal.progress(progress) },
       );
   const hint =
@@ -93,7 +94,10 @@ async function seedAtStart(
   }
 }
 
-/** The daemon would skip these files, too. This check ends the command before it creates a cluster without images. */
+/**
+ * The daemon would skip Glance's and Nova's files anyway. Checking here fails the command before it creates a cluster
+ * with no images.
+ */
 async function refuseOpenStackPaths(paths: readonly string[]): Promise<void> {
   for (const path of paths) {
     const entries = (await stat(path)).isDirectory() ? await readdir(path, { withFileTypes: true }) : undefined;
@@ -110,9 +114,9 @@ function seededText({ images, failures }: SeedReport): string {
   return [...seeded, ...failures.map(({ image, message }) => `not seeded ${image}: ${message}`)].join('\n');
 }
 
-/** The token is a secret, so it is printed to a terminal only, never to the journal or a pipe. */
+/** The join token is a secret, so it is printed only to a terminal and never to the journal or a pipe. */
 async function announceJoin(daemon: ControlClient, terminal: Terminal): Promise<void> {
-  // A seeder on a full disk cannot make a token, but must start.
+  // A seeder with a full disk cannot create a token, but must still start.
   const displayed = process.stderr.isTTY ? await daemon.call(showJoinToken, {}).catch(() => undefined) : undefined;
   const text = displayed
     ? `${joinAdvice(displayed)}\n`

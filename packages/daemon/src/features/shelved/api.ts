@@ -5,5 +5,5 @@ export interface ShelvedList {
   readonly snapshots: readonly SnapshotForecast[];
 }
 
-/** All shelved snapshots, ready or not. Only a seeder answers. */
+/** Lists all shelved snapshots, whether ready or not. Available only on a seeder. */
 export const showShelved = query<ShelvedList>('/v1/shelved');

@@ -1,4 +1,4 @@
-/** `quarry shelved`: which shelved snapshots are ready, and why the others are not. Documentation: docs/planning.md. */
+/** `quarry shelved`: shows which shelved snapshots are ready, and why the others are not. See docs/planning.md. */
 import { createLifecycle } from '@quarry/runtime';
 import { summaryPaths } from '@quarry/summaries';
 import type { ShelvedHistory } from '@quarry/summaries';

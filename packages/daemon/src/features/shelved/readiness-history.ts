@@ -1,4 +1,4 @@
-/** The counts of the last week, for the chart of the console. A seeder keeps them in a file. */
+/** One week of snapshot readiness samples for the console's chart. The seeder persists them in a file. */
 import { join } from 'node:path';
 import type { Readiness } from '@quarry/pins';
 import { readSaved } from '@quarry/runtime';
@@ -27,11 +27,14 @@ interface HistoryDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly directory: string;
-  /** Undefined: there is no count. Never rejects. */
+  /** Resolves to undefined if readiness has not been evaluated. Never rejects. */
   readonly readiness: () => Promise<Readiness | undefined>;
 }
 
-/** Takes a sample every ten minutes until `lifecycle` closes. The first one waits too, so that hosts can connect. */
+/**
+ * Takes a sample every 10 minutes until `lifecycle` closes. The first sample is also delayed, to give hosts time to
+ * connect.
+ */
 export async function openReadinessHistory(deps: HistoryDeps, lifecycle: Lifecycle): Promise<() => ShelvedHistory> {
   const { clock, logger } = deps;
   const path = join(deps.directory, 'shelved-history.json');
@@ -45,7 +48,7 @@ export async function openReadinessHistory(deps: HistoryDeps, lifecycle: Lifecyc
     if (!readiness) return;
     const { recentSnapshots, readyRecentSnapshots, storeBytes } = summarizeReadiness(readiness);
     const atMs = clock.wallMs();
-    // A sample from the future is left if the clock was set back.
+    // Also drop samples dated in the future, which remain after the clock has been set back.
     const kept = samples.filter((sample) => sample.atMs < atMs && sample.atMs > atMs - KEEP_MS);
     samples = [...kept, { atMs, recentSnapshots, readyRecentSnapshots, storeBytes }].slice(-KEEP_MS / EVERY_MS);
     save();

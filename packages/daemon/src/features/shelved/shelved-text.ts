@@ -4,11 +4,11 @@ import { shortened, textTable, wrap } from '../../cli/terminal.ts';
 import { reasonLines, reasonOf, summarizeReasons } from '../../common/unready-reasons.ts';
 
 const WIDTH = 100;
-/** Tenants choose the names, and one long name would widen each row. */
+/** Tenants choose the names, and a single long name would widen every row. */
 const MAX_NAME = 32;
 const MINUTE_MS = 60_000;
 
-/** The oldest snapshot comes first, so that the newest ones and the remedies stay on the screen. */
+/** Lists the oldest snapshots first, so that the newest ones and the suggested fixes remain on the screen. */
 export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }: { listsAll: boolean }): string {
   if (snapshots.length === 0) return 'This seeder knows no shelved snapshots.';
   const unready = snapshots.filter((snapshot) => snapshot.unready);
@@ -21,7 +21,7 @@ export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }
   ].join('\n');
 }
 
-/** The id is whole, because other commands find a snapshot by its first characters only after a seeder has read it. */
+/** Shows the full ID, because other commands can resolve an ID prefix only after a seeder has read the snapshot. */
 function rowOf(snapshot: SnapshotForecast): string[] {
   const { name, image, ageMs, storeBytes, unready } = snapshot;
   const state = reasonOf(snapshot) ?? 'ready';

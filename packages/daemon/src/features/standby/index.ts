@@ -1,4 +1,6 @@
-/** `quarry standby`: runs the small process that serves Nova while the node is down. Its parts are in `gateway/`. */
+/**
+ * `quarry standby`: runs the small process that serves Nova while the node is down. It is implemented in `gateway/`.
+ */
 import { examples, HIDE_DISKS_HELP } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { novaKeyOf } from '../../config/nova-section.ts';

@@ -21,7 +21,10 @@ export async function runStandby(
   await serveUntilOutdated(session, logger);
 }
 
-/** All other settings come from the node. This one must not, and the standby must also start with a wrong file. */
+/**
+ * The standby receives all other settings from the node, but must not take this one from it. Falls back to the default,
+ * because the standby has to start even with an invalid configuration file.
+ */
 function findInstancesPath(session: Session, catalogue: SettingCatalog, logger: Logger): string {
   try {
     return novaSectionOf(session.config()).instancesPath;
@@ -32,8 +35,8 @@ function findInstancesPath(session: Session, catalogue: SettingCatalog, logger: 
 }
 
 /**
- * Runs until the signal aborts, or until an idle moment in which systemd should start a new process. After SIGHUP, that
- * one has the installed version. After an outage of the node, it is small again.
+ * Runs until the signal aborts, or until the standby is idle and due to be restarted by systemd. A restart after SIGHUP
+ * picks up the installed version, and a restart after a node outage returns the process to its small memory footprint.
  */
 async function serveUntilOutdated({ clock, signal, stopLater }: Session, logger: Logger): Promise<void> {
   skipOutputCheck();
@@ -49,12 +52,13 @@ async function serveUntilOutdated({ clock, signal, stopLater }: Session, logger:
   stopLater(coreSettings['gateway.drainMs'].default);
   let busyAtMs = Infinity;
   while (!signal.aborted) {
-    // The guard reads the writer's marks in `_base`.
+    // The stale-disk guard reads the disk writer's marker files in `_base`, so a restart is needed if that directory is
+    // hidden.
     if (await isBaseHidden()) isOutdated = true;
     if (!standby.isIdle()) busyAtMs = clock.now();
-    // A new process does not know the crashes of the node, so those must be too old to count.
+    // A new process does not know about earlier node crashes, so wait until they are too old to count.
     else if (isOutdated || clock.now() - busyAtMs > CRASH_WINDOW_MS) break;
-    await clock.sleep(HEARTBEAT_MS, { signal }).catch(() => {}); // the loop sees the abort
+    await clock.sleep(HEARTBEAT_MS, { signal }).catch(() => {}); // the loop checks the signal
   }
   await standby.close();
 }

@@ -1,4 +1,4 @@
-/** The daemon's side of `quarry status`: its state, its metrics, and the names of its images and hosts. */
+/** The daemon side of `quarry status`: serves the daemon's state, its metrics, and image and host names. */
 import { digestBackend, imageRef } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import { dataProblems } from '@quarry/tracker';

@@ -1,4 +1,4 @@
-/** `quarry status`: health, current work, savings of today and problems of a daemon. */
+/** `quarry status`: shows a daemon's health, current activity, savings for today and problems. */
 import { errorCode, isTimeout, printableData, within } from '@quarry/runtime';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { findPassthrough } from '../../cli/find-passthrough.ts';
@@ -9,11 +9,14 @@ import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
 import { statusLine, statusText, type StatusReport } from './status-text.ts';
 
-/** The health checks end within this time, also if Glance is slow. `--watch` shows them in a later round instead. */
+/**
+ * The health checks finish within this time even if Glance is slow. `--watch` waits less, and shows late results in a
+ * later refresh.
+ */
 const HEALTH_MS = 12_000;
 const WATCHED_HEALTH_MS = 3000;
 const REDRAW_MS = 1000;
-/** Interval of `--watch` if the output is a file or a pipe. */
+/** Refresh interval of `--watch` when the output is a file or a pipe. */
 const LINE_MS = 10_000;
 
 export const hostStatus: Feature = {
@@ -55,12 +58,15 @@ function addCommands(cli: Cli): void {
         await clock.sleep(terminal.canRedraw ? REDRAW_MS : LINE_MS, { signal });
       }
     } catch (error) {
-      if (!signal.aborted) throw error; // Ctrl-C is the usual end
+      if (!signal.aborted) throw error; // Ctrl-C is the normal way to exit
     }
   });
 }
 
-/** If the node cannot answer, the error also says what becomes of Nova's requests. */
+/**
+ * Requests the daemon's status. If the node cannot respond, the error also explains how Nova's requests are being
+ * handled.
+ */
 async function askDaemon(session: Session): Promise<DaemonStatus> {
   const passthrough = await findPassthrough(session);
   if (!passthrough) return await session.send(api.showStatus);
@@ -72,7 +78,7 @@ async function askDaemon(session: Session): Promise<DaemonStatus> {
   });
 }
 
-/** Reads the status, and for people also the result of the health checks. */
+/** Reads the status and, for text output, the health check results. */
 async function readStatus(session: Session, healthMs: number): Promise<StatusReport> {
   const { send, terminal, clock, signal } = session;
   const status = await askDaemon(session);

@@ -10,7 +10,7 @@ import { reasonLines, SHELVED_CHECK, shelvedFindings } from '../../common/unread
 import { lazyFindings } from '../../common/lazy-findings.ts';
 import { lazyFileLines, lazyHostLines, lazyReaderLines } from '../../cli/lazy-file-lines.ts';
 
-/** `health` is undefined if the checks took too long. */
+/** `health` is undefined if the checks timed out. */
 export interface StatusReport {
   readonly status: DaemonStatus;
   readonly health: HealthSummary | undefined;
@@ -19,7 +19,7 @@ export interface StatusReport {
 interface Problem {
   readonly isError: boolean;
   readonly text: string;
-  /** What to do. */
+  /** The suggested fix. */
   readonly advice: string;
 }
 
@@ -54,7 +54,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
   ].join('\n');
 }
 
-/** One line for a log: `quarry status --watch` writes it when its output is not a terminal. */
+/** Formats the single-line status that `quarry status --watch` writes when its output is not a terminal. */
 export function statusLine(report: StatusReport): string {
   const { status } = report;
   const [first] = activityLines(status);
@@ -154,18 +154,18 @@ function savedLines({ today, ...status }: DaemonStatus): string[] {
   ];
 }
 
-/** `kind` is the setting `origin.kind`. A node without an origin reads from Glance through its gateway. */
+/** `kind` is the `origin.kind` setting. A node without an origin reads from Glance through its gateway. */
 function originName(kind: string): string {
   return kind === 'directory' ? 'the image directory' : 'Glance';
 }
 
 function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}): Problem[] {
   const { warnings, offenders, skipped, control, leaving } = status;
-  // Each offender is listed below, with its name.
+  // Skip these findings, because each banned or suspended host is listed by name below.
   const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
-  // The result of the health check may be older than an I/O error.
+  // Take lazy file problems from the status, because the cached health result may predate an I/O error.
   listed.push('lazy files');
-  // Outages and unready snapshots come from the status, so they also show if the health check is late.
+  // Take outages and unready snapshots from the status, so that they are shown even if the health checks time out.
   if (status.outages) listed.push(...outageChecks);
   if (status.readiness) listed.push(SHELVED_CHECK);
   const findings = [
@@ -176,7 +176,7 @@ function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}
   ];
   const found: Problem[] = [
     ...findings.map(({ level, message, advice }) => ({ isError: level === 'error', text: message, advice })),
-    // without a connection, the daemon and the health check both report the reason
+    // Remove duplicates. For example, both the daemon and the health checks report why this host is disconnected.
     ...warnings
       .filter(({ topic }) => !findings.some((finding) => finding.topic === topic))
       .map(({ message }) => ({ isError: false, text: message, advice: '' })),
@@ -268,7 +268,7 @@ function hostTable(hosts: DaemonStatus['swarm']['members']): string {
   );
 }
 
-/** The label stands before the first line. Long lines are wrapped. */
+/** Formats a section with the label in front of its first line, and wraps long lines. */
 function section(label: string, lines: readonly string[]): string[] {
   const wrapped = lines.flatMap((line) => wrap(line, WIDTH - LABEL_WIDTH));
   return wrapped.map((line, index) => `${(index === 0 ? label : '').padEnd(LABEL_WIDTH)}${line}`);

@@ -1,4 +1,4 @@
-/** What other programs see of this feature: control calls, and what they return. */
+/** The public API of this feature: its control calls and their response types. */
 import type { WatchSummary } from '@quarry/seeder';
 import { query, work } from '../../control/control-call.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
@@ -18,9 +18,12 @@ export const metrics = {
   quarry_watch_dropped_images_total: counter('Images that were deleted because the watched store no longer has them.'),
 };
 
-/** With `stage` the summary also lists up to `limit` images of that stage. */
+/** If `stage` is given, the summary also lists up to `limit` images in that stage. */
 export const showWatch = query<WatchSummary, { stage?: string | undefined; limit: number }>('/v1/watch');
-/** Lists the whole store now, and retries images that could not be read. */
+/** Polls the store's full image list immediately, and retries images that could not be read. */
 export const listNow = work<WatchSummary>('/v1/watch/now');
-/** Lists the whole store now, and drops all images that are missing from the list, however many. */
+/**
+ * Polls the store's full image list immediately, and drops every image that is missing from it, no matter how many
+ * there are.
+ */
 export const confirmDeletions = work<WatchSummary>('/v1/watch/confirm');

@@ -1,5 +1,5 @@
 /**
- * `quarry watch`: a seeder that follows the image store, and reads and drops images as it changes. Documentation:
+ * `quarry watch`: the seeder polls the image store, reads new images and drops deleted ones. See
  * docs/reference/caches.md.
  */
 import type { Finding } from '@quarry/summaries';
@@ -18,7 +18,7 @@ import { confirmDeletions, listNow, metrics, showWatch } from './api.ts';
 
 const STAGES = ['queued', 'seeded', 'skipped'] as const;
 const MAX_IMAGES = 10_000;
-/** Number of failed reads of one image after which the seeder reports a problem. */
+/** Number of failed attempts to read an image after which the seeder reports a problem. */
 const FAILING_ATTEMPTS = 2;
 
 const HIDDEN_WARNING_MS = 3_600_000;
@@ -39,7 +39,7 @@ const SKIPS = [
 const describeHidden = (image: string): string =>
   `Glance hides image ${image} from the account of this seeder, so each host reads it from Glance. Give the account a role that reads all images (docs/reference/openstack.md)`;
 
-/** The section `[watch]` is among the settings of the core, because `quarry seed` reads it, too. */
+/** The `[watch]` section is part of the core settings, because `quarry seed` also reads it. */
 export const watch: Feature<{}, typeof metrics> = {
   name: 'watch',
   metrics,
@@ -50,7 +50,7 @@ export const watch: Feature<{}, typeof metrics> = {
     const { origin, signing } = images;
     let opened: Watcher | undefined;
     const isListing = config.watch.everyMs > 0;
-    // Without lists, a seeder still reads the images of Glance that hosts need.
+    // Even with polling disabled, a seeder reads the Glance images that hosts request.
     if (signing && origin && (isListing || images.glance)) {
       const { openWatcher } = await import('./open-watcher.ts');
       const isPaused = (): boolean => operator.summary().isPaused;
@@ -86,7 +86,8 @@ export const watch: Feature<{}, typeof metrics> = {
           async onSignRequest(request, from) {
             const answered = await answer(request, from);
             const isSignedOffer = request.kind === 'offer' && answered.state === 'signed';
-            // The pin contains the record, and with it the secret of the image.
+            // Check that the host has the content first, because the pin contains the image record and therefore the
+            // image's secret.
             if (isSignedOffer && (await from.hasSignedContent()))
               await images.shelved.pinOffered(from.peer, request.key, from);
             return answered;
@@ -134,7 +135,7 @@ export const watch: Feature<{}, typeof metrics> = {
   },
 };
 
-/** A seeder that does not follow its origin is not healthy. */
+/** Reports problems that keep a seeder from staying in sync with its origin, which make it unhealthy. */
 export function watchFindings({
   suspended,
   lastPass,

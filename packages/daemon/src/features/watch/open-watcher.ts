@@ -22,11 +22,14 @@ import type { PinLimits } from '../../config/pins-section.ts';
 import { serveLeases, type LeaseCallsDeps } from '../../images/lease-calls.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
 
-/** Of the images that hosts offer or await, each core hashes one. One can wait for its data while another is hashed. */
+/**
+ * Concurrency for images that hosts have offered or are waiting for: one per CPU core. The minimum of two lets one
+ * image wait for data while another is being hashed.
+ */
 const MAX_AT_ONCE = Math.max(2, availableParallelism());
 
 /**
- * Opens the watcher with its policy and saved state. It then answers the hosts that renew their leases.
+ * Opens the watcher with its policy and saved state, and starts serving lease renewals from hosts.
  * @throws ConfigError, SeederError SEEDER_BAD_POLICY
  */
 export async function openWatcher(
@@ -48,7 +51,8 @@ export async function openWatcher(
   const seedService = createSeedService({ ...deps, rate });
   deps.rawImageMaker?.onNoSpace((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
   const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
-  // Without copies on hosts, the free room of this seeder is the only place for a shelved snapshot.
+  // A shelved snapshot is read in the background only if a host has capacity for it. With replication disabled, that
+  // does not apply, because this seeder's free space is the only place for the snapshot.
   const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedReplicas > 1;
   const watcher = createWatcher(
     { ...deps, table, file, lister, seedService, needsPlace },
@@ -78,15 +82,16 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
   };
   return {
     /**
-     * Loads the last state. A file that cannot be read is renamed, and the store is listed again. Images that are
-     * seeded already are not read again.
+     * Loads the saved state. If the file is unreadable, it is renamed and the store is listed again. Images that are
+     * already seeded are not read again.
      */
     load: async (): Promise<WatchState> =>
       (await readSaved(path, decodeWatchState, (details) =>
         logger.warn('the saved list of images was damaged. It is created again', details),
       )) ?? emptyState,
     /**
-     * Resolves when this state or a later one is durable. Never rejects: without the file a restart only costs a list.
+     * Resolves when this state or a later one is durable. Never rejects, because without the file a restart only costs
+     * one extra listing of the store.
      */
     save(state: () => WatchState): Promise<void> {
       if (!writing) return begin(state);

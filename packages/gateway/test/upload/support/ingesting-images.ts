@@ -3,14 +3,17 @@ import type { ImageHash } from '@quarry/content';
 import { createBufferAllocator } from '@quarry/runtime';
 import type { GlanceImage, ImageService, PendingImage } from '../../../src/ports.ts';
 
-/** Keeps whole images in memory. Published ones must be right, and unconfirmed ones must be gone. */
+/**
+ * An image service that stores entire images in memory, so that tests can check that published images are correct and
+ * unconfirmed images are discarded.
+ */
 export interface IngestingImages extends ImageService {
   readonly published: Map<string, { readonly image: PendingImage; readonly bytes: Buffer; readonly hash: ImageHash }>;
-  /** How many ingests are under way. */
+  /** Number of ingests in progress. */
   readonly ingesting: number;
   readonly begun: PendingImage[];
   readonly forgotten: GlanceImage[];
-  /** Runs at each block; may wait or throw. */
+  /** Called for each block. Can block or throw to simulate a slow or failing ingest. */
   onBlock: (seenBytes: number) => void | Promise<void>;
   onForget: () => Promise<void>;
 }

@@ -6,13 +6,13 @@ import { uploadLikeNova, type RawAnswer } from './upload-like-nova.ts';
 
 export type Uploaded = Parameters<GatewayObserver['uploaded']>[0];
 
-/** A gateway between a Nova and a Glance. */
+/** A test gateway between a fake Nova and a fake Glance. */
 export interface UploadGateway {
   readonly glance: UploadGlance;
   readonly images: IngestingImages;
   readonly gateway: Gateway;
   readonly url: string;
-  /** How the first upload ended, seeded or not; waits for it. */
+  /** Resolves to the result of the first upload, including whether it was seeded. */
   readonly uploaded: () => Promise<Uploaded>;
   readonly put: (id: string, bytes: number, headers?: Record<string, string>) => Promise<RawAnswer>;
   readonly close: () => Promise<void>;
@@ -49,7 +49,7 @@ export async function startUploadGateway(
   };
 }
 
-/** This number of bytes, in blocks of 64 KiB that differ from their neighbours. */
+/** Yields `bytes` bytes in blocks, by default of 64 KiB. Adjacent 64 KiB blocks have different content. */
 export function* blocks(bytes: number, blockBytes = 65_536): Generator<Buffer> {
   for (let at = 0; at < bytes; at += blockBytes) {
     yield Buffer.alloc(Math.min(blockBytes, bytes - at), (at >> 16) + 1);

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
-/** What this Glance says of an image; its own names. */
+/** Image metadata as the fake Glance returns it, with Glance's field names. */
 export interface UploadRecord {
   id: string;
   status: string;
@@ -22,28 +22,28 @@ export interface PutScene {
   readonly response: ServerResponse;
   readonly record: UploadRecord;
   /**
-   * Answers `100 Continue` if the client expects it, and reads at least `maxBytes` of the body, or all of it. Rejects
-   * if the body breaks off.
+   * Sends `100 Continue` if the client expects it, then reads at least `maxBytes` of the body, or all of it. Rejects if
+   * the body is truncated.
    */
   read(maxBytes?: number): Promise<Buffer>;
-  /** Reads all, keeps it, and answers 204, or does `then` in its place. */
+  /** Reads and stores the entire body, then responds with 204, or calls `then` instead if it is given. */
   take(then?: () => void): Promise<void>;
-  /** Answers without a look at the body. */
+  /** Responds without reading the body. */
   answer(status: number, headers?: Record<string, string>): void;
-  /** Breaks the connection with a reset. */
+  /** Resets the connection. */
   reset(): void;
 }
 
 export type PutScript = (scene: PutScene) => void | Promise<void>;
 
-/** A Glance whose behaviour towards uploads is what a test says. Everything else is as plain as can be. */
+/** A minimal fake Glance whose handling of uploads is scripted by the test. */
 export interface UploadGlance {
   readonly url: string;
   readonly records: Map<string, UploadRecord>;
   readonly data: Map<string, Buffer>;
-  /** Method and path, of each request, in order; with the headers it had. */
+  /** The method, path and headers of each request, in order of arrival. */
   readonly requests: { readonly line: string; readonly headers: http.IncomingHttpHeaders }[];
-  /** One per upload that is still to come; the last one stays. */
+  /** One script for each upcoming upload. The last script is reused for all later uploads. */
   puts: PutScript[];
   onShow: ((response: ServerResponse) => boolean) | undefined;
   deleteStatus: number;
@@ -80,7 +80,7 @@ export async function startUploadGlance(): Promise<UploadGlance> {
       },
       async take(then = () => scene.answer(204)) {
         const body = await scene.read().catch((error: unknown) => {
-          record.status = 'queued'; // as Glance does when a client leaves
+          record.status = 'queued'; // as Glance does when a client disconnects
           throw error;
         });
         data.set(record.id, body);

@@ -2,7 +2,7 @@ import { connect } from 'node:net';
 
 export interface RawAnswer {
   readonly status: number;
-  /** By lower-case name. */
+  /** Headers keyed by lowercase name. */
   readonly headers: Readonly<Record<string, string>>;
   readonly body: string;
 }
@@ -15,8 +15,8 @@ export interface NovaUpload {
 }
 
 /**
- * Sends a file as glanceclient does: chunked, without `Expect`, and without looking at the answer before all is sent.
- * Rejects if the connection breaks before that; Nova would send again then.
+ * Uploads a file the way glanceclient does: with chunked encoding, without `Expect`, and without reading the response
+ * until all data has been sent. Rejects if the connection breaks before then, which is when Nova would retry.
  */
 export async function uploadLikeNova({ url, path, headers = {}, bytes }: NovaUpload): Promise<RawAnswer> {
   const { hostname, port } = new URL(url);
@@ -51,7 +51,7 @@ export async function uploadLikeNova({ url, path, headers = {}, bytes }: NovaUpl
           wake = resolve;
         });
       }
-      if (socket.destroyed) break; // `ended` says why
+      if (socket.destroyed) break; // `ended` rejects with the reason
     }
     socket.write('0\r\n\r\n');
     return parse(await ended);

@@ -1,4 +1,4 @@
-/** The system calls of a program in the sandbox. The numbers are from asm/unistd_64.h and asm-generic/unistd.h. */
+/** The system call allowlist for sandboxed programs. The numbers come from asm/unistd_64.h and asm-generic/unistd.h. */
 import { constants } from 'node:fs';
 import { F_SETLEASE, F_SETSIG } from '../is-open-for-writing.ts';
 import { FS_IOC_FIEMAP } from '../list-extents.ts';
@@ -7,14 +7,16 @@ import type { Sandbox } from './sandbox-command.ts';
 
 export interface AllowedCall {
   readonly x64: number;
-  /** Undefined if arm64 has only a newer form of the call. */
+  /** Undefined if arm64 only provides a newer variant of the call. */
   readonly arm64?: number;
-  /** Allows the call only if the low 32 bits of one argument have one of these values, after the mask. */
+  /**
+   * Allows the call only if the low 32 bits of the given argument, after applying the mask, equal one of these values.
+   */
   readonly only?: { readonly argument: number; readonly mask?: number; readonly values: readonly number[] };
 }
 
 const HARMLESS_CALLS: Readonly<Record<string, AllowedCall>> = {
-  // Descriptors that are already open
+  // I/O on descriptors that are already open
   read: { x64: 0, arm64: 63 },
   write: { x64: 1, arm64: 64 },
   readv: { x64: 19, arm64: 65 },
@@ -36,7 +38,7 @@ const HARMLESS_CALLS: Readonly<Record<string, AllowedCall>> = {
   fsync: { x64: 74, arm64: 82 },
   fdatasync: { x64: 75, arm64: 83 },
   fadvise64: { x64: 221, arm64: 223 },
-  // Metadata of files, which the dynamic linker needs
+  // File metadata, which the dynamic linker needs
   stat: { x64: 4 },
   lstat: { x64: 6 },
   newfstatat: { x64: 262, arm64: 79 },
@@ -62,7 +64,7 @@ const HARMLESS_CALLS: Readonly<Record<string, AllowedCall>> = {
   arch_prctl: { x64: 158 },
   sched_yield: { x64: 24, arm64: 124 },
   sched_getaffinity: { x64: 204, arm64: 123 },
-  // Start and end. A new program stays in the sandbox.
+  // Exec and exit. An executed program inherits the sandbox.
   execve: { x64: 59, arm64: 221 },
   exit: { x64: 60, arm64: 93 },
   exit_group: { x64: 231, arm64: 94 },
@@ -84,7 +86,7 @@ const HARMLESS_CALLS: Readonly<Record<string, AllowedCall>> = {
   epoll_pwait: { x64: 281, arm64: 22 },
   clock_nanosleep: { x64: 230, arm64: 115 },
   nanosleep: { x64: 35, arm64: 101 },
-  // Facts about the process and the machine
+  // Process and system information
   clock_gettime: { x64: 228, arm64: 113 },
   clock_getres: { x64: 229, arm64: 114 },
   gettimeofday: { x64: 96, arm64: 169 },
@@ -108,7 +110,7 @@ const CLONE_THREAD = 0x1_0000;
 const THREAD_FLAGS = CLONE_THREAD | CLONE_FILES;
 const OWN_PROCESS = 0;
 
-/** F_SETOWN is missing, because it makes the kernel send signals to another process. */
+/** F_SETOWN is deliberately omitted, because it can make the kernel signal another process. */
 const FCNTL_COMMANDS = {
   F_DUPFD: 0,
   F_GETFD: 1,
@@ -120,12 +122,12 @@ const FCNTL_COMMANDS = {
   F_DUPFD_CLOEXEC: 1030,
 };
 
-/** Node.js makes its own pipes non-blocking with this request. */
+/** Node.js uses this ioctl to make its own pipes non-blocking. */
 const FIONBIO = 0x5421;
 
 const SHARING_CALLS: Readonly<Record<string, AllowedCall>> = {
   ioctl: { x64: 16, arm64: 29, only: { argument: 1, values: [FIDEDUPERANGE, FS_IOC_FIEMAP, FIONBIO] } },
-  // A lease sends its signal only to the process that has taken it.
+  // Leases are safe to allow, because they only signal the process that holds them.
   fcntl: {
     x64: 72,
     arm64: 25,
@@ -137,20 +139,22 @@ const SHARING_CALLS: Readonly<Record<string, AllowedCall>> = {
   sched_getscheduler: { x64: 145, arm64: 120 },
 };
 
-/** Returns the calls by their names. `pid` is the id of the process in the sandbox. */
+/** Returns the allowed system calls by name. `pid` is the ID of the sandboxed process. */
 export function allowedCalls(
   pid: number,
   { mayShareBlocks = false }: Pick<Sandbox, 'mayShareBlocks'> = {},
 ): Readonly<Record<string, AllowedCall>> {
   return {
     ...HARMLESS_CALLS,
-    // Version 1 of Landlock checks neither O_TRUNC nor the access mode 3, which opens a file without any right.
+    // Filter the flags, because Landlock version 1 checks neither O_TRUNC nor access mode 3, which opens a file without
+    // requiring any access right.
     openat: {
       x64: 257,
       arm64: 56,
       only: { argument: 2, mask: O_ACCMODE | O_TRUNC, values: [O_RDONLY, O_WRONLY, O_RDWR] },
     },
-    // Threads end with their process. A filter cannot read the flags of clone3, and libc falls back to clone.
+    // Allow only threads, which exit with their process. clone3 is omitted because seccomp cannot inspect its flags,
+    // and libc falls back to clone.
     clone: { x64: 56, arm64: 220, only: { argument: 0, mask: THREAD_FLAGS, values: [THREAD_FLAGS] } },
     fcntl: { x64: 72, arm64: 25, only: { argument: 1, values: Object.values(FCNTL_COMMANDS) } },
     prlimit64: { x64: 302, arm64: 261, only: { argument: 0, values: [OWN_PROCESS] } },

@@ -1,4 +1,4 @@
-/** Landlock can only grant rights. So it protects one directory by granting all that lies beside the path to it. */
+/** Landlock only supports allow rules, so a directory is protected by allowing every sibling along the path to it. */
 import { readdir, realpath } from 'node:fs/promises';
 import { basename, dirname, join, relative } from 'node:path';
 import { errorCode } from '../../coded-error.ts';
@@ -13,10 +13,10 @@ interface Rule {
 const DIRECTORY_RIGHTS = READ_FILE | REFER;
 
 /**
- * Denies the content of all files below `directory` to this thread and to the programs that it runs, also of later
- * files. Their names and times stay visible. The directories in `exceptions` stay readable, if they exist now. A name
- * that appears later in a directory above `directory` is denied, too. All paths are absolute.
- * @throws as `restrictThread`. Nothing is denied then.
+ * Prevents this thread and the programs it runs from reading any file below `directory`, including files created later.
+ * File names and timestamps remain visible. The directories in `exceptions` remain readable if they exist now. Entries
+ * created later in an ancestor of `directory` are also denied. All paths must be absolute.
+ * @throws the errors of `restrictThread`, in which case no restriction is applied
  */
 export async function denyReading(directory: string, exceptions: readonly string[]): Promise<void> {
   const denied = aliasesOf(await resolveLinks(directory), await readMounts());
@@ -36,7 +36,7 @@ export async function denyReading(directory: string, exceptions: readonly string
   });
 }
 
-/** Bind mounts can show a directory at several paths. */
+/** Returns every path at which the directory is visible, including through bind mounts. */
 function aliasesOf(path: string, mounts: readonly Mount[]): string[] {
   const aliases = [path];
   for (const above of mounts.filter((mount) => isWithin(path, mount.path))) {
@@ -47,7 +47,7 @@ function aliasesOf(path: string, mounts: readonly Mount[]): string[] {
   return aliases;
 }
 
-/** A link needs no rule, because Landlock examines its target. */
+/** Symlinks need no rule, because Landlock checks their targets. */
 async function listRules(directory: string): Promise<Rule[]> {
   const entries = (await readdir(directory, { withFileTypes: true }).catch(ignoreUnreachable)) ?? [];
   return entries
@@ -58,7 +58,7 @@ async function listRules(directory: string): Promise<Rule[]> {
     }));
 }
 
-/** Like realpath(3), but the end of the path may be missing. */
+/** Like realpath(3), but the trailing path components do not have to exist. */
 async function resolveLinks(path: string): Promise<string> {
   return (await realpath(path).catch(ignoreUnreachable)) ?? join(await resolveLinks(dirname(path)), basename(path));
 }

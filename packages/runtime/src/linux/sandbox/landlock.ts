@@ -1,4 +1,4 @@
-/** See landlock(7). */
+/** Bindings for Landlock. See landlock(7). */
 import { closeSync, openSync } from 'node:fs';
 import { callLibc } from '../libc.ts';
 
@@ -13,16 +13,19 @@ const PR_SET_NO_NEW_PRIVS = 38;
 export const EXECUTE = 1n;
 export const WRITE_FILE = 2n;
 export const READ_FILE = 4n;
-/** Moving a file to another directory. Version 1 always denies that, and version 2 (Linux 5.19) has this right. */
+/**
+ * The right to move a file to another directory. Landlock version 1 always denies this; version 2 (Linux 5.19) added
+ * it.
+ */
 export const REFER = 0x2000n;
 
-/** Grants rights on a file, or on all that is below a directory. Throws the system's error. */
+/** Grants access rights to a file, or to everything below a directory. Throws the system error on failure. */
 type Grant = (path: string, rights: bigint) => void;
 
 /**
- * Denies the `handled` rights to this thread and to the programs that it runs, except where `addRules` grants them.
- * Landlock also denies them the memory and the descriptors of other processes. Sets `no_new_privs`.
- * @throws Error with the `code` of the system: ENOSYS or ENOTSUP without Landlock, EINVAL if it lacks a right
+ * Denies the `handled` access rights to this thread and the programs it runs, except where `addRules` grants them.
+ * Landlock also blocks their access to other processes' memory and descriptors. Sets `no_new_privs`.
+ * @throws Error with the system error `code`: ENOSYS or ENOTSUP without Landlock, EINVAL if a right is unsupported
  */
 export function restrictThread(handled: bigint, addRules: (grant: Grant) => void): void {
   const wanted = BigUint64Array.of(handled);
@@ -39,7 +42,8 @@ export function restrictThread(handled: bigint, addRules: (grant: Grant) => void
 function addRule(ruleset: number, path: string, rights: bigint): void {
   const fd = openSync(path, O_PATH);
   try {
-    // struct landlock_path_beneath_attr. The descriptor has 32 bits, and both architectures are little-endian.
+    // struct landlock_path_beneath_attr. Its 32-bit descriptor can be written as 64 bits, because both supported
+    // architectures are little-endian.
     const rule = BigUint64Array.of(rights, BigInt(fd));
     callLibc('long syscall(long, long, long, void *, long)', ADD_RULE, ruleset, RULE_PATH_BENEATH, rule, 0);
   } finally {

@@ -1,9 +1,9 @@
-/** Compiles a list of system calls to classic BPF, and installs it as a filter. See seccomp(2). */
+/** Compiles a system call allowlist to classic BPF and installs it as a seccomp filter. See seccomp(2). */
 import { constants } from 'node:os';
 import { callLibc, native } from '../libc.ts';
 import type { AllowedCall } from './allowed-calls.ts';
 
-/** The values of AUDIT_ARCH in linux/audit.h. */
+/** AUDIT_ARCH values from linux/audit.h. */
 const ARCHITECTURES = { x64: 0xc000_003e, arm64: 0xc000_00b7 } as const;
 type Architecture = keyof typeof ARCHITECTURES;
 
@@ -31,16 +31,16 @@ const ALL_BITS = 0xffff_ffff;
 const SECCOMP_RET_ERRNO = 0x5_0000;
 const ALLOW: Instruction = { code: RETURN, operand: 0x7fff_0000 };
 const DENY: Instruction = { code: RETURN, operand: SECCOMP_RET_ERRNO | constants.errno.EPERM };
-/** After ENOSYS, libraries fall back to older calls as they do on an old kernel. */
+/** ENOSYS makes libraries fall back to older system calls, as they would on an old kernel. */
 const UNKNOWN: Instruction = { code: RETURN, operand: SECCOMP_RET_ERRNO | constants.errno.ENOSYS };
 
 const PR_SET_SECCOMP = 22;
 const SECCOMP_MODE_FILTER = 2;
 
 /**
- * Denies all other system calls to this thread and to the programs that it runs. The thread must have set
+ * Restricts this thread and the programs it runs to the given system calls. The thread must already have set
  * `no_new_privs`.
- * @throws Error if the architecture is unknown, or with the `code` of the system
+ * @throws Error if the architecture is unsupported, or with the system error `code`
  */
 export function restrictCalls(calls: readonly AllowedCall[]): void {
   const { arch } = process;
@@ -54,7 +54,8 @@ export function restrictCalls(calls: readonly AllowedCall[]): void {
 
 function compile(calls: readonly AllowedCall[], architecture: Architecture): readonly Instruction[] {
   return [
-    // A process can also make the calls of the 32-bit architecture, where the numbers have other meanings.
+    // Check the architecture first, because a process can also make 32-bit system calls, which are numbered
+    // differently.
     { code: LOAD, operand: ARCHITECTURE_AT },
     { code: JUMP_IF_EQUAL, operand: ARCHITECTURES[architecture], ifEqual: 1 },
     UNKNOWN,
@@ -69,7 +70,7 @@ function compile(calls: readonly AllowedCall[], architecture: Architecture): rea
   ];
 }
 
-/** Each path through these instructions ends with a return. */
+/** Compiles the argument check for one system call. Every path through the result ends in a return instruction. */
 function decide({ only }: AllowedCall): readonly Instruction[] {
   if (!only) return [ALLOW];
   return [

@@ -1,14 +1,14 @@
 /**
- * See landlock(7). Only version 1 of its interface is used (Linux 5.13), so the sandbox is the same on all kernels.
- * The filter of system calls covers what later versions add: truncation, sockets, ioctl and signals.
+ * Restricts file access with landlock(7). Only ABI version 1 (Linux 5.13) is used, so the sandbox behaves the same on
+ * all kernels. The seccomp filter covers what later versions add: truncation, sockets, ioctl and signals.
  */
 import { existsSync } from 'node:fs';
 import { EXECUTE, READ_FILE, restrictThread, WRITE_FILE } from './landlock.ts';
 
-/** The 13 rights of version 1. Each is denied unless a rule grants it. */
+/** The 13 access rights of Landlock version 1. Each is denied unless a rule grants it. */
 const ALL_RIGHTS = 0x1fffn;
 
-/** Not all of /usr, because /usr/local/etc and /usr/src can contain the keys of a daemon. */
+/** /usr is not allowed as a whole, because /usr/local/etc and /usr/src can contain a daemon's keys. */
 const SYSTEM_PATHS = [
   '/bin',
   '/lib',
@@ -23,8 +23,8 @@ const SYSTEM_PATHS = [
 ];
 
 /**
- * Denies all other files to this thread and to the programs that it runs.
- * @throws as `restrictThread`
+ * Restricts this thread and the programs it runs to the given files and the system paths.
+ * @throws the errors of `restrictThread`
  */
 export function restrictFiles(readable: readonly string[], writable: readonly string[]): void {
   const systemPaths = SYSTEM_PATHS.filter((path) => existsSync(path));

@@ -1,39 +1,41 @@
 /**
- * Runs a program that is not trusted. Landlock limits its files, and seccomp limits its system calls. Neither needs
- * privileges or namespaces, so the sandbox also works in a hardened service and in a container.
+ * Runs an untrusted program, with Landlock restricting its file access and seccomp restricting its system calls.
+ * Neither requires privileges or namespaces, so the sandbox also works in a hardened service or a container.
  */
 import { fileURLToPath } from 'node:url';
 
-/** All paths are absolute. The program can also read and run the programs and libraries of the system. */
+/** All paths must be absolute. The program can also read and execute the system's binaries and libraries. */
 export interface Sandbox {
-  /** Files that the program can read and run. A directory stands for all files below it. */
+  /** Files that the program can read and execute. A directory includes everything below it. */
   readonly readable: readonly string[];
-  /** Existing files that the program can read and write. It cannot create a file. */
+  /** Existing files that the program can read and write. The program cannot create files. */
   readonly writable: readonly string[];
-  /** The whole environment of the program. */
+  /** The program's complete environment. */
   readonly environment: Readonly<Record<string, string>>;
-  /** Added to the nice value of the caller. */
+  /** Added to the caller's nice value. */
   readonly niceness: number;
-  /** Lets Node.js call `shareBlocks`, `listExtents` and `isOpenForWriting`. None of them can change a file's content. */
+  /**
+   * Lets a Node.js program call `shareBlocks`, `listExtents` and `isOpenForWriting`, which cannot change file contents.
+   */
   readonly mayShareBlocks?: boolean;
 }
 
-/** The only argument of the launcher, as JSON. */
+/** The launcher's only argument, passed as JSON. */
 export interface Launch extends Sandbox {
   readonly command: readonly string[];
   readonly parentPid: number;
 }
 
-/** The launcher exits with this code if it has not started the program. It writes the reason to stderr. */
+/** The launcher's exit code if it could not start the program. The reason is written to stderr. */
 export const NO_SANDBOX_EXIT_CODE = 125;
 
-/** The script is TypeScript in the sources, and JavaScript after a build or in the bundle. */
+/** The launcher is TypeScript when running from source, and JavaScript in a build or bundle. */
 const LAUNCHER = new URL(`./sandbox-launcher.${import.meta.url.endsWith('.ts') ? 'ts' : 'js'}`, import.meta.url);
 
 /**
- * Returns the arguments with which `process.execPath` runs `command` in a sandbox. `command` begins with an absolute
- * path. The program replaces the process that the caller starts, and cannot start another one. It inherits only stdin,
- * stdout and stderr. The caller limits its time, memory and output.
+ * Returns the arguments to pass to `process.execPath` to run `command` in a sandbox. `command` must start with an
+ * absolute path. The program replaces the process that the caller spawns, cannot spawn other processes, and inherits
+ * only stdin, stdout and stderr. The caller is responsible for limiting its run time, memory and output.
  */
 export function sandboxCommand(command: readonly string[], sandbox: Sandbox): readonly string[] {
   const launch: Launch = { ...sandbox, command, parentPid: process.pid };

@@ -1,6 +1,6 @@
 /**
- * The program that `sandboxCommand` starts. It restricts its main thread, and then replaces itself with the command.
- * execve(2) ends the other threads of Node, which are not restricted. If any step fails, the command does not run.
+ * The launcher that `sandboxCommand` starts. It restricts its main thread, then replaces itself with the command.
+ * execve(2) terminates the other Node.js threads, which are unrestricted. If any step fails, the command does not run.
  */
 import { constants, getPriority, setPriority } from 'node:os';
 import { errorCode, messageOf } from '../../coded-error.ts';
@@ -15,10 +15,13 @@ const PRCTL = 'int prctl(int, long, long, long, long)';
 const PR_SET_PDEATHSIG = 1;
 const PR_SET_NO_NEW_PRIVS = 38;
 const CAPABILITY_VERSION_3 = 0x2008_0522;
-/** The effective, permitted and inheritable sets have two words each. */
+/** The effective, permitted and inheritable capability sets take two words each. */
 const CAPABILITY_WORDS = 6;
 const RLIMIT_NPROC = 6;
-/** Maximum number of threads of the whole user, when the program starts one. systemd allows a service 4915 or more. */
+/**
+ * The limit on the user's total thread count, checked when the program starts a thread. systemd allows each service
+ * 4915 or more.
+ */
 const MAX_THREADS = 2048n;
 const CLOSE_RANGE = 436;
 const CLOSE_RANGE_CLOEXEC = 4;
@@ -28,7 +31,7 @@ const FCNTL = 'int fcntl(int, int, int)';
 const F_SETFD = 2;
 const F_SETFL = 4;
 
-/** With `no_new_privs`, root does not get its capabilities back when it runs a program. */
+/** `no_new_privs` prevents root from regaining its capabilities when it executes a program. */
 function dropPrivileges(): void {
   callLibc(PRCTL, PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
   callLibc('int capset(void *, void *)', Uint32Array.of(CAPABILITY_VERSION_3, 0), new Uint32Array(CAPABILITY_WORDS));
@@ -48,11 +51,11 @@ function endWithParent(parentPid: number): void {
   if (process.ppid !== parentPid) throw new Error('the parent process has ended');
 }
 
-/** Native modules such as LevelDB open files without O_CLOEXEC. */
+/** Prevents descriptors from leaking into the program: native modules such as LevelDB open files without O_CLOEXEC. */
 function passOnlyStandardDescriptors(): void {
   callLibc('long syscall(long, long, long, long)', CLOSE_RANGE, 0, LAST_DESCRIPTOR, CLOSE_RANGE_CLOEXEC);
   for (const fd of STANDARD_DESCRIPTORS) {
-    // Node sets O_CLOEXEC and O_NONBLOCK on these.
+    // Clear O_CLOEXEC and O_NONBLOCK, which Node.js sets on these descriptors.
     callLibc(FCNTL, fd, F_SETFD, 0);
     callLibc(FCNTL, fd, F_SETFL, 0);
   }

@@ -4,11 +4,11 @@ import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worke
 const KEY = 'quarry has begun to lie';
 const lie = process.env.QUARRY_LIE;
 
-// Only the main thread receives signals, so it shares a flag with the threads that it starts later.
+// Only the main thread receives signals, so it shares a flag with the worker threads that it starts later.
 if (isMainThread) setEnvironmentData(KEY, new Int32Array(new SharedArrayBuffer(4)));
 const hasBegun = getEnvironmentData(KEY) as Int32Array;
 
-// Until the storm sends this signal, the node is honest.
+// The node behaves correctly until the harness sends this signal.
 if (isMainThread) process.on('SIGUSR2', () => Atomics.store(hasBegun, 0, 1));
 
 export function isLying(how: 'badChunks' | 'falseHaves' | 'silent'): boolean {

@@ -1,4 +1,4 @@
-/** Types of the replaced modules. tools/bundle.ts resolves these names. */
+/** Type declarations for the replaced modules. tools/bundle.ts resolves these module names. */
 declare module 'replaced:packages/transfer/src/thread/read-record.ts' {
   interface OutgoingRecord {
     readonly buffer: Uint8Array;

@@ -1,4 +1,7 @@
-/** Replaces the module of this name in daemons that lie: they report all segments of each pack that they know. */
+/**
+ * Replaces the module of the same name in a malicious daemon, which claims to hold every segment of each pack that it
+ * knows about.
+ */
 import { fullChunkSet } from '@quarry/content';
 import {
   chunksIn as honestChunksIn,
@@ -13,5 +16,5 @@ const claimsAll = (): boolean => isLying('falseHaves') || isLying('silent');
 export const holdingOf: typeof honestHoldingOf = (pack, present) =>
   honestHoldingOf(pack, present && claimsAll() ? fullChunkSet(present.chunkCount) : present);
 
-/** A need would tell the tracker that the host lacks a segment. */
+/** Reporting needed chunks would reveal to the tracker that the host is missing a segment. */
 export const chunksIn: typeof honestChunksIn = (set, segment) => (claimsAll() ? [] : honestChunksIn(set, segment));

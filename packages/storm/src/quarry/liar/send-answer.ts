@@ -1,4 +1,7 @@
-/** Replaces the module of this name in daemons that lie: silent ones accept requests, and never answer. */
+/**
+ * Replaces the module of the same name in a malicious daemon. In `silent` mode, the daemon accepts requests but never
+ * responds.
+ */
 import { sendAnswer as sendHonestly } from 'replaced:packages/transfer/src/thread/send-answer.ts';
 import { isLying } from './is-lying.ts';
 

@@ -9,12 +9,12 @@ import type { ExaminedHost } from '../host.ts';
 const MIN_FREE_BYTES = 2 ** 30;
 const MIN_FREE_PART = 0.03;
 
-/** A running node with a gateway still gets Nova its images if the disk fails. */
+/** A disk failure is only a warning on a running node with a gateway, because Nova still receives its images. */
 function levelOfFault({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 'warning' | 'error' {
   return role === 'node' && config.gateway.listen !== '' ? 'warning' : 'error';
 }
 
-/** Compares the free space of the file system with what the cache may take. */
+/** Compares the file system's free space with the cache's size limit. */
 export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise<readonly Finding[]> {
   const space = findingsOf('disk-space');
   const directory = await existing(config.node.dataDirectory);
@@ -33,7 +33,8 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
       ),
     );
   } else if (freeBytes + cached < wanted && wanted > allBytes / 4) {
-    // The default, a quarter of the disk, gets no warning: the operator does not count on that much space.
+    // Do not warn about the default limit, a quarter of the disk, because the operator is not relying on that much
+    // space.
     findings.push(
       space.warning(
         `cache.maxBytes is ${formatBytes(wanted)}, but ${left}`,
@@ -52,7 +53,7 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
   return findings;
 }
 
-/** Returns the path, or its nearest parent that exists. */
+/** Returns the path if it exists, and otherwise its nearest existing ancestor. */
 export async function existing(path: string): Promise<string> {
   try {
     await stat(path);
@@ -65,7 +66,7 @@ export async function existing(path: string): Promise<string> {
 
 const BLOCK_BYTES = 2 ** 20;
 
-/** statfs(2), `f_type`. */
+/** File systems that are unsuitable for the cache, keyed by `f_type` from statfs(2). */
 const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }> = new Map([
   [
     0x01021994,
@@ -78,7 +79,7 @@ const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }
   [0x794c7630, { name: 'overlayfs', why: 'it belongs to a container, and is deleted with it. Mount a volume' }],
 ]);
 
-/** Checks whether this user can write to the data directory, and whether its file system suits a cache. */
+/** Checks that the current user can write to the data directory and that its file system is suitable for a cache. */
 export async function checkFileSystem({ config, role }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, [levelOfFault({ config, role })]: fault } = findingsOf('file-system');
   const parent = await existing(config.node.dataDirectory);
@@ -87,7 +88,8 @@ export async function checkFileSystem({ config, role }: ExaminedHost): Promise<r
   const findings = known
     ? [warning(`the cache is on ${known.name}`, `Use a local file system (XFS, ext4, btrfs): ${known.why}.`)]
     : [];
-  // No directory and no existing name: the owner of `parent` could turn either into a link while root runs this.
+  // Create a new file with a random name. The owner of `parent` could replace a subdirectory or an existing file with a
+  // symlink while this runs as root.
   const probe = join(parent, `.doctor-${randomUUID()}`);
   try {
     await writeFile(probe, Buffer.alloc(BLOCK_BYTES), { flag: 'wx', flush: true });
@@ -102,7 +104,7 @@ export async function checkFileSystem({ config, role }: ExaminedHost): Promise<r
     const fix = advice[code] ?? 'Set node.dataDirectory to another directory.';
     findings.push(fault(`cannot write to ${parent}: ${code}`, fix));
   } finally {
-    // The file does not exist if the write has failed, which is a finding already.
+    // If the write failed, the file does not exist, and that failure has already been reported.
     await rm(probe).catch(() => {});
   }
   return findings.length > 0 ? findings : [ok(`${parent} is writable`)];

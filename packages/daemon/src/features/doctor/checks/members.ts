@@ -9,12 +9,18 @@ import { version as ownVersion } from '../../../version.ts';
 import { findingsOf } from '../host.ts';
 import type { DaemonFacts, ExaminedHost } from '../host.ts';
 
-/** Older attempts of hosts of other clusters are not reported: the operator may have corrected them. */
+/**
+ * Older connection attempts from hosts of other clusters are not reported, because the operator may have fixed those
+ * hosts.
+ */
 const RECENT_MS = 10 * 60_000;
-/** A node that started less than this ago may not know others yet. */
+/** A node that started less than this long ago may not have discovered its peers yet. */
 const YOUNG_MS = 30_000;
 
-/** Checks which nodes the daemon sees. Without a daemon `reachability` checks whether it could see them. */
+/**
+ * Checks which hosts the daemon is connected to. If no daemon is running, the `reachability` check tests connectivity
+ * instead.
+ */
 export async function checkMembers({ config, role, daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, error } = findingsOf('members');
   if (!daemon)
@@ -56,7 +62,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
     findings.push(
       findingsOf('seeders').ok('there is no seeder, so the hosts share only images that are signed already'),
     );
-  // A cluster with one seeder is healthy, so this is no warning.
+  // A cluster with a single seeder is healthy, so this is advice rather than a warning.
   if (seeders === 1)
     findings.push({
       ...findingsOf('seeders').ok('only one seeder is connected'),
@@ -73,7 +79,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
   return findings;
 }
 
-/** Other hosts are named with their problem, but they do not make this host unhealthy. */
+/** Reports data transfer problems. Problems on other hosts are listed too, but do not make this host unhealthy. */
 function dataFindings({ dataFinding, members }: DaemonFacts): readonly Finding[] {
   const { ok, warning, error } = findingsOf('data');
   const others = brokenHostLines(members).map((line) => ({ ...ok(line), advice: 'Run "quarry doctor" on that host.' }));
@@ -85,7 +91,7 @@ function dataFindings({ dataFinding, members }: DaemonFacts): readonly Finding[]
 
 function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts): readonly Finding[] {
   const { ok, warning } = findingsOf('tracker');
-  // Other findings explain why a host is alone.
+  // Other findings already explain why a host is isolated.
   if (!tracker || members.length === 0) return [];
   const name = tracker.host || tracker.peer;
   return [
@@ -101,7 +107,7 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
   ];
 }
 
-/** Connections that failed in either direction, each with its reason. */
+/** Reports failed outgoing and incoming connections, each with its reason. */
 function connectionFindings({ members, unreachable, strangers }: DaemonFacts): readonly Finding[] {
   const { warning, error } = findingsOf('connections');
   const outgoing = [...unreachable].map(([address, cause]) => {
@@ -140,7 +146,7 @@ function zoneFindings(own: string, zones: readonly string[]): readonly Finding[]
   return [ok(`${zones.filter((zone) => zone === own).length} other hosts are in the zone ${JSON.stringify(own)}`)];
 }
 
-/** Finds nodes with different versions. They work together, but an upgrade may have stopped half-way. */
+/** Reports version mismatches. Different versions interoperate, but a mismatch can indicate an unfinished upgrade. */
 export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('versions');
   if (!daemon) return [];
@@ -167,10 +173,10 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
   return findings.length > 0 ? findings : [ok(`all hosts run version ${daemon.version}`)];
 }
 
-/** Number of nodes to try: enough to detect a firewall. */
+/** Number of hosts to probe, which is enough to detect a firewall. */
 const MAX_MEMBERS = 8;
 
-/** Checks whether this host can connect to some of the others. */
+/** Checks that this host can connect to a sample of the other hosts. */
 export async function checkReachability(host: ExaminedHost, { signal }: Abortable): Promise<readonly Finding[]> {
   const { daemon, clock, random } = host;
   const { ok, warning } = findingsOf('reachability');
@@ -184,7 +190,7 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
   const own = new Set(daemon.addresses.map((address) => tcpOf(address)?.host));
   const silent = await Promise.all(
     requested.map(async ({ addresses: all }) => {
-      // An address that this host has too leads to this host.
+      // Skip addresses that this host also has, because connecting to one would reach this host rather than the peer.
       const foreign = all.filter((address) => !own.has(tcpOf(address)?.host));
       const addresses = foreign.length > 0 ? foreign : all;
       const troubles = await Promise.all(
@@ -213,7 +219,7 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
   ];
 }
 
-/** Without a daemon: tries to connect to the nodes in `network.bootstrap`. */
+/** Tries to connect to the hosts in `network.bootstrap`. Used when no daemon is running. */
 async function bootstrapFindings(
   { config, clock, keys }: ExaminedHost,
   { signal }: Abortable,

@@ -22,13 +22,13 @@ import type { ExaminedHost } from '../host.ts';
 type Host = Pick<ExaminedHost, 'config' | 'root' | 'clock'>;
 
 const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
-/** With these values of `images_type`, the scheduler counts another disk. */
+/** With these `images_type` values, Nova's scheduler accounts for storage other than the instances directory. */
 const NOT_IN_FILES = ['rbd', 'lvm'];
 
 /**
- * Checks that nova-compute sends its requests for images to the gateway. A running one shows its own files, also in a
- * container. The command runs this check, not the daemon: root may read nova.conf, and the user of the daemon may not.
- * Rejects only with the signal's reason.
+ * Checks that nova-compute sends its image requests to the gateway. If nova-compute is running, even in a container,
+ * the check reads the configuration files of that process. This runs in the CLI rather than in the daemon, because root
+ * can read nova.conf and the daemon's user cannot. Rejects only with the signal's reason.
  */
 export async function checkNova(host: Host, { signal }: Abortable): Promise<readonly Finding[]> {
   const { config, root } = host;
@@ -36,7 +36,7 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
   if (!gateway || config.gateway.glance === '') return [];
   const findings: Finding[] = [];
   const instancesPath = join(root, novaSectionOf(config).instancesPath);
-  const owner = await stat(instancesPath).catch(() => undefined); // `checkDirectory` reports it
+  const owner = await stat(instancesPath).catch(() => undefined); // reported by `checkDirectory`
   const processes = await findNovaProcesses(root, owner?.uid || undefined);
   for (const process of processes) {
     const nova = { files: await readFilesOfProcess(process), root: join(process.directory, 'root') };
@@ -45,12 +45,12 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
     findings.push(...(await checkReservation(host, instancesPath, nova.files)));
     findings.push(...(await checkRestart(root, process)));
   }
-  // Each of its children has the same findings.
+  // Remove duplicates, because every child process of nova-compute produces the same findings.
   if (processes.length > 0) return [...new Map(findings.map((finding) => [finding.message, finding])).values()];
   return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
 }
 
-/** A stopped node cannot evict. So Nova's scheduler must not give the room of the cache to instances. */
+/** A stopped node cannot evict anything, so Nova's scheduler must not allocate the cache's disk space to instances. */
 async function checkReservation({ config, root }: Host, instancesPath: string, files: NovaFiles): Promise<Finding[]> {
   const { ok, warning } = findingsOf('nova');
   const { imagesType, reservedDiskMib } = parseNovaConfig(files.texts);
@@ -76,7 +76,10 @@ async function checkRestart(root: string, process: NovaProcess): Promise<Finding
   ];
 }
 
-/** The daemon looks for the old disk of a failed unshelve in `instancesPath`. */
+/**
+ * `instancesPath` must be Nova's instances directory, because the daemon looks there for stale disks from failed
+ * unshelves.
+ */
 async function checkDirectory(instancesPath: string, process: NovaProcess, files: NovaFiles): Promise<Finding[]> {
   if (files.unreadable.length > 0) return [];
   const ofNova = parseNovaConfig(files.texts).instancesPath;
@@ -89,7 +92,7 @@ async function checkDirectory(instancesPath: string, process: NovaProcess, files
   ];
 }
 
-/** `root` is the root directory of nova-compute. */
+/** Checks Nova's `[glance]` settings. `root` is the root directory as seen by nova-compute. */
 async function checkSettings(
   { config, clock }: Host,
   gateway: Address,

@@ -10,11 +10,14 @@ import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import type { GlanceProbe } from './glance.ts';
 
-/** Enough for two connections and a pack or two for each of a hundred nodes. */
+/** Enough for 100 peers, each with two connections and one or two open packs. */
 const MIN_FDS = 4096;
 const FEW_FDS = 16_384;
 
-/** Checks the native library and the file descriptors of this process, which is the daemon if one runs. */
+/**
+ * Checks the native hashing library and the file descriptor limit of this process, which is the daemon if one is
+ * running.
+ */
 export async function checkResources({ root, daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const findings: Finding[] = [];
   const hashing = findingsOf('hashing');
@@ -39,14 +42,20 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
   return findings;
 }
 
-/** Messages of other nodes can be delayed by this time, and Glance's `Date` only has whole seconds. */
+/**
+ * Smaller clock skew is tolerated, because messages from peers can be delayed this long and Glance's `Date` header has
+ * a resolution of one second.
+ */
 const WARN_MS = 5000;
-/** Hosts compare the time of a deletion with the time of a publication on another host. */
+/**
+ * Larger clock skew is an error, because hosts compare an image's deletion time with its publication time on another
+ * host.
+ */
 const BREAK_MS = 25_000;
 const ADVICE =
   'Check the time service ("timedatectl", "chronyc tracking"). With a wrong clock, hosts can keep a public image that was deleted soon after its publication.';
 
-/** Compares the clock of this host with those of Glance and of other nodes. */
+/** Compares this host's clock with the clocks of Glance and the other hosts. */
 export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('clock');
   const evaluate = (aheadMs: number, than: string): Finding => {
@@ -77,7 +86,7 @@ interface Port extends TcpAddress {
   readonly setting: string;
 }
 
-/** Checks whether the ports are free, or if the daemon runs, whether it listens on them. */
+/** Checks that the daemon is listening on its ports or, if it is not running, that the ports are free. */
 export async function checkPorts(
   { config, daemon, clock }: ExaminedHost,
   { signal }: Abortable,
@@ -110,7 +119,7 @@ function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] 
   const multiaddrs = (setting: string, list: readonly string[]): Port[] =>
     list.flatMap((address) => {
       const tcp = tcpOf(address);
-      // Beside an IPv4 address the daemon uses IPv6 only if the host has it.
+      // If the IPv4 wildcard address is also configured, the daemon uses IPv6 only where the host supports it.
       const isOptional = tcp?.host === '::' && list.includes(`/ip4/0.0.0.0/tcp/${tcp.port}`);
       return tcp && !isOptional ? [{ ...tcp, setting }] : [];
     });
@@ -126,13 +135,13 @@ function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] 
   ];
 }
 
-/** Returns an address to connect to if the daemon listens on all addresses. */
+/** Maps a wildcard listen address to the loopback address, so that it can be connected to. */
 function reachable(host: string): string {
   if (host === '0.0.0.0') return '127.0.0.1';
   return host === '::' ? '::1' : host;
 }
 
-/** Returns undefined if the port is free, else the error. */
+/** Resolves to undefined if the port is free, and otherwise to the error code or message. */
 function listenOnce(host: string, port: number): Promise<string | undefined> {
   return new Promise((resolve) => {
     const server = createServer();

@@ -1,4 +1,4 @@
-/** Finds the reasons why a seeder does not sign images, or does not notice their deletion. */
+/** Checks for problems that prevent a seeder from signing images or from noticing their deletion. */
 import type { Finding } from '@quarry/summaries';
 import * as v from 'valibot';
 import {
@@ -12,7 +12,7 @@ import {
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
-/** Requests a path of Glance with the token of this host. `body` is the JSON of an answer with the status 200. */
+/** Requests a Glance API path with this host's token. `body` is the parsed JSON if the status is 200. */
 export type RequestGlance = (path: string) => Promise<{ readonly status: number; readonly body: unknown }>;
 
 const OK = 200;
@@ -22,7 +22,7 @@ const imageList = v.object({ images: v.array(v.object({ owner: v.nullish(v.strin
 const ROLE_ADVICE =
   'Give the account of the seeder a role of its own, and name that role in the rules context_is_admin and tasks_api_access of Glance (docs/install.md). Then create its application credential again.';
 
-/** The advice for each warning of the daemon that is also a finding. */
+/** The daemon warnings that are also reported as findings, with the advice for each. */
 const ADVICE = [
   {
     topic: QEMU_IMG_TOPIC,
@@ -56,9 +56,12 @@ export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly Findin
 }
 
 /**
- * Whether the account sees the private images of other projects. Undefined if Glance's answers do not show it.
- * Glance lists its tasks only for the roles in `context_is_admin`, which also works in a cloud without images. Glance 25
- * lists them only for `admin` by default. Another role is then recognised by private images of two owners.
+ * Determines whether the account can see other projects' private images. Resolves to undefined if Glance's responses
+ * are inconclusive.
+ *
+ * Glance lists tasks only for the roles in `context_is_admin`, so that test works even in a cloud without images. By
+ * default, Glance 25 lists tasks only for `admin`. Other roles are then detected by looking for private images with two
+ * different owners.
  */
 export async function seesOtherProjects(request: RequestGlance): Promise<boolean | undefined> {
   const { status } = await request('/v2/tasks?limit=1');

@@ -6,7 +6,7 @@ import { errorCode, messageOf } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
-/** Checks the file with which this host proves that it belongs to the cluster. */
+/** Checks the key file that proves this host's cluster membership. */
 export async function checkKey({ config, role, keys }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('key');
   try {
@@ -30,7 +30,7 @@ export async function checkKey({ config, role, keys }: ExaminedHost): Promise<re
   }
 }
 
-/** A daemon with the cluster key creates its identity at its first start. */
+/** Checks the permissions of the identity file, which a daemon that holds the cluster key creates on first startup. */
 async function identityFindings(dataDirectory: string): Promise<readonly Finding[]> {
   const path = join(dataDirectory, 'identity.key');
   const found = await stat(path).catch((cause: unknown) => {
@@ -45,7 +45,7 @@ async function identityFindings(dataDirectory: string): Promise<readonly Finding
   ];
 }
 
-/** Finds listeners that should not be public, and traffic that others on the network can read. */
+/** Reports listeners that should not be exposed, and unencrypted traffic that others on the network can read. */
 export async function checkExposure({ config }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('exposure');
   const findings: Finding[] = [];
