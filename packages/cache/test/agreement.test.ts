@@ -126,7 +126,7 @@ async function agree(steps: readonly Step[]): Promise<void> {
   }
 }
 
-test('whatever is added, written, staged, dropped, evicted, pinned and reopened, disk and memory agree', async () => {
+test('the disk cache matches the in-memory cache after any sequence of adds, writes, stages, drops, evictions, pins and restarts', async () => {
   await fc.assert(fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 40, size: 'max' }), agree), {
     numRuns: 25,
   });
@@ -149,13 +149,13 @@ const crash = fc.oneof(
   { weight: 1, arbitrary: fc.record({ instant: fc.nat(24), losesUnsynced: fc.boolean() }) },
 );
 
-test('with image files, crashes and evictions, present chunks are right and stay in place, and so do linked files', async () => {
+test('present chunks and linked image files stay correct and in place across image file operations, crashes and evictions', async () => {
   const steps = fc.array<ModelStep>(fc.record({ action, crash }), { minLength: 1, maxLength: 24, size: 'max' });
   await fc.assert(fc.asyncProperty(steps, playSteps), { numRuns: propertyRuns(60) });
 });
 
 test.each(modelImages.keys().toArray())(
-  'a power cut at any instant of the download of image %i is safe',
+  'survives a power failure at any point while downloading image %i',
   async (at) => {
     const download = { kind: 'download', image: at } as const;
     for (let instant = 0; instant <= 30; instant += 1) {
@@ -168,7 +168,7 @@ test.each(modelImages.keys().toArray())(
   },
 );
 
-test.each([0, 1])('a power cut while a private image is deleted is safe, with pack %i pinned', async (pinned) => {
+test.each([0, 1])('survives a power failure while deleting a private image, with pack %i pinned', async (pinned) => {
   const withoutCrash = (each: Action): ModelStep => ({ action: each, crash: undefined });
   for (let instant = 0; instant <= 10; instant += 1) {
     await playSteps([

@@ -18,8 +18,8 @@ afterEach(async () => {
   await rm(parent, { recursive: true, force: true });
 });
 
-describe('the directory of a cache', () => {
-  test('is made where it is missing, for its owner alone', async () => {
+describe('cache directory', () => {
+  test('creates a missing cache directory with owner-only permissions', async () => {
     const cache = await createDiskCache(deps, { directory: join(directory, 'below') });
     const pack = samplePack({ seed: 1 });
     await cache.packs.addPack(pack.descriptor);
@@ -34,13 +34,13 @@ describe('the directory of a cache', () => {
     expect([...modes].sort()).toEqual(['100600', '40700']);
   });
 
-  test('that was open to others is closed to them', async () => {
+  test('restricts an existing world-readable directory to its owner', async () => {
     await mkdir(directory, { mode: 0o755 });
     await (await createDiskCache(deps, { directory })).close();
     expect((await stat(directory)).mode & 0o777).toBe(0o700);
   });
 
-  test('that is held by another process is refused, naming that process', async () => {
+  test('rejects a directory that another process has locked, and reports the PID', async () => {
     const child = startChild('./lock-cache.ts', [directory]);
     for await (const line of child.lines) if (line === 'open') break;
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
@@ -53,7 +53,7 @@ describe('the directory of a cache', () => {
     await (await createDiskCache(deps, { directory })).close();
   });
 
-  test('whose holder was killed is free at once', async () => {
+  test('opens the cache immediately after the lock holder is killed', async () => {
     const child = startChild('./lock-cache.ts', [directory]);
     for await (const line of child.lines) if (line === 'open') break;
     child.process.kill('SIGKILL');
@@ -61,7 +61,7 @@ describe('the directory of a cache', () => {
     await (await createDiskCache(deps, { directory })).close();
   });
 
-  test('cannot be opened twice by one process either', async () => {
+  test('rejects a second open of the cache by the same process', async () => {
     const cache = await createDiskCache(deps, { directory });
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
       code: 'CACHE_LOCKED',
@@ -70,7 +70,7 @@ describe('the directory of a cache', () => {
     await cache.close();
   });
 
-  test('of a newer format is refused and left as it is', async () => {
+  test('rejects a cache with a newer format without modifying it', async () => {
     await (await createDiskCache(deps, { directory })).close();
     await writeFile(join(directory, 'FORMAT'), 'quarry-cache 7\n');
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
@@ -80,7 +80,7 @@ describe('the directory of a cache', () => {
     expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 7\n');
   });
 
-  test('of an older format is emptied once, also if the first attempt fails', async () => {
+  test('empties a cache with an older format only once, and retries if the first attempt fails', async () => {
     const pack = samplePack({ seed: 1 });
     const fill = async (): Promise<void> => {
       const cache = await createDiskCache(deps, { directory });
@@ -110,7 +110,7 @@ describe('the directory of a cache', () => {
     await again.close();
   });
 
-  test('of an older format that another holds is left as it is', async () => {
+  test('does not empty an older-format cache that is already locked', async () => {
     const cache = await createDiskCache(deps, { directory });
     await writeFile(join(directory, 'FORMAT'), 'quarry-cache 1\n');
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({ code: 'CACHE_LOCKED' });
@@ -123,26 +123,29 @@ describe('the directory of a cache', () => {
     ['cut', 'quarry-ca'],
     ['full of zeros', '\0\0\0\0'],
     ['gone', undefined],
-  ] as const)('whose mark is %s after a power cut is opened with its packs', async ([, text]) => {
-    const pack = samplePack({ seed: 1 });
-    const cache = await createDiskCache(deps, { directory });
-    await cache.packs.addPack(pack.descriptor);
-    await cache.close();
-    await rm(join(directory, 'FORMAT'));
-    if (text !== undefined) await writeFile(join(directory, 'FORMAT'), text);
-    const again = await createDiskCache(deps, { directory });
-    expect(again.packs.usage().packs).toBe(1);
-    await again.close();
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 5\n');
-  });
+  ] as const)(
+    'opens the cache and retains its packs if the FORMAT file is %s after a power failure',
+    async ([, text]) => {
+      const pack = samplePack({ seed: 1 });
+      const cache = await createDiskCache(deps, { directory });
+      await cache.packs.addPack(pack.descriptor);
+      await cache.close();
+      await rm(join(directory, 'FORMAT'));
+      if (text !== undefined) await writeFile(join(directory, 'FORMAT'), text);
+      const again = await createDiskCache(deps, { directory });
+      expect(again.packs.usage().packs).toBe(1);
+      await again.close();
+      expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 5\n');
+    },
+  );
 
-  test('with a mark that is not ours is refused', async () => {
+  test('rejects a directory whose FORMAT file was not written by Quarry', async () => {
     await mkdir(directory);
     await writeFile(join(directory, 'FORMAT'), 'something else');
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({ code: 'CACHE_UNUSABLE' });
   });
 
-  test('that holds something else is refused and left as it is', async () => {
+  test('rejects a directory that contains unrelated files without modifying it', async () => {
     await mkdir(directory);
     await writeFile(join(directory, 'thesis.tex'), 'important');
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
@@ -152,14 +155,14 @@ describe('the directory of a cache', () => {
     expect(await readdir(directory)).toEqual(['thesis.tex']);
   });
 
-  test('that was being made when its process was killed is made again', async () => {
+  test('finishes creating a cache whose creation was interrupted by a kill', async () => {
     await mkdir(directory);
     await writeFile(join(directory, 'FORMAT.new'), 'quarry-ca');
     await (await createDiskCache(deps, { directory })).close();
     expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 5\n');
   });
 
-  test('that is a file, or lies below one, is refused', async () => {
+  test('rejects a cache path that is a file or is under a file', async () => {
     await writeFile(directory, '');
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
       code: 'CACHE_UNUSABLE',
@@ -170,7 +173,7 @@ describe('the directory of a cache', () => {
     });
   });
 
-  test('that may not be written is refused', async () => {
+  test('rejects a cache directory that is not writable', async () => {
     await chmod(parent, 0o500);
     await asOrdinaryUser(async () => {
       await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
@@ -181,13 +184,13 @@ describe('the directory of a cache', () => {
   });
 });
 
-describe('the options of a cache', () => {
+describe('cache options', () => {
   test.for([
     [{ directory: '' }, 'a cache needs a directory'],
     [{ directory: '/x', syncBites: 1 }, 'a cache has no option syncBites'],
     [{ directory: '/x', syncBytes: -1 }, 'syncBytes must be 0 or more, not -1'],
     [{ directory: '/x', syncDelayMs: Number.NaN }, 'syncDelayMs must be 0 or more, not NaN'],
-  ] as const)('%j are refused', async ([options, message]) => {
+  ] as const)('rejects the invalid options %j', async ([options, message]) => {
     await expect(createDiskCache(deps, options)).rejects.toThrow(new TypeError(message));
   });
 });

@@ -39,7 +39,7 @@ async function spyOnDatasync() {
   return vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'datasync');
 }
 
-test('written chunks are present at once, are synced later, and survive a restart', async () => {
+test('chunks written through `fill` are present immediately, are synced later, and survive a restart', async () => {
   const datasync = await spyOnDatasync();
   await files().fill(id, whole, async (target) => {
     for (const chunk of [0, 1, 2, 3, 6]) writeChunk(target, chunk);
@@ -50,7 +50,7 @@ test('written chunks are present at once, are synced later, and survive a restar
   expect(await packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
 });
 
-test('announced chunks are present while the target is open, and a chunk that is dropped then stays absent', async () => {
+test('announced chunks become present during a fill, and a chunk dropped during the fill stays absent', async () => {
   const { packs } = subject.cache;
   const announce = async ({ announcements }: WriteTarget): Promise<void> => {
     const isPresent = Promise.withResolvers<void>();
@@ -73,7 +73,7 @@ test('announced chunks are present while the target is open, and a chunk that is
   expect(present()).toEqual([0, 1, 2, 3, 5]);
 });
 
-test('chunks that were written during a sync that failed do not become present', async () => {
+test('does not mark chunks present if a sync failed while they were being written', async () => {
   const { packs } = subject.cache;
   const other = samplePack({ seed: 2 });
   await packs.beginImage(sampleImage('shared', [pack, other]));
@@ -89,7 +89,7 @@ test('chunks that were written during a sync that failed do not become present',
   expect(present()).toEqual([]);
 });
 
-test('writePiece does not wait for a target with the same chunks', async () => {
+test('writePiece does not wait for a fill of the same chunks', async () => {
   await files().fill(id, whole, async (target) => {
     writeChunk(target, 0);
     await subject.cache.packs.writePiece(pack.piece(0));
@@ -100,7 +100,7 @@ test('writePiece does not wait for a target with the same chunks', async () => {
   expect(await subject.cache.packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
 });
 
-test('a target does not include a piece that is being stored when it opens', async () => {
+test('a fill skips a piece that is already being written when the fill starts', async () => {
   const writing = subject.cache.packs.writePiece(pack.piece(0));
   let isWanted: number[] = [];
   await files().fill(id, whole, async (target) => void (isWanted = [...target.isWanted]));
@@ -108,7 +108,7 @@ test('a target does not include a piece that is being stored when it opens', asy
   expect(isWanted).toEqual([0, 0, 0, 0, 1, 1, 1, 1]);
 });
 
-test('a pack that another thread writes is not evicted, and the cache recalls it to close', async () => {
+test("does not evict a pack that another thread is writing, and recalls the thread's file descriptors on close", async () => {
   const opened = Promise.withResolvers<void>();
   const filling = files().fill(id, whole, async (target, { signal }) => {
     writeChunk(target, 2);
@@ -122,7 +122,7 @@ test('a pack that another thread writes is not evicted, and the cache recalls it
   expect(present()).toEqual([2]);
 });
 
-test('a stream that runs when an image is begun ends first, and its chunks stay in the file of their pack', async () => {
+test("beginImage stops a running fill first, and the fill's chunks stay in the pack file", async () => {
   const { packs } = subject.cache;
   const image = sampleImage('image', [100, pack]);
   const opened = Promise.withResolvers<void>();

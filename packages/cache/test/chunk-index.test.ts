@@ -65,27 +65,27 @@ test.for([
   ['the right place with a wrong check', withByte(9, 0x55)],
   ['half a place', (entry: Uint8Array) => entry.subarray(0, 9)],
   ['no place', () => new Uint8Array(0)],
-] as const)('an entry that leads to %s finds nothing', async ([, change]) => {
+] as const)('ignores an index entry that points to %s', async ([, change]) => {
   await addWhole(pack);
   await addWhole(samplePack({ seed: 2 }));
   await falsify(digestsOf(pack, [0]), change);
   expect(await find(digestsOf(pack, [0, 1]))).toEqual([undefined, { pack: pack.descriptor.id, chunk: 1 }]);
 });
 
-test('an entry that leads into another domain finds nothing', async () => {
+test('ignores an index entry that points to a pack in another dedup scope', async () => {
   await addWhole(pack);
   const red = dedupScope('project:red');
   await falsify(digestsOf(pack, [0]), (entry) => entry, { from: publicScope, to: red });
   expect(await find(digestsOf(pack, [0]), [red])).toEqual([undefined]);
 });
 
-test('the entry of another digest with the same beginning finds nothing', async () => {
+test('does not match a different digest that has the same prefix', async () => {
   await addWhole(pack);
   const similar = new Uint8Array(digestsOf(pack, [0])).with(31, 0x77);
   expect(await find(similar)).toEqual([undefined]);
 });
 
-test('the right one of several places is found behind wrong ones', async () => {
+test('finds the valid location in an entry that lists invalid ones first', async () => {
   await addWhole(pack);
   const wrongFirst = (entry: Uint8Array): Uint8Array =>
     Buffer.concat([withByte(3, 77)(entry), withByte(5, 3)(entry), entry]);
@@ -93,7 +93,7 @@ test('the right one of several places is found behind wrong ones', async () => {
   expect(await find(digestsOf(pack, [0]))).toEqual([{ pack: pack.descriptor.id, chunk: 0 }]);
 });
 
-test('packs added at the same moment are all found by the chunks that they share', async () => {
+test('finds every concurrently added pack by the chunks that the packs share', async () => {
   const shared = Array.from({ length: 5 }, (_, i) => pack.chunk(i));
   const packs = Array.from({ length: 8 }, (_, i) => samplePack({ seed: 10 + i, shared }));
   await Promise.all(packs.map(({ descriptor }) => temporary.cache.packs.addPack(descriptor)));
@@ -104,7 +104,7 @@ test('packs added at the same moment are all found by the chunks that they share
   }
 });
 
-test('what a process that died had not added to the index yet is added by the next', async () => {
+test('finishes indexing at startup the packs that a crashed process left unindexed', async () => {
   await addWhole(pack);
   const waiting = unindexedKey(pack.descriptor.id);
   const entries = chunkKeys(publicScope, digestsOf(pack, [0, 1]));
@@ -143,7 +143,7 @@ async function ownIndex(change: (database: Database) => Partial<Database>): Prom
   return { index, database, known, warnings };
 }
 
-test('a failed update of the index is logged, and repeated at the next start', async () => {
+test('logs a failed index update and leaves it for the next startup', async () => {
   const write = (): Promise<void> => Promise.reject(new Error('no space'));
   const { index, database, known, warnings } = await ownIndex(() => ({ write }));
   const { descriptor } = pack;
@@ -156,7 +156,7 @@ test('a failed update of the index is logged, and repeated at the next start', a
   await database.close();
 });
 
-test('the index is read only where another pack of the domain could be named', async () => {
+test('reads the index only if it could refer to another pack in the same dedup scope', async () => {
   let reads = 0;
   const { index, database, known } = await ownIndex((real) => ({
     findMany: (keys) => {

@@ -62,7 +62,7 @@ async function actAtRandom(cache: PackCache, below: (limit: number) => number): 
   return compared;
 }
 
-test('concurrent calls on the same packs never read a wrong byte', async () => {
+test('concurrent operations on the same packs never read incorrect data', async () => {
   const seed = Number(process.env.QUARRY_SEED ?? 20_260_102);
   const temporary = await temporaryCache({
     syncBytes: 100_000,

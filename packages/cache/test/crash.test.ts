@@ -46,7 +46,7 @@ async function workUntilKilled(
   expect(child.process.signalCode).toBe('SIGKILL');
 }
 
-test(`a process killed at ${KILLS} random instants leaves a cache in which everything present is right, everything synced is present and nothing discarded is`, async () => {
+test(`after each of ${KILLS} random kills, present chunks are correct, synced chunks are present and discarded packs stay deleted`, async () => {
   const random = createSeededRandom(seed);
   const samples = Array.from({ length: CRASH_PACKS }, (_, i) => samplePack(crashPackOptions(i)));
   const directory = await mkdtemp(join(parentDirectory(), 'quarry-crash-'));

@@ -47,8 +47,8 @@ function presentIn(cache: PackCache, pack: PackId): number[] {
   return [...chunksOf(cache.present(pack) ?? createChunkSet(1))];
 }
 
-describe('a pack file', () => {
-  test('that was cut while the cache was closed loses the chunks behind the cut and no other', async () => {
+describe('pack file corruption', () => {
+  test('loses only the chunks beyond the end of a pack file that was truncated while the cache was closed', async () => {
     await writeBoth();
     const cache = await whileClosed(() =>
       truncate(packPath(temporary.directory, id), chunkOffset(pack.descriptor, 6) + 5),
@@ -60,7 +60,7 @@ describe('a pack file', () => {
     await expectWhole((await temporary.reopen()).packs, pack);
   });
 
-  test('that was cut and written over is hashed again at open, and loses what is wrong', async () => {
+  test('verifies a truncated and overwritten pack file on open, and drops the corrupt chunks', async () => {
     await writeBoth();
     const cache = await whileClosed(async () => {
       await truncate(packPath(temporary.directory, id), chunkOffset(pack.descriptor, 2));
@@ -69,7 +69,7 @@ describe('a pack file', () => {
     expect(presentIn(cache, id)).toEqual([0, 1]);
   });
 
-  test('that is cut while the cache is open answers with absence, and can be written again', async () => {
+  test('reports chunks as absent if the pack file is truncated while the cache is open, and accepts them again', async () => {
     await writeBoth();
     const { packs } = temporary.cache;
     const notified: string[] = [];
@@ -82,7 +82,7 @@ describe('a pack file', () => {
     await expectWhole(packs, pack);
   });
 
-  test('that is gone at open leaves its pack known and empty', async () => {
+  test('retains a pack with no chunks if its pack file is missing on open', async () => {
     await writeBoth();
     const cache = await whileClosed(() => rm(packPath(temporary.directory, id)));
     expect(presentIn(cache, id)).toEqual([]);
@@ -94,7 +94,7 @@ describe('a pack file', () => {
     expect((await reopened.verify()).badChunks).toEqual([]);
   });
 
-  test('that is replaced by zeros is found by verify, chunk by chunk, and its marks do not come back', async () => {
+  test('verify reports every chunk of a zeroed pack file, and the chunks stay absent after a restart', async () => {
     await writeBoth();
     const cache = await whileClosed(() =>
       writeFile(packPath(temporary.directory, id), Buffer.alloc(pack.bytes.length)),
@@ -105,12 +105,12 @@ describe('a pack file', () => {
   });
 });
 
-describe('a descriptor', () => {
+describe('descriptor corruption', () => {
   test.for([
     ['half written', (path: string) => truncate(path, 100)],
     ['gone', (path: string) => rm(path)],
     ['of another pack', async (path: string) => await copyFile(descriptorPath(other.descriptor.id), path)],
-  ] as const)('that is %s makes its pack unknown, and it can be added again', async ([, damage]) => {
+  ] as const)('forgets a pack whose descriptor is %s, and allows it to be added again', async ([, damage]) => {
     await writeBoth();
     const cache = await whileClosed(() => damage(descriptorPath(id)));
     await expect(cache.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'CACHE_PACK_UNKNOWN' });
@@ -126,7 +126,7 @@ describe('a descriptor', () => {
     await expectWhole((await temporary.reopen()).packs, pack);
   });
 
-  test('that is damaged is found by verify, which counts its chunks as bad', async () => {
+  test("verify detects a corrupt descriptor and reports all of the pack's chunks as bad", async () => {
     await writeBoth();
     const cache = await whileClosed(() => truncate(descriptorPath(id), 100));
     const report = await cache.verify();
@@ -136,7 +136,7 @@ describe('a descriptor', () => {
 });
 
 describe('stray files', () => {
-  test('are named by verify, and not removed', async () => {
+  test('verify reports stray files without deleting them', async () => {
     await writeBoth();
     const { directory } = temporary;
     const stranger = samplePack({ seed: 3 }).descriptor.id;
@@ -158,7 +158,7 @@ describe('stray files', () => {
     await expectWhole(packs, pack);
   });
 
-  test('are named in the log when the cache opens', async () => {
+  test('logs stray files when the cache opens', async () => {
     const { directory } = temporary;
     const stray = join(directory, 'packs', 'core');
     await temporary.cache.close();
@@ -169,7 +169,7 @@ describe('stray files', () => {
     expect(warnings).toEqual([{ files: 1, examples: [stray] }]);
   });
 
-  test('that carry the name of a pack are not believed when the pack is added', async () => {
+  test('does not trust the contents of a stray pack file when that pack is added', async () => {
     await writeBoth();
     const { directory } = temporary;
     const saved = await readFile(packPath(directory, id));
@@ -182,7 +182,7 @@ describe('stray files', () => {
     expect((await temporary.cache.packs.verify()).badChunks).toEqual([]);
   });
 
-  test('left by an eviction that was killed between its mark and its unlink are removed by the next open', async () => {
+  test('deletes on open a pack file left by an eviction that was killed between the index update and the unlink', async () => {
     await writeBoth();
     const path = packPath(temporary.directory, id);
     const saved = await readFile(path);
@@ -194,7 +194,7 @@ describe('stray files', () => {
   });
 });
 
-describe('a damaged index', () => {
+describe('index corruption', () => {
   const index = (): string => join(temporary.directory, 'index');
   const filesOf = async (kind: RegExp): Promise<string[]> =>
     (await readdir(index())).filter((name) => kind.test(name)).map((name) => join(index(), name));
@@ -217,7 +217,7 @@ describe('a damaged index', () => {
     ['every file is empty', 'repaired', () => truncateAll(/./, 0)],
     ['the log is empty', undefined, () => truncateAll(/log$/, 0)],
     ['the index is gone', 'lost', () => rm(index(), { recursive: true })],
-  ] as const)('does not stop the cache when %s, and the chunks are found again', async ([, damage, harm]) => {
+  ] as const)('opens the cache and recovers its chunks when %s', async ([, damage, harm]) => {
     await writeBoth();
     const large = samplePack({ seed: 4, chunkBytes: () => 8192 });
     await temporary.cache.packs.addPack(large.descriptor);
@@ -232,7 +232,7 @@ describe('a damaged index', () => {
     expect(temporary.cache.indexDamage).toBeUndefined();
   });
 
-  test('that cannot be repaired is set aside', async () => {
+  test('moves aside an index that cannot be repaired', async () => {
     await writeBoth();
     const cache = await whileClosed(async () => {
       await truncateAll(/^MANIFEST/, 0);
@@ -244,7 +244,7 @@ describe('a damaged index', () => {
     await expectWhole(cache, pack);
   });
 
-  test('deletes no pack whose descriptor cannot be read, but is not known to be damaged', async () => {
+  test('index recovery does not delete a pack whose descriptor is unreadable but not known to be corrupt', async () => {
     await writeBoth();
     const descriptor = descriptorPath(id);
     const cache = await whileClosed(async () => {
@@ -256,7 +256,7 @@ describe('a damaged index', () => {
     expect(await readFile(packPath(temporary.directory, id))).toEqual(Buffer.from(pack.bytes));
   });
 
-  test('brings back no chunk that the disk does not have', async () => {
+  test('index recovery does not restore chunks whose data is no longer on disk', async () => {
     await writeBoth();
     const cache = await whileClosed(async () => {
       await truncateAll(/^MANIFEST/, 0);
@@ -268,7 +268,7 @@ describe('a damaged index', () => {
   });
 });
 
-test('an index whose log was torn keeps everything before the tear', async () => {
+test('retains all index entries written before a torn write at the end of the log', async () => {
   await writeBoth();
   await temporary.cache.packs.sync();
   const index = join(temporary.directory, 'index');

@@ -25,7 +25,7 @@ afterEach(async () => {
   await rm(directory, { recursive: true });
 });
 
-test('calls that overlap with opening anew wait, and find what was there', async () => {
+test('calls made during a reopen wait for it and see the existing data', async () => {
   const reopened = database.reopen();
   const found = database.findMany([bytes('P1'), bytes(`P${COUNT - 1}`), bytes('Q')]);
   const written = database.write([{ key: bytes('Q'), value: bytes('new') }], { isDurable: false });
@@ -36,7 +36,7 @@ test('calls that overlap with opening anew wait, and find what was there', async
   expect(Buffer.from((await database.find(bytes('Q'))) ?? []).toString()).toBe('new');
 });
 
-test.runIf(process.platform === 'linux')('opened anew, it has none of the files mapped that it had read', async () => {
+test.runIf(process.platform === 'linux')('reopening the database unmaps the files that it had read', async () => {
   const mapped = (): boolean => readFileSync('/proc/self/maps', 'utf8').includes(directory);
   let read = 0;
   for await (const { value } of database.scan(bytes('P'))) read += value.length;
@@ -46,7 +46,7 @@ test.runIf(process.platform === 'linux')('opened anew, it has none of the files 
   expect(mapped()).toBe(false);
 });
 
-test('after it was closed it is not opened anew', async () => {
+test('rejects a reopen after the database has been closed', async () => {
   await database.close();
   await expect(database.reopen()).rejects.toMatchObject({ code: 'CACHE_CLOSED' });
 });

@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { createDescriptorFiles } from '../src/descriptor-files.ts';
 import { parentDirectory } from './temporary-cache.ts';
 
-test('all users of a descriptor share one copy, also if the cache has no room for it', async () => {
+test('all users of a descriptor share one instance, even if it does not fit in the descriptor cache', async () => {
   const packs = await mkdtemp(join(parentDirectory(), 'quarry-descriptors-'));
   onTestFinished(() => rm(packs, { recursive: true, force: true }));
   const descriptor = createPackDescriptor({

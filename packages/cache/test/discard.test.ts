@@ -9,7 +9,7 @@ async function filesIn(directory: string): Promise<string[]> {
   return entries.filter((entry) => entry.isFile()).map(({ name }) => name);
 }
 
-test('of a discarded pack no file is left, and none of one that was in use after the last reference, or the next start', async () => {
+test("deletes a discarded pack's files immediately, or if it is referenced, on release or at the next startup", async () => {
   const temporary = await temporaryCache();
   try {
     const { packs } = temporary.cache;
@@ -36,7 +36,7 @@ test('of a discarded pack no file is left, and none of one that was in use after
   }
 });
 
-test('while a pack is written it is not pulled from under the writer, and goes when that has ended', async () => {
+test('defers deleting a discarded pack until its in-flight writes have finished', async () => {
   const temporary = await temporaryCache();
   try {
     const { packs } = temporary.cache;

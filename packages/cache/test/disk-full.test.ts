@@ -28,8 +28,8 @@ interface Report {
 const [unshare = '', ...unshareOptions] = onSmallDisk;
 const canMount = spawnSync(unshare, [...unshareOptions, tmpdir(), 'true']).status === 0;
 
-describeIf(canMount ? [] : ['permission to mount a small disk'], 'a full disk', () => {
-  test('is reported, loses no present chunk, and works again when there is room', async () => {
+describeIf(canMount ? [] : ['permission to mount a small disk'], 'full disk', () => {
+  test('reports a full disk without losing present chunks, and recovers once space is freed', async () => {
     const mount = await mkdtemp(join(tmpdir(), 'quarry-full-'));
     try {
       const child = startChild('./fill-disk.ts', [mount], [...onSmallDisk, mount]);

@@ -33,7 +33,7 @@ async function temporaryIndex() {
 test.each([
   ['the counts', usesPrefix, 2],
   ['a record', refPrefix(sampleRecord({ ref: 'a' }).ref), 1],
-])('the uses of packs are counted again after the index has lost %s', async (_what, prefix, uses) => {
+])('rebuilds the pack use counts after the index loses %s', async (_what, prefix, uses) => {
   const { database, open } = await temporaryIndex();
   const catalog = open();
   const manifest = sampleManifest(1);
@@ -44,7 +44,7 @@ test.each([
   expect(await open().countUses(manifest.packs)).toEqual([uses]);
 });
 
-test('a damaged record or manifest is skipped, and the others are still found', async () => {
+test('skips a corrupt image record or manifest and still returns the others', async () => {
   const { database, open } = await temporaryIndex();
   const catalog = open();
   const [damaged, good] = [sampleRecord({ ref: 'damaged' }), sampleRecord({ ref: 'good' })];

@@ -7,7 +7,7 @@ const candidates = fc.uniqueArray(
   { selector: ({ usedAt }) => usedAt, maxLength: 30, size: 'max' },
 );
 
-test('a plan keeps what is held, takes the least recently used first, and no more than it must', () => {
+test('the eviction plan skips protected packs, selects in LRU order, and evicts no more than necessary', () => {
   fc.assert(
     fc.property(candidates, fc.nat(20_000), (packs, maxBytes) => {
       const { victims, evictedBytes, keptBytes } = planEviction(

@@ -32,14 +32,14 @@ async function read(name: string, length: number): Promise<string> {
   return into.subarray(0, bytes).toString();
 }
 
-test('no more files stay open than allowed, whatever is used', async () => {
+test('keeps at most maxOpenFiles files open', async () => {
   for (let i = 0; i < 20; i += 1) await write(`${i % 7}`, `file ${i}`);
   expect(pool.size).toBe(3);
   expect(await read('5', 7)).toBe('file 19');
   expect(await read('1', 100)).toBe('file 15');
 });
 
-test('files that are used at the same moment are all open, and closed when they are not', async () => {
+test('exceeds the open file limit while files are in use, and closes the excess afterwards', async () => {
   const release: (() => void)[] = [];
   const uses = Array.from({ length: 6 }, (_, i) =>
     pool.use(file(`${i}`), { create: true }, () => new Promise<void>((resolve) => release.push(resolve))),
@@ -51,7 +51,7 @@ test('files that are used at the same moment are all open, and closed when they 
   expect(pool.size).toBe(3);
 });
 
-test('files that were written stay open until they are synced', async () => {
+test('keeps written files open until they are synced', async () => {
   for (let i = 0; i < 5; i += 1) await write(`${i}`, 'x', true);
   for (let i = 10; i < 15; i += 1) await write(`${i}`, 'x');
   expect(pool.size).toBe(5);
@@ -60,7 +60,7 @@ test('files that were written stay open until they are synced', async () => {
   expect(pool.size).toBe(3);
 });
 
-test('a forgotten path stands for another file at once, while the old one is used to its end', async () => {
+test('opens a new file for a forgotten path immediately, while the old handle stays usable', async () => {
   await write('a', 'old');
   await pool.use(file('a'), { create: false }, async (old) => {
     pool.forget(file('a'));
@@ -73,7 +73,7 @@ test('a forgotten path stands for another file at once, while the old one is use
   expect(await read('a', 3)).toBe('new');
 });
 
-test('an adopted handle is the file of its path from then on', async () => {
+test('uses an adopted handle for later access to its path', async () => {
   const handle = await open(file('staged'), 'wx+');
   await writeAllFully(handle, [Buffer.from('sta'), Buffer.alloc(0), Buffer.from('ged')], 0);
   await rename(file('staged'), file('b'));
@@ -81,14 +81,14 @@ test('an adopted handle is the file of its path from then on', async () => {
   expect(await read('b', 6)).toBe('staged');
 });
 
-test('a missing file is created only for a write', async () => {
+test('creates a missing file for a write but not for a read', async () => {
   await expect(read('missing', 1)).rejects.toMatchObject({ code: 'ENOENT' });
   expect(await access(file('missing')).catch(errorCode)).toBe('ENOENT');
   await write('missing', 'here');
   expect(await readFile(file('missing'), 'utf8')).toBe('here');
 });
 
-test('more buffers than one system call takes are written all the same', async () => {
+test('writes more buffers than a single writev call accepts', async () => {
   const buffers = Array.from({ length: 3000 }, (_, i) => Buffer.from(`${i % 10}`));
   await pool.use(file('many'), { create: true }, (handle) => writeAllFully(handle, buffers, 2));
   expect((await readFile(file('many'))).subarray(2).toString()).toBe(Buffer.concat(buffers).toString());

@@ -60,7 +60,7 @@ const presentOf = ({ descriptor }: SamplePack): number[] => [
 ];
 const inodeOf = async (path: string): Promise<number> => (await stat(path)).ino;
 
-test('an unfinished file counts for the budget only after its caller has left it', async () => {
+test('an unfinished image file counts toward the size limit only after its packs are released', async () => {
   const { packs } = subject.cache;
   const reference = packs.reference([one.descriptor.id, two.descriptor.id]);
   await fetchAll();
@@ -69,7 +69,7 @@ test('an unfinished file counts for the budget only after its caller has left it
   expect(packs.usage().cachedBytes).toBe(one.bytes.length + two.bytes.length);
 });
 
-test('only the chunk that the image lacks counts for the budget, and only it is evicted', async () => {
+test('once an image file is linked, only chunks outside it count toward the size limit and are evicted', async () => {
   await fetchAll();
   await take();
   const { packs } = await subject.reopen();
@@ -81,7 +81,7 @@ test('only the chunk that the image lacks counts for the budget, and only it is 
   await expect(stat(packPath(subject.directory, two.descriptor.id))).rejects.toMatchObject({ code: 'ENOENT' });
 });
 
-test('one call finds all damaged chunks that it would copy, and makes only them absent', async () => {
+test('a single linkImage call finds all corrupt chunks that it would copy, and marks only those absent', async () => {
   const { packs } = subject.cache;
   await write(one);
   await fetchAll();
@@ -92,7 +92,7 @@ test('one call finds all damaged chunks that it would copy, and makes only them 
   await take();
 });
 
-test('chunks that an earlier process wrote into the file are compared with their digests', async () => {
+test('verifies the chunks that a previous process wrote to an image file before linking it', async () => {
   await fetchAll();
   const { packs } = await subject.reopen();
   await overwrite((await imageFiles())[0] ?? '', IN_PACK_ONE);
@@ -103,7 +103,7 @@ test('chunks that an earlier process wrote into the file are compared with their
 });
 
 test.for([false, true])(
-  'an older copy that replaces an open file is completed. After a restart: %s',
+  'completes an image file that was replaced by an older copy while open (after a restart: %s)',
   async (restarts) => {
     await subject.cache.packs.beginImage(image);
     await write(two);
@@ -120,13 +120,16 @@ test.for([false, true])(
   },
 );
 
-test.for([0o600, 0o664, 0o755])('a file gets the mode of a base file, also after a chmod to %i', async (mode) => {
-  await fetchAll();
-  await chmod((await imageFiles())[0] ?? '', mode);
-  expect((await stat(await take())).mode & 0o777).toBe(0o644);
-});
+test.for([0o600, 0o664, 0o755])(
+  'links an image file with base file mode 0644, even after a chmod to %i',
+  async (mode) => {
+    await fetchAll();
+    await chmod((await imageFiles())[0] ?? '', mode);
+    expect((await stat(await take())).mode & 0o777).toBe(0o644);
+  },
+);
 
-test('a file whose time Nova has set gets another name, and is not copied', async () => {
+test('links the same image file again, instead of copying it, after Nova updates its mtime', async () => {
   await fetchAll();
   const first = await take();
   await utimes(first, 1, 1);
@@ -136,7 +139,7 @@ test('a file whose time Nova has set gets another name, and is not copied', asyn
 test.each([
   ['zeros', IN_GAP],
   ['chunks', IN_PACK_ONE],
-])('a file whose %s another program has changed gets no other name, and is not repaired', async (_, position) => {
+])('neither links again nor repairs an image file whose %s were modified by another program', async (_, position) => {
   await fetchAll();
   const first = await take();
   await overwrite(first, position);
@@ -147,7 +150,7 @@ test.each([
   expect((await readFile(first)).equals(damaged)).toBe(true);
 });
 
-test('a file that the disk has damaged gets no other name after its owner has deleted it', async () => {
+test('does not link a silently corrupted image file again after its owner has deleted it', async () => {
   await fetchAll();
   const first = await take();
   const time = join(subject.directory, 'time');
@@ -158,7 +161,7 @@ test('a file that the disk has damaged gets no other name after its owner has de
   await take();
 });
 
-test('the cache never writes to a file with another name, whatever its records say', async () => {
+test('never writes to an image file that has another hard link, even if its records say it is unfinished', async () => {
   await subject.cache.packs.beginImage(image);
   await write(two);
   await subject.cache.packs.writePiece(one.piece(0));
@@ -172,7 +175,7 @@ test('the cache never writes to a file with another name, whatever its records s
   expect((await readFile(other)).equals(before)).toBe(true);
 });
 
-test('a name that cannot be removed, as of an immutable file, stops neither the cache nor a download', async () => {
+test('an image file that cannot be deleted, such as an immutable one, blocks neither startup nor downloads', async () => {
   // Use a directory as a stand-in, because only root can create an immutable file.
   await mkdir(join(subject.directory, 'images', `${image.name}.image`));
   await subject.reopen();
@@ -180,7 +183,7 @@ test('a name that cannot be removed, as of an immutable file, stops neither the 
   await take();
 });
 
-test('packs of one file are evicted together', async () => {
+test('evicts the packs in one image file together', async () => {
   const { packs } = subject.cache;
   await fetchAll();
   await rm(await take());

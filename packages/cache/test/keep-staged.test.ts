@@ -48,7 +48,7 @@ async function stagePack(seed: number) {
 
 // If a piece is written while another call replaces the pack file, it could be lost or could overwrite present chunks.
 test.each(['before', 'after'])(
-  'a piece written up to 40 steps %s a staged file takes its pack’s place',
+  'retains all data when a piece write starts up to 40 microtasks %s a staging file becomes the pack file',
   async (order) => {
     for (let steps = 0; steps < STEPS; steps += 1) {
       const { pack, staged } = await stagePack(steps);
@@ -71,7 +71,7 @@ test.each(['before', 'after'])(
   },
 );
 
-test('a check that runs out of file descriptors drops no chunk, unlike one that meets a bad sector', async () => {
+test('verification drops chunks on a bad sector, but not when it runs out of file descriptors', async () => {
   const { pack, staged } = await stagePack(0);
   await keepStaged(parts, staged);
   const known = parts.known.get(pack.descriptor.id);

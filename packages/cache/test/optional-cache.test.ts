@@ -18,13 +18,13 @@ async function openCache(directory?: string) {
   return { cache, clock, root };
 }
 
-test('a second user of the directory is refused', async () => {
+test('rejects opening a cache directory that is already in use', async () => {
   const { root } = await openCache();
   await expect(openCache(root)).rejects.toMatchObject({ code: 'CACHE_LOCKED' });
 });
 
 test.each(['garbage', 'quarry-cache 99\n'])(
-  'a cache whose format is %j stays as it is, and is used once it is repaired',
+  'leaves a cache whose FORMAT file contains %j untouched, and opens it once the file is fixed',
   async (text) => {
     const root = await mkdtemp(join(tmpdir(), 'quarry-optional-'));
     await writeFile(join(root, 'FORMAT'), text);
@@ -36,7 +36,7 @@ test.each(['garbage', 'quarry-cache 99\n'])(
   },
 );
 
-test('a reference from before the cache was open protects its pack afterwards', async () => {
+test('a reference acquired before the cache opens protects its pack afterwards', async () => {
   const first = await openCache();
   const { id } = (await addWhole(first.cache.packs, { seed: 1 })).descriptor;
   await first.cache.close();
@@ -54,7 +54,7 @@ test('a reference from before the cache was open protects its pack afterwards', 
   expect(await cache.packs.evict(0)).toMatchObject({ evictedPacks: 1 });
 });
 
-test('a file system without locks is a fault of the disk', async () => {
+test('treats a file system without lock support as a disk fault', async () => {
   const error = Object.assign(new Error('IO error: lock /index/LOCK: No locks available'), { code: 'LEVEL_LOCKED' });
   const spy = vi.spyOn(Level.prototype, 'open').mockRejectedValue(error);
   onTestFinished(() => spy.mockRestore());
@@ -62,7 +62,7 @@ test('a file system without locks is a fault of the disk', async () => {
   expect(isDiskFault(cache.loss().reason)).toBe(true);
 });
 
-test('a slow sync neither fails the publication of an image nor sends downloads to the origin', async () => {
+test('a slow sync neither fails publishing an image nor makes downloads fall back to the origin', async () => {
   const { cache, clock } = await openCache();
   const synced = Promise.withResolvers<void>();
   const batch = { put() {}, write: () => synced.promise };

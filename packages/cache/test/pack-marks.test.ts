@@ -92,7 +92,7 @@ function present(): number[] {
   return [...chunksOf(parts.known.get(id).presence.present)];
 }
 
-test('chunks are marked only after their file was synced, and only those written before', async () => {
+test('adds chunks to the pack record only after the file is synced, and only if they were written before the sync', async () => {
   await write(0);
   expect(await recorded()).toEqual([]);
   await parts.batcher.sync();
@@ -107,7 +107,7 @@ test('chunks are marked only after their file was synced, and only those written
   ]);
 });
 
-test('chunks that are written while the file is being synced wait for the next time', async () => {
+test('defers chunks written during a sync to the next flush', async () => {
   await write(0);
   const sync = parts.files.sync.bind(parts.files);
   Object.assign(parts.files, {
@@ -124,7 +124,7 @@ test('chunks that are written while the file is being synced wait for the next t
   expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
 });
 
-test('a file that cannot be synced loses what was written since the last time, and sync says so', async () => {
+test('a failed file sync loses the chunks written since the last flush, and sync reports the error', async () => {
   await write(0);
   await parts.batcher.sync();
   await write(1);
@@ -141,7 +141,7 @@ test('a file that cannot be synced loses what was written since the last time, a
   expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
 });
 
-test('records that cannot be written lose nothing: they are written the next time', async () => {
+test('a failed record write loses no chunks and is retried by the next flush', async () => {
   await write(0);
   writeFailure = new Error('No space left on device');
   await expect(parts.batcher.sync()).rejects.toThrow(writeFailure);
@@ -151,7 +151,7 @@ test('records that cannot be written lose nothing: they are written the next tim
   expect(await recorded()).toEqual([0, 1, 2, 3]);
 });
 
-test('dropped chunks are written over only when the record does not name them any more', async () => {
+test('overwrites a dropped chunk only after the pack record no longer lists it', async () => {
   await write(0);
   await parts.batcher.sync();
   const dropped = createChunkSet(11);
@@ -170,7 +170,7 @@ test('dropped chunks are written over only when the record does not name them an
   expect(await recorded()).toEqual([0, 1, 2, 3]);
 });
 
-test('an evicted pack whose record could not be deleted is emptied durably before it is written again', async () => {
+test('durably clears the stale record of an evicted pack before the pack is written again', async () => {
   await write(0);
   await parts.batcher.sync();
   writeFailure = new Error('No space left on device');
@@ -188,7 +188,7 @@ function chunks(...which: number[]): ChunkSet {
   return set;
 }
 
-test('chunks are written over only when the record does not name them any more', async () => {
+test('does not write to the file of a dropped piece until the updated pack record is durable', async () => {
   const second = () => write(0, 0b0110);
   await write(0);
   await parts.batcher.sync();
@@ -210,7 +210,7 @@ test('chunks are written over only when the record does not name them any more',
   expect(events).toEqual(['durably marked nothing', 'written']);
 });
 
-test('a piece that is being dropped while another writer comes is not written before the drop is durable', async () => {
+test('a write that races with a drop of the same piece waits until the drop is durable', async () => {
   await write(0);
   await parts.batcher.sync();
   events.length = 0;
@@ -227,7 +227,7 @@ test('a piece that is being dropped while another writer comes is not written be
   expect(present()).toEqual([0, 1, 2, 3]);
 });
 
-test('a staged file takes the place of a lost one only when the record does not name what was in that', async () => {
+test('a staging file replaces a lost pack file only after the record no longer lists the lost chunks', async () => {
   await write(0);
   await parts.batcher.sync();
   const known = parts.known.get(id);
@@ -245,7 +245,7 @@ test('a staged file takes the place of a lost one only when the record does not 
   expect(present()).toHaveLength(11);
 });
 
-test('a read of chunks that are dropped and written again meanwhile gets the right bytes', async () => {
+test('a read returns correct data if its chunks are dropped and rewritten concurrently', async () => {
   await write(0);
   const known = parts.known.get(id);
   const use = parts.files.use.bind(parts.files);

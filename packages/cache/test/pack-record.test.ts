@@ -32,7 +32,7 @@ const record = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
     .map((fields): PackRecord => ({ ...fields, dedupScope: fields.secret ? dedupScope('project:red') : publicScope })),
 );
 
-test('a record reads back as it was written', () => {
+test('round-trips a pack record through encoding and decoding', () => {
   fc.assert(
     fc.property(record, (written) => {
       expect(decodePackRecord(encodePackRecord(written))).toEqual(written);
@@ -40,7 +40,7 @@ test('a record reads back as it was written', () => {
   );
 });
 
-test('a record that was cut, or of which any bit is flipped, is refused', () => {
+test('rejects a pack record that is truncated or has any bit flipped', () => {
   fc.assert(
     fc.property(record, fc.nat(), fc.nat(7), (written, at, bit) => {
       const bytes = new Uint8Array(encodePackRecord(written));
@@ -59,7 +59,7 @@ test.for([
     new Uint8Array(32).fill(0xee),
     `00 01 0970726f6a6563743a70 ${'ee'.repeat(32)}`,
   ],
-] as const)('a record of %s is laid out as FORMAT.md says', ([, owner, secret, head]) => {
+] as const)('encodes the record of %s as specified in FORMAT.md', ([, owner, secret, head]) => {
   const bytes = encodePackRecord({
     number: 1,
     dedupScope: owner,
@@ -78,7 +78,7 @@ test.for([
   );
 });
 
-test('no record of a private pack is written without its secret, and none of a public pack with one', () => {
+test('refuses to encode a private pack without a secret or a public pack with one', () => {
   fc.assert(
     fc.property(record, (written) => {
       const secret = written.secret ? undefined : new Uint8Array(32);

@@ -6,7 +6,7 @@ import { imageSource, placesOf } from '../src/pack-source.ts';
 
 const { descriptor } = samplePack({ seed: 5, chunkCount: 30 });
 
-test('wherever chunks lie, a run of them is found at their places, in as few parts as there are', () => {
+test('maps any run of chunks to the correct file offsets with the fewest possible ranges', () => {
   fc.assert(
     fc.property(fc.array(fc.nat(3), { minLength: 30, maxLength: 30 }), fc.nat(29), fc.nat(29), (gaps, one, other) => {
       let end = 0;

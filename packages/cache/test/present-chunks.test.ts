@@ -55,8 +55,8 @@ function check(presence: PresentChunks, recorded: PresenceMark): void {
   for (const chunk of named) expect(recorded.dataEnd).toBeGreaterThanOrEqual(descriptor.offsets[chunk + 1] ?? 0);
 }
 
-describe('presence', () => {
-  test('whatever is written, dropped, marked and lost, the record never names what is not durable', () => {
+describe('chunk presence', () => {
+  test('the pack record never lists a non-durable chunk after any sequence of writes, drops, flushes and sync failures', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
         const presence = createPresentChunks(30);
@@ -91,7 +91,7 @@ describe('presence', () => {
     );
   });
 
-  test('a mask falls apart into runs that cover it, in order, none touching another', () => {
+  test('maskRuns splits a mask into ordered, non-adjacent runs that cover it exactly', () => {
     fc.assert(
       fc.property(fc.nat(7), fc.integer({ min: 1, max: 0xffff }), (piece, mask) => {
         const { first } = pieceChunks(descriptor, piece);

@@ -53,7 +53,7 @@ async function expectOnlyShared(directory: string): Promise<void> {
   expect((await readdir(directory)).filter((name) => name.endsWith('.image'))).toEqual([]);
 }
 
-test.for(['weakly pinned', 'used'])('a %s pack outlives the file of a discarded image', async (need) => {
+test.for(['weakly pinned', 'used'])("a %s pack survives the deletion of a discarded image's file", async (need) => {
   const { packs } = subject.cache;
   const { name, directory } = await placeBaseFile();
   if (need === 'weakly pinned') await packs.pin([sharedId], 'shelve', { isWeak: true });
@@ -61,14 +61,17 @@ test.for(['weakly pinned', 'used'])('a %s pack outlives the file of a discarded 
   await expectOnlyShared(directory);
 });
 
-test.for(['weakly pinned', 'used'])('a %s pack is copied only after Nova has deleted the base file', async (need) => {
-  const { packs } = subject.cache;
-  const { directory, path } = await placeBaseFile();
-  if (need === 'weakly pinned') await packs.pin([sharedId], 'shelve', { isWeak: true });
-  else await publish('snapshot', [shared]);
-  await packs.evict(Infinity);
-  expect(packs.usage()).toMatchObject({ packs: 2, cachedBytes: 0 });
-  await rm(path);
-  await packs.evict(0, { only: new Set([otherId]) });
-  await expectOnlyShared(directory);
-});
+test.for(['weakly pinned', 'used'])(
+  'a %s pack is copied out of a base file only after Nova deletes that file',
+  async (need) => {
+    const { packs } = subject.cache;
+    const { directory, path } = await placeBaseFile();
+    if (need === 'weakly pinned') await packs.pin([sharedId], 'shelve', { isWeak: true });
+    else await publish('snapshot', [shared]);
+    await packs.evict(Infinity);
+    expect(packs.usage()).toMatchObject({ packs: 2, cachedBytes: 0 });
+    await rm(path);
+    await packs.evict(0, { only: new Set([otherId]) });
+    await expectOnlyShared(directory);
+  },
+);

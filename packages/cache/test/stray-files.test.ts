@@ -17,7 +17,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(root, { recursive: true, force: true }));
 
-test('a file of a pack that nobody knows is a stray', async () => {
+test('reports a file that belongs to an unknown pack as stray', async () => {
   const uses = {
     isPack: () => false,
     isStage: () => false,
@@ -26,7 +26,7 @@ test('a file of a pack that nobody knows is a stray', async () => {
   expect(await findStrayFiles(directory, uses)).toEqual([{ path: descriptorFile(directory.packs, id), pack: id }]);
 });
 
-test('a pack that was evicted when it was asked for, and is added again a moment later, has no stray files', async () => {
+test('does not report the files of a pack that is added again right after the first ownership check', async () => {
   let isKnown = false;
   const uses = {
     isPack: () => {

@@ -18,7 +18,7 @@ function setUp(): { batcher: SyncBatcher; clock: ReturnType<typeof createVirtual
   return { batcher: createSyncBatcher({ clock, logger: silentLogger, flush }, options), clock, flushes };
 }
 
-test('nothing is flushed while nothing was written', async () => {
+test('does not flush if nothing was written', async () => {
   const { batcher, clock, flushes } = setUp();
   await clock.advance(10_000);
   await batcher.sync();
@@ -26,7 +26,7 @@ test('nothing is flushed while nothing was written', async () => {
   expect(flushes).toHaveLength(0);
 });
 
-test('few bytes are flushed so long after the first of them', async () => {
+test('flushes small writes syncDelayMs after the first write', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(10);
   await clock.advance(400);
@@ -40,7 +40,7 @@ test('few bytes are flushed so long after the first of them', async () => {
   expect(batcher.unsyncedBytes).toBe(0);
 });
 
-test('what comes fast is flushed when no more comes', async () => {
+test('postpones the flush under heavy write load until the load drops', async () => {
   const { batcher, clock, flushes } = setUp();
   for (const bytes of [25, 25, 5]) {
     batcher.noteWritten(bytes);
@@ -50,7 +50,7 @@ test('what comes fast is flushed when no more comes', async () => {
   expect(flushes).toHaveLength(1);
 });
 
-test('what comes fast without end is flushed in the end', async () => {
+test('flushes after maxSyncDelayMs under continuous heavy write load', async () => {
   const { batcher, clock, flushes } = setUp();
   for (let i = 0; i < 4; i += 1) {
     expect(flushes).toHaveLength(0);
@@ -60,7 +60,7 @@ test('what comes fast without end is flushed in the end', async () => {
   expect(flushes).toHaveLength(1);
 });
 
-test('many bytes are flushed at once, and those that come during a flush by the next', async () => {
+test('flushes immediately at syncBytes, and leaves writes made during the flush for the next one', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(60);
   batcher.noteWritten(60);
@@ -75,7 +75,7 @@ test('many bytes are flushed at once, and those that come during a flush by the 
   expect(flushes).toHaveLength(2);
 });
 
-test('sync covers what was written before it, also while a flush is under way', async () => {
+test('sync covers all earlier writes, even if a flush is already in progress', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(200);
   await clock.advance(0);
@@ -90,7 +90,7 @@ test('sync covers what was written before it, also while a flush is under way', 
   await synced;
 });
 
-test('writers wait while too much is unsynced, and go on when it is not', async () => {
+test('blocks writers while too much data is unsynced, and resumes them after a flush', async () => {
   const { batcher, clock, flushes } = setUp();
   await batcher.awaitSpace();
   batcher.noteWritten(301);
@@ -103,7 +103,7 @@ test('writers wait while too much is unsynced, and go on when it is not', async 
   await batcher.awaitSpace();
 });
 
-test('a writer that waits leaves with the reason of its signal', async () => {
+test('a blocked writer rejects with the abort reason of its signal', async () => {
   const { batcher, clock } = setUp();
   batcher.noteWritten(301);
   const controller = new AbortController();
@@ -114,7 +114,7 @@ test('a writer that waits leaves with the reason of its signal', async () => {
   await expect(space).rejects.toBe(reason);
 });
 
-test('a failed background flush is retried, and sync succeeds if the retry did', async () => {
+test('retries a failed background flush, and sync succeeds if the retry succeeded', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(10);
   await clock.advance(500);
@@ -128,7 +128,7 @@ test('a failed background flush is retried, and sync succeeds if the retry did',
   await batcher.sync();
 });
 
-test('the next sync reports once that a background flush lost data', async () => {
+test('reports data lost by a background flush exactly once, on the next sync', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(10);
   await clock.advance(500);
@@ -139,7 +139,7 @@ test('the next sync reports once that a background flush lost data', async () =>
   await batcher.sync();
 });
 
-test('what must not overlap a flush waits for it', async () => {
+test('exclusively waits for a flush in progress', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(200);
   await clock.advance(0);
@@ -152,7 +152,7 @@ test('what must not overlap a flush waits for it', async () => {
   expect(order).toEqual(['flushed', 'change']);
 });
 
-test('closing flushes what is left and lets waiting writers go', async () => {
+test('close flushes the remaining data and leaves no timer pending', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(10);
   const closing = batcher.close();
@@ -165,7 +165,7 @@ test('closing flushes what is left and lets waiting writers go', async () => {
   expect(clock.pending).toBe(0);
 });
 
-test('data that a caller will wait for is flushed while it arrives, one step at a time', async () => {
+test('flushes awaited data incrementally, every busyBytes, while it is being written', async () => {
   const { batcher, clock, flushes } = setUp();
   const counts: number[] = [];
   for (let i = 0; i < 4; i += 1) {

@@ -5,8 +5,8 @@ import { refusal, unlessRefused } from './hostile.ts';
 
 const readVarint = (...bytes: number[]): number => new ByteReader(Uint8Array.from(bytes), 'test').varint();
 
-describe('a varint', () => {
-  test('reads as it was written', () => {
+describe('varint encoding', () => {
+  test('round-trips any safe nonnegative integer', () => {
     fc.assert(
       fc.property(fc.oneof(fc.maxSafeNat(), fc.nat(300)), (value) => {
         const writer = new ByteWriter();
@@ -18,7 +18,7 @@ describe('a varint', () => {
     );
   });
 
-  test('has one spelling: what reads at all is what the writer writes', () => {
+  test('accepts only the canonical encoding of each value', () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 10 }), (bytes) => {
         const reader = new ByteReader(bytes, 'test');
@@ -31,7 +31,7 @@ describe('a varint', () => {
     );
   });
 
-  test('reaches exactly 2^53 - 1', () => {
+  test('supports values up to exactly 2^53 - 1', () => {
     expect(readVarint(0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f)).toBe(Number.MAX_SAFE_INTEGER);
     expect(refusal(() => readVarint(0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10))).toBe('CONTENT_MALFORMED');
     expect(() => new ByteWriter().varint(2 ** 53)).toThrow(TypeError);
@@ -43,13 +43,13 @@ describe('a varint', () => {
     ['padded twice', [0xff, 0x80, 0x00]],
     ['unfinished', [0x80]],
     ['without end', Array<number>(20).fill(0x80)],
-  ] as const)('that is %s is malformed', ([, bytes]) => {
+  ] as const)('rejects a varint that is %s', ([, bytes]) => {
     expect(refusal(() => readVarint(...bytes))).toBe('CONTENT_MALFORMED');
   });
 });
 
-describe('text', () => {
-  test('reads as it was written, a byte order mark included', () => {
+describe('text encoding', () => {
+  test('round-trips text, preserving a byte order mark', () => {
     const writer = new ByteWriter();
     writer.text('\ufeffnaïve');
     expect(new ByteReader(writer.finish(), 'test').text()).toBe('\ufeffnaïve');
@@ -60,17 +60,17 @@ describe('text', () => {
     ['half a surrogate pair', [3, 0xed, 0xa0, 0x80]],
     ['a character cut in two', [1, 0xc3]],
     ['fewer bytes than it says', [4, 0x61]],
-  ] as const)('with %s is malformed', ([, bytes]) => {
+  ] as const)('rejects text with %s', ([, bytes]) => {
     expect(refusal(() => new ByteReader(Uint8Array.from(bytes), 'test').text())).toBe('CONTENT_MALFORMED');
   });
 
-  test('over 255 bytes cannot be written', () => {
+  test('refuses to write text longer than 255 bytes', () => {
     expect(() => new ByteWriter().text('x'.repeat(256))).toThrow(TypeError);
   });
 });
 
-describe('a count', () => {
-  test('over its limit is too large, one that the bytes cannot hold is malformed', () => {
+describe('ByteReader.count', () => {
+  test('rejects a count above the limit as too large, and a count exceeding the remaining input as malformed', () => {
     const reader = (): ByteReader => new ByteReader(Uint8Array.from([5, 0, 0, 0]), 'test');
     expect(refusal(() => reader().count('things', 4, 0))).toBe('CONTENT_TOO_LARGE');
     expect(refusal(() => reader().count('things', 5, 1))).toBe('CONTENT_MALFORMED');
@@ -78,7 +78,7 @@ describe('a count', () => {
   });
 });
 
-test('fixed-width numbers are little-endian', () => {
+test('encodes fixed-width integers as little-endian', () => {
   const writer = new ByteWriter(1);
   writer.u16(0x0102);
   writer.u24(0x030405);
@@ -87,7 +87,7 @@ test('fixed-width numbers are little-endian', () => {
   expect([reader.u16(), reader.u24(), reader.remaining]).toEqual([0x0102, 0x030405, 0]);
 });
 
-test('a refusal names what was read and where', () => {
+test('includes the name of the data and the byte offset in decoding errors', () => {
   const reader = new ByteReader(Uint8Array.from([1, 2]), 'manifest');
   reader.u8();
   expect(reader.malformed('is wrong')).toMatchObject({

@@ -46,7 +46,7 @@ function qcow2(
 const chosen = (head: Uint8Array, bytes: number = imageBytes): string => chooseChunker(head, bytes).name;
 const cluster = 65536n;
 
-describe('a qcow2 is cut at 64 KiB', () => {
+describe('chooseChunker with uncompressed qcow2', () => {
   test.for([
     ['as qemu-img writes it', qcow2()],
     ['of version 2', qcow2({ version: 2, features: 0xff })],
@@ -61,12 +61,12 @@ describe('a qcow2 is cut at 64 KiB', () => {
     ],
     ['with clusters that read as zeros', qcow2({ l2: [1n, COPIED | (5n * cluster), COPIED | (6n * cluster) | 1n] })],
     ['with L2 tables behind the head', qcow2({ l1: [COPIED | (4n * cluster), 0n, COPIED | (100n * cluster)] })],
-  ] as const)('%s', ([, head]) => {
+  ] as const)('selects fixed-size chunking for a qcow2 file %s', ([, head]) => {
     expect(chosen(head)).toBe('fixed-64k');
   });
 });
 
-describe('a qcow2 is cut by content', () => {
+describe('chooseChunker with compressed or unusual qcow2', () => {
   test.for([
     ['whose first cluster is compressed', qcow2({ l2: [COMPRESSED | (5n * cluster), COPIED | (6n * cluster)] })],
     [
@@ -94,17 +94,17 @@ describe('a qcow2 is cut by content', () => {
     ['with an unknown feature', qcow2({ features: 32 })],
     ['of which only the header is there', qcow2().subarray(0, 104)],
     ['of which not even the header is there', qcow2().subarray(0, 60)],
-  ] as const)('%s', ([, head]) => {
+  ] as const)('selects content-defined chunking for a qcow2 file %s', ([, head]) => {
     expect(chosen(head)).toBe('cdc-64k');
   });
 
-  test('and read once, where a hostile L1 names one table a hundred thousand times', () => {
+  test('selects content-defined chunking, without rescanning, when a malicious L1 table lists one L2 table about 100,000 times', () => {
     const l1 = Array<bigint>(98_304).fill(COPIED | (4n * cluster));
     expect(chosen(qcow2({ l1 }))).toBe('cdc-64k');
   });
 });
 
-describe('a disk is cut at 64 KiB', () => {
+describe('chooseChunker with raw disks', () => {
   const withBytes = (at: number, bytes: string): Uint8Array => {
     const head = noise();
     head.set(Buffer.from(bytes, 'latin1'), at);
@@ -124,31 +124,31 @@ describe('a disk is cut at 64 KiB', () => {
     ['swap', withBytes(4086, 'SWAPSPACE2')],
     ['nothing but zeros', new Uint8Array(HEAD)],
     ['a sector of zeros', new Uint8Array(512)],
-  ] as const)('with %s', ([, head]) => {
+  ] as const)('selects fixed-size chunking for a disk that starts with %s', ([, head]) => {
     expect(chosen(head)).toBe('fixed-64k');
   });
 
-  test('unless its size is not one of a disk', () => {
+  test('selects content-defined chunking if the image size is not a multiple of the sector size', () => {
     expect(chosen(new Uint8Array(HEAD), imageBytes + 1)).toBe('cdc-64k');
     expect(chosen(withBytes(510, '\x55\xaa'), imageBytes + 100)).toBe('cdc-64k');
   });
 });
 
-describe('the choice of a chunker', () => {
-  test('falls on content for everything unknown', () => {
+describe('chooseChunker', () => {
+  test('falls back to content-defined chunking for unknown formats', () => {
     expect(chosen(noise())).toBe('cdc-64k');
     expect(chosen(new Uint8Array(0), 0)).toBe('cdc-64k');
     expect(chosen(Buffer.from('KDMV'), imageBytes)).toBe('cdc-64k');
   });
 
-  test('does not look behind the first MiB', () => {
+  test('ignores data beyond the first MiB', () => {
     const long = Buffer.concat([new Uint8Array(HEAD), noise()]);
     expect(chosen(long)).toBe('fixed-64k');
     const l1Behind = Buffer.concat([qcow2({ l1Offset: 19n * cluster }), qcow2(), qcow2()]);
     expect(chosen(l1Behind)).toBe('cdc-64k');
   });
 
-  test('is made for any bytes at all, hostile headers among them', () => {
+  test('returns a chunker for arbitrary input, including malicious headers', () => {
     const anyHead = fc
       .record({
         base: fc.constantFrom(qcow2(), qcow2({ version: 2 }), noise()),

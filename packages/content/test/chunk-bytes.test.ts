@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { isZero } from '../src/chunk-bytes.ts';
 
-test('zeros are zero at any length and any offset of their buffer', () => {
+test('isZero returns true for zeros of any length at any buffer offset', () => {
   const zeros = new Uint8Array(300_000);
   fc.assert(
     fc.property(fc.nat(1000), fc.nat(299_000), (at, length) => {
@@ -12,7 +12,7 @@ test('zeros are zero at any length and any offset of their buffer', () => {
   expect(isZero(zeros.subarray(0, 0))).toBe(true);
 });
 
-test('one bit anywhere is seen', () => {
+test('isZero detects a single set bit at any position', () => {
   const bytes = new Uint8Array(200_000);
   fc.assert(
     fc.property(fc.oneof(fc.nat(199_999), fc.constantFrom(0, 65535, 65536, 131071, 199_999)), fc.nat(7), (at, bit) => {
@@ -23,7 +23,7 @@ test('one bit anywhere is seen', () => {
   );
 });
 
-test('bytes around the view do not count', () => {
+test('isZero ignores bytes outside the view', () => {
   const bytes = new Uint8Array(100).fill(1);
   bytes.fill(0, 10, 90);
   expect(isZero(bytes.subarray(10, 90))).toBe(true);

@@ -40,8 +40,8 @@ function setOf(chunkCount: number, chunks: Iterable<number>): ChunkSet {
 const without = (left: Set<number>, right: Set<number>): number[] => [...left].filter((chunk) => !right.has(chunk));
 const ascending = (chunks: Iterable<number>): number[] => [...chunks].toSorted((a, b) => a - b);
 
-describe('a chunk set', () => {
-  test('holds what was added, lists it in order and counts it', () => {
+describe('ChunkSet', () => {
+  test('reports, counts and lists added chunks in ascending order', () => {
     fc.assert(
       fc.property(anyPair, ({ chunkCount, left }) => {
         const set = setOf(chunkCount, left);
@@ -54,7 +54,7 @@ describe('a chunk set', () => {
     );
   });
 
-  test('follows the laws of union and difference', () => {
+  test('computes unions and differences like a plain Set', () => {
     fc.assert(
       fc.property(anyPair, ({ chunkCount, left, right }) => {
         const [a, b] = [setOf(chunkCount, left), setOf(chunkCount, right)];
@@ -69,7 +69,7 @@ describe('a chunk set', () => {
     );
   });
 
-  test('loses what is removed and nothing else', () => {
+  test('removes only the specified chunks', () => {
     fc.assert(
       fc.property(anyPair, ({ chunkCount, left, right }) => {
         const set = setOf(chunkCount, left);
@@ -79,7 +79,7 @@ describe('a chunk set', () => {
     );
   });
 
-  test('is made of its piece masks', () => {
+  test('can be rebuilt from its piece masks', () => {
     fc.assert(
       fc.property(anyPair, ({ chunkCount, left }) => {
         const set = setOf(chunkCount, left);
@@ -96,7 +96,7 @@ describe('a chunk set', () => {
     );
   });
 
-  test('takes runs of any length from anywhere', () => {
+  test('adds a run of any length at any position', () => {
     const anyRun = fc
       .integer({ min: 1, max: 4096 })
       .chain((chunkCount) =>
@@ -113,13 +113,13 @@ describe('a chunk set', () => {
     );
   });
 
-  test.for([0, -1, 4097, 1.5, Number.NaN])('of %d chunks is a mistake of the caller', (chunkCount) => {
+  test.for([0, -1, 4097, 1.5, Number.NaN])('throws a TypeError for a chunk count of %d', (chunkCount) => {
     expect(() => createChunkSet(chunkCount)).toThrow(TypeError);
   });
 });
 
-describe('a copy of a chunk set', () => {
-  test('does not change when the one it was copied from does', () => {
+describe('copyChunkSet', () => {
+  test('returns a copy that is unaffected by changes to the original', () => {
     const original = { chunkCount: 8, bits: Buffer.of(1) };
     const copy = copyChunkSet(original);
     original.bits[0] = 0xff;

@@ -58,8 +58,8 @@ function referenceLengths(image: Uint8Array): number[] {
   return found;
 }
 
-describe.for(specs)('the chunker $name', (spec) => {
-  test('cuts the same however the stream is split, and loses no byte', () => {
+describe.for(specs)('the $name chunker', (spec) => {
+  test('produces the same chunks and loses no data, regardless of how the input is split into buffers', () => {
     const image = sampleImage(1_500_001, 3);
     const expected = cut(spec, [image]);
     expect(Buffer.compare(Buffer.concat(expected), image)).toBe(0);
@@ -83,7 +83,7 @@ describe.for(specs)('the chunker $name', (spec) => {
     );
   });
 
-  test('makes no chunk larger than its largest, and only the last smaller than its smallest', () => {
+  test('keeps every chunk within the maximum size, and all but the last at or above the minimum', () => {
     for (const seed of [1, 2, 3]) {
       const all = lengths(cut(spec, [sampleImage(2_000_000, seed)]));
       for (const length of all) expect(length).toBeLessThanOrEqual(spec.maxBytes);
@@ -91,15 +91,18 @@ describe.for(specs)('the chunker $name', (spec) => {
     }
   });
 
-  test.for([0, 1, 16383, 16384, 65535, 65536, 65537, 262144])('cuts %i bytes of noise', (bytes) => {
-    const image = createSeededRandom(bytes).bytes(bytes);
-    for (const chunks of [cut(spec, [image]), cut(spec, portions(image, [777]))]) {
-      expect(Buffer.concat(chunks).equals(image)).toBe(true);
-      expect(chunks.every((chunk) => chunk.length > 0)).toBe(true);
-    }
-  });
+  test.for([0, 1, 16383, 16384, 65535, 65536, 65537, 262144])(
+    'splits %i bytes of random data into nonempty chunks without losing data',
+    (bytes) => {
+      const image = createSeededRandom(bytes).bytes(bytes);
+      for (const chunks of [cut(spec, [image]), cut(spec, portions(image, [777]))]) {
+        expect(Buffer.concat(chunks).equals(image)).toBe(true);
+        expect(chunks.every((chunk) => chunk.length > 0)).toBe(true);
+      }
+    },
+  );
 
-  test('gives views of a buffer that a chunk lies in, and copies what straddles', () => {
+  test('returns a view for a chunk within one buffer, and a copy for a chunk that spans buffers', () => {
     const image = sampleImage(1_000_000, 9);
     expect(
       cut(spec, [image])
@@ -112,7 +115,7 @@ describe.for(specs)('the chunker $name', (spec) => {
     expect(chunks.map((chunk) => digestHex(chunk))).toEqual(expected);
   });
 
-  test('keeps what it carries over although the pushed buffer is used again', () => {
+  test('preserves a partial chunk when the caller reuses the input buffer', () => {
     const image = sampleImage(700_000, 4);
     const reused = new Uint8Array(9_999);
     const chunker = createChunker(spec);
@@ -125,22 +128,22 @@ describe.for(specs)('the chunker $name', (spec) => {
     expect(hashes).toEqual(cut(spec, [image]).map((chunk) => digestHex(chunk)));
   });
 
-  test('takes nothing after its end', () => {
+  test('rejects input after end() has been called', () => {
     const chunker = createChunker(spec);
     expect(chunker.end()).toEqual([]);
     expect(() => chunker.push(new Uint8Array(1))).toThrow(TypeError);
   });
 });
 
-describe('cutting by content', () => {
-  test('follows the book', () => {
+describe('content-defined chunking', () => {
+  test('matches the reference algorithm in FORMAT.md', () => {
     for (const seed of [11, 12, 13]) {
       const image = sampleImage(1_200_000, seed);
       expect(lengths(cut(cdc64k, [image]))).toEqual(referenceLengths(image));
     }
   });
 
-  test('finds the same chunks again after bytes were put in or taken away', () => {
+  test('finds the same chunks again after bytes are inserted or deleted', () => {
     const image = createSeededRandom(5).bytes(4_000_000);
     const known = new Set(cut(cdc64k, [image]).map((chunk) => digestHex(chunk)));
     const shifted = [image.subarray(0, 1_000_000), Buffer.from('some bytes more'), image.subarray(1_000_100)];
@@ -150,14 +153,14 @@ describe('cutting by content', () => {
     expect(chunks.length).toBeGreaterThan(40);
   });
 
-  test('has a mean near 72 KiB on noise', () => {
+  test('produces a mean chunk size near 72 KiB on random data', () => {
     const chunks = cut(cdc64k, [createSeededRandom(8).bytes(16 * KiB * KiB)]);
     const mean = (16 * KiB * KiB) / chunks.length;
     expect(mean).toBeGreaterThan(68 * KiB);
     expect(mean).toBeLessThan(78 * KiB);
   });
 
-  test('never ends a chunk because of a run of zeros', () => {
+  test('never places a chunk boundary because of a run of zeros', () => {
     let hash = 0;
     for (let length = 1; length <= 64; length += 1) {
       hash = ((hash << 1) + (GEAR[0] ?? 0)) | 0;
@@ -172,7 +175,7 @@ describe('cutting by content', () => {
     expect(lengths(cut(cdc64k, portions(zeros, [50_000])))).toEqual(expected);
   });
 
-  test('has a gear of 256 different words', () => {
+  test('uses a gear table of 256 distinct words', () => {
     expect(new Set(GEAR).size).toBe(256);
   });
 });

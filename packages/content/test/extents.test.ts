@@ -21,8 +21,8 @@ const pack = (lengths: number[], owner: DedupScope = publicScope): PackDescripto
     salt: owner === publicScope ? undefined : new Uint8Array(256),
   });
 
-describe('the extents of any manifest', () => {
-  test('cover the image from its first byte to its last without gaps', () => {
+describe('manifest extents', () => {
+  test('extents cover the entire image without gaps', () => {
     fc.assert(
       fc.property(anyFitting, ({ manifest }) => {
         let offset = 0;
@@ -35,7 +35,7 @@ describe('the extents of any manifest', () => {
     );
   });
 
-  test('need exactly the chunks that they name, of packs in the order of the manifest', () => {
+  test('chunkNeeds returns exactly the referenced chunks, with packs in manifest order', () => {
     fc.assert(
       fc.property(anyFitting, ({ manifest, descriptors }) => {
         const named = new Map(manifest.packs.map((id) => [id, new Set<number>()]));
@@ -53,7 +53,7 @@ describe('the extents of any manifest', () => {
   });
 });
 
-describe('a manifest that does not fit its packs', () => {
+describe('chunkNeeds validation', () => {
   const needsOf = (
     owner: DedupScope,
     given: PackDescriptor,
@@ -68,23 +68,23 @@ describe('a manifest that does not fit its packs', () => {
   };
   const project = dedupScope('project:p');
 
-  test("is refused for a chunk after the pack's last", () => {
+  test('rejects a manifest that refers to a chunk beyond the end of its pack', () => {
     expect(refusal(() => needsOf(publicScope, pack([one]), 1, one))).toBe('CONTENT_MALFORMED');
   });
 
-  test('is refused for a length that the chunks do not add up to', () => {
+  test('rejects an extent whose length differs from the total length of its chunks', () => {
     expect(refusal(() => needsOf(publicScope, pack([one]), 0, one - 1))).toBe('CONTENT_MALFORMED');
     expect(refusal(() => needsOf(publicScope, pack([one - 1]), 0, one))).toBe('CONTENT_MALFORMED');
   });
 
-  test('is refused for chunks that its chunker does not make, although they add up', () => {
+  test('rejects chunk lengths that the chunker cannot produce, even if their total is correct', () => {
     const odd = pack([one - 1, one + 1, one]);
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (const chunk of [0, 1, 2]) builder.addChunk(odd.id, chunk, one);
     expect(refusal(() => chunkNeeds(builder.build(), () => odd))).toBe('CONTENT_MALFORMED');
   });
 
-  test("is refused for a short chunk that is not the image's last", () => {
+  test('rejects a short chunk that is not the last in the image', () => {
     const short = pack([100, 30000]);
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k });
     builder.addChunk(short.id, 0, 16384);
@@ -92,14 +92,14 @@ describe('a manifest that does not fit its packs', () => {
     expect(refusal(() => chunkNeeds(builder.build(), () => short))).toBe('CONTENT_MALFORMED');
   });
 
-  test('is refused for a pack of another project, not for a public one', () => {
+  test("rejects a manifest that uses another project's pack, but accepts a public pack", () => {
     expect(refusal(() => needsOf(project, pack([one], dedupScope('project:q')), 0, one))).toBe('CONTENT_MALFORMED');
     expect(refusal(() => needsOf(publicScope, pack([one], project), 0, one))).toBe('CONTENT_MALFORMED');
     expect(needsOf(project, pack([one], project), 0, one)).toBeInstanceOf(Map);
     expect(needsOf(project, pack([one]), 0, one)).toBeInstanceOf(Map);
   });
 
-  test('is refused if it names a private pack only by its public locator', () => {
+  test('rejects a manifest that refers to a private pack without its secret', () => {
     const ours = pack([one], project);
     const builder = createManifestBuilder({ dedupScope: project, chunker: fixed64k });
     builder.addChunk(ours.id, 0, one);
@@ -108,7 +108,7 @@ describe('a manifest that does not fit its packs', () => {
     expect(chunkNeeds(builder.build(), () => ours)).toBeInstanceOf(Map);
   });
 
-  test('is a mistake of the caller when the descriptor is that of another pack', () => {
+  test('throws a TypeError if the caller supplies the descriptor of a different pack', () => {
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     builder.addChunk(pack([one]).id, 0, one);
     expect(() => chunkNeeds(builder.build(), () => pack([one, 1]))).toThrow(TypeError);

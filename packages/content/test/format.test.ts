@@ -79,7 +79,7 @@ const rfcSigner = {
 };
 
 describe('FORMAT.md', () => {
-  test('names every limit of the code with its value, and no other', () => {
+  test('lists exactly the limits defined in the code, with the same values', () => {
     const section = page.slice(page.indexOf('## Limits'), page.indexOf('## Ids'));
     const rows = [...section.matchAll(/^\| `([A-Za-z]+)` \| (\d+) \|/gm)].map(([, name, value]) => [
       name,
@@ -88,7 +88,7 @@ describe('FORMAT.md', () => {
     expect(Object.fromEntries(rows)).toEqual({ ...limits });
   });
 
-  test('names the parameters of both chunkers', () => {
+  test('lists the parameters of both chunkers', () => {
     expect(page).toContain(`${fixed64k.minBytes} ${fixed64k.meanBytes} ${fixed64k.maxBytes}`);
     expect(page).toContain(`${cdc64k.minBytes} ${cdc64k.meanBytes} ${cdc64k.maxBytes}`);
     expect([cdc64k.minBytes, cdc64k.meanBytes, cdc64k.maxBytes]).toEqual([
@@ -99,11 +99,11 @@ describe('FORMAT.md', () => {
     expect(fixed64k.maxBytes).toBe(limits.fixedChunkBytes);
   });
 
-  test('has a digest that everybody can check', () => {
+  test('gives the correct digest for empty input', () => {
     expect(example('digest-empty')).toBe(digestHex(new Uint8Array(0)));
   });
 
-  test('has the gear and what it cuts', () => {
+  test('gives the correct gear table words and example chunk lengths', () => {
     const words = [...GEAR.subarray(0, 8), GEAR[255] ?? 0].map((word) => (word >>> 0).toString(16).padStart(8, '0'));
     expect(example('gear')).toBe(words.join(' '));
     const numbered = Array.from({ length: 32768 }, (_, i) => digestOf(new Uint8Array(Uint32Array.of(i).buffer)));
@@ -115,12 +115,12 @@ describe('FORMAT.md', () => {
   test.for([
     ['pack-uniform', uniform],
     ['pack-table', table],
-  ] as const)('has the bytes of %s', ([name, pack]) => {
+  ] as const)('gives the correct encoding for the %s example', ([name, pack]) => {
     expect(example(name)).toBe(wrapped(encodePackDescriptor(pack)));
     expect(decodePackDescriptor(exampleBytes(name), packId(example(`${name}-id`)))).toEqual(pack);
   });
 
-  test('has a secret, its locator, and a proof that it is known', () => {
+  test('gives the correct secret, locator and proof for the private pack example', () => {
     const { id, secret } = table;
     if (!secret) throw new Error('the pack of a project has a secret');
     expect(example('pack-table-secret')).toBe(wrapped(secret));
@@ -133,7 +133,7 @@ describe('FORMAT.md', () => {
   test.for([
     ['manifest-fixed', fixedManifest()],
     ['manifest-content', contentManifest()],
-  ] as const)('has the bytes of %s', ([name, manifest]) => {
+  ] as const)('gives the correct encoding for the %s example', ([name, manifest]) => {
     expect(example(name)).toBe(wrapped(encodeManifest(manifest)));
     expect(example(`${name}-id`)).toBe(manifest.id);
     expect(decodeManifest(exampleBytes(name), manifest.id)).toEqual(manifest);
@@ -141,7 +141,7 @@ describe('FORMAT.md', () => {
     expect(page).toContain(`${manifest.imageBytes.toLocaleString('en')} bytes`);
   });
 
-  test('has the bytes of a record that verifies', async () => {
+  test('gives an example image record with a valid signature', async () => {
     const manifest = fixedManifest();
     const record = await signImageRecord(
       {
@@ -158,7 +158,7 @@ describe('FORMAT.md', () => {
     verifyImageRecord(decodeImageRecord(exampleBytes('record')));
   });
 
-  test('has the bytes of an image key and what is made of it', async () => {
+  test('gives the correct encoding, locator, secret and proof for the example image key', async () => {
     const key = {
       ref: imageRef('debian-13'),
       imageBytes: 262_150,
@@ -171,7 +171,7 @@ describe('FORMAT.md', () => {
     expect(example('image-proof')).toBe(wrapped(makeImageProof(secret, '12D3KooWA', '12D3KooWB')));
   });
 
-  test('has the bytes of a tombstone that verifies only for its image', async () => {
+  test('gives an example tombstone that verifies only for its own image', async () => {
     const hash = { algorithm: 'sha256', value: 'ff'.padStart(64, '0') } as const;
     const key = { ref: imageRef('debian-13'), imageBytes: 262_150, hash };
     const { signed, author, deletedAtMs } = await signTombstone(key, 1_750_000_060_000, rfcSigner);
@@ -180,7 +180,7 @@ describe('FORMAT.md', () => {
     expect(openTombstone(signed, { ...key, imageBytes: 1 })).toBeUndefined();
   });
 
-  test('the signature of a tombstone covers the mark of a purge', async () => {
+  test("a tombstone's signature covers its purge flag", async () => {
     const key = { ref: imageRef('a'), imageBytes: 1, hash: { algorithm: 'sha256', value: 'f'.repeat(64) } } as const;
     const deleted = await signTombstone(key, 1, rfcSigner);
     const purged = await signTombstone(key, 1, rfcSigner, { isPurge: true });
@@ -189,7 +189,7 @@ describe('FORMAT.md', () => {
     expect(openTombstone(forged, key)).toBeUndefined();
   });
 
-  test('is right that digests, lengths and extents take 0.05 % of an image', () => {
+  test('correctly states that digests, lengths and extents take at most 0.05% of the image size', () => {
     for (const [chunker, length] of [
       [fixed64k, 65536],
       [cdc64k, 75000],

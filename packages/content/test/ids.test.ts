@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest';
 import { dedupScope, idBytes, imageRef, manifestId, manifestIdFrom, packId, packIdFrom } from '../src/ids.ts';
 import { refusal } from './hostile.ts';
 
-describe('an id', () => {
-  test('is the same in text and in bytes', () => {
+describe('pack and manifest IDs', () => {
+  test('round-trips an ID between text and bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), (bytes) => {
         expect(Buffer.compare(idBytes(packIdFrom(bytes)), bytes)).toBe(0);
@@ -13,21 +13,27 @@ describe('an id', () => {
     );
   });
 
-  test.for(['', 'ab', 'AB'.repeat(32), 'g'.repeat(64), `${'a'.repeat(64)}\n`, 'a'.repeat(65)])('is not %j', (text) => {
-    expect(refusal(() => packId(text))).toBe('CONTENT_BAD_NAME');
-    expect(refusal(() => manifestId(text))).toBe('CONTENT_BAD_NAME');
-  });
+  test.for(['', 'ab', 'AB'.repeat(32), 'g'.repeat(64), `${'a'.repeat(64)}\n`, 'a'.repeat(65)])(
+    'rejects %j as an ID',
+    (text) => {
+      expect(refusal(() => packId(text))).toBe('CONTENT_BAD_NAME');
+      expect(refusal(() => manifestId(text))).toBe('CONTENT_BAD_NAME');
+    },
+  );
 
-  test('of another size than 32 bytes is none', () => {
+  test('rejects a binary ID that is not 32 bytes long', () => {
     expect(refusal(() => packIdFrom(new Uint8Array(31)))).toBe('CONTENT_BAD_NAME');
     expect(refusal(() => manifestIdFrom(new Uint8Array(33)))).toBe('CONTENT_BAD_NAME');
   });
 });
 
-describe('a domain', () => {
-  test.for(['public', 'project:a', `project:${'x'.repeat(80)}`, 'project:0b-_A'])('may be %s', (text) => {
-    expect(dedupScope(text)).toBe(text);
-  });
+describe('dedupScope', () => {
+  test.for(['public', 'project:a', `project:${'x'.repeat(80)}`, 'project:0b-_A'])(
+    'accepts %s as a dedup scope',
+    (text) => {
+      expect(dedupScope(text)).toBe(text);
+    },
+  );
 
   test.for([
     '',
@@ -38,21 +44,27 @@ describe('a domain', () => {
     'project:ä',
     'project:a\n',
     'other:a',
-  ])('is not %j', (text) => {
+  ])('rejects %j as a dedup scope', (text) => {
     expect(refusal(() => dedupScope(text))).toBe('CONTENT_BAD_NAME');
   });
 });
 
-describe('an image reference', () => {
-  test.for(['a', 'debian-13.qcow2', '日本語', '../../etc/passwd', 'x'.repeat(255), '\ufeffa'])('may be %j', (text) => {
-    expect(imageRef(text)).toBe(text);
-  });
+describe('imageRef', () => {
+  test.for(['a', 'debian-13.qcow2', '日本語', '../../etc/passwd', 'x'.repeat(255), '\ufeffa'])(
+    'accepts %j as an image reference',
+    (text) => {
+      expect(imageRef(text)).toBe(text);
+    },
+  );
 
-  test.for(['', 'x'.repeat(256), 'ä'.repeat(128), 'a\0', 'a\nb', 'a\x7f', '\ud800'])('is not %j', (text) => {
-    expect(refusal(() => imageRef(text))).toBe('CONTENT_BAD_NAME');
-  });
+  test.for(['', 'x'.repeat(256), 'ä'.repeat(128), 'a\0', 'a\nb', 'a\x7f', '\ud800'])(
+    'rejects %j as an image reference',
+    (text) => {
+      expect(refusal(() => imageRef(text))).toBe('CONTENT_BAD_NAME');
+    },
+  );
 
-  test('that is refused is quoted in part, so that a message stays short', () => {
+  test('truncates an invalid image reference in the error message', () => {
     expect(() => imageRef('x'.repeat(10_000))).toThrow(/^.{1,250}$/);
   });
 });

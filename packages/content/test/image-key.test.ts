@@ -30,13 +30,13 @@ function newSigner(authority?: Signer): Signer {
 const clusterKey = newSigner();
 const secret = await deriveImageSecret(clusterKey, key);
 
-test('all seeders of a cluster derive one secret for an image and its view, and other hosts another one', async () => {
+test('all seeders of a cluster derive the same secret for an image and its raw image, and other hosts derive a different one', async () => {
   expect(await deriveImageSecret(newSigner(clusterKey), rawImageKey(key))).toEqual(secret);
   expect(await deriveImageSecret(newSigner(), key)).not.toEqual(secret);
 });
 
-describe('an image key', () => {
-  test('has a locator and a secret of its own', async () => {
+describe('image keys', () => {
+  test('derives a distinct locator and secret for each key', async () => {
     await fc.assert(
       fc.asyncProperty(keyArb, keyArb, async (a, b) => {
         const isSame = Buffer.compare(encodeImageKey(a), encodeImageKey(b)) === 0;
@@ -47,7 +47,7 @@ describe('an image key', () => {
     );
   });
 
-  test('is another when any of its parts is', () => {
+  test('changes the locator when any field of the key changes', () => {
     const others: ImageKey[] = [
       { ...key, ref: imageRef('11111111-2222-3333-4444-555555555556') },
       { ...key, imageBytes: key.imageBytes + 1 },
@@ -57,21 +57,21 @@ describe('an image key', () => {
     expect(new Set([key, ...others].map(imageLocator)).size).toBe(5);
   });
 
-  test('refuses a hash that is not lower-case hex: the same image would have two keys', () => {
+  test('rejects a hash that is not lowercase hex, which would give one image two keys', () => {
     const upper = { ...key, hash: { ...key.hash, value: 'AB'.repeat(64) } };
     expect(() => imageLocator(upper)).toThrow(TypeError);
   });
 
-  test('is that of a record which states a hash, and of no other', () => {
+  test('derives a key from a record only if the record has a hash', () => {
     expect(imageKeyOf(key)).toEqual(key);
     expect(imageKeyOf({ ...key, hash: undefined })).toBeUndefined();
   });
 });
 
-describe('a proof', () => {
+describe('image proofs', () => {
   const proof = makeImageProof(secret, 'requester', 'server');
 
-  test('is good for this requester, this server and this image alone', () => {
+  test('accepts a proof only for the same requester, server and image secret', () => {
     expect(isImageProof(proof, secret, 'requester', 'server')).toBe(true);
     expect(isImageProof(proof, secret, 'server', 'requester')).toBe(false);
     expect(isImageProof(proof, secret, 'other', 'server')).toBe(false);
@@ -80,7 +80,7 @@ describe('a proof', () => {
     expect(isImageProof(proof, secret.with(0, (secret[0] ?? 0) ^ 1), 'requester', 'server')).toBe(false);
   });
 
-  test('of another length, or with a bit changed, is wrong', () => {
+  test('rejects a proof with the wrong length or a flipped bit', () => {
     expect(isImageProof(proof.subarray(1), secret, 'requester', 'server')).toBe(false);
     expect(isImageProof(new Uint8Array(0), secret, 'requester', 'server')).toBe(false);
     for (let bit = 0; bit < 256; bit += 1) {

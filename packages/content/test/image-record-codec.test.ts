@@ -24,8 +24,8 @@ const sample = async (): Promise<ImageRecord> => {
   return await signImageRecord(fields, signer);
 };
 
-describe('an image record', () => {
-  test('that was signed verifies after its way through bytes', async () => {
+describe('image record codec', () => {
+  test('verifies a signed record after an encode/decode round trip', async () => {
     await fc.assert(
       fc.asyncProperty(anyRecordFields, async (fields) => {
         const record = await signImageRecord(fields, signer);
@@ -38,7 +38,7 @@ describe('an image record', () => {
     );
   });
 
-  test('has one encoding: damaged bytes are refused or are the encoding of something else', async () => {
+  test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', async () => {
     const good = encodeImageRecord(await sample());
     fc.assert(
       fc.property(fc.oneof(damaged(fc.constant(good)), fc.uint8Array()), (bytes) => {
@@ -49,7 +49,7 @@ describe('an image record', () => {
     );
   });
 
-  test('is refused at every truncation and every flipped bit, by its form or by its signature', async () => {
+  test('rejects every truncation and bit flip of a record, during decoding or signature verification', async () => {
     const good = encodeImageRecord(await sample());
     for (const bytes of truncations(good)) expect(refusal(() => decodeImageRecord(bytes))).toBe('CONTENT_MALFORMED');
     for (const bytes of bitFlips(good)) {
@@ -60,13 +60,13 @@ describe('an image record', () => {
     verifyImageRecord(decodeImageRecord(good));
   });
 
-  test('is refused when another publisher puts its name on it', async () => {
+  test('rejects a record whose publisher was replaced', async () => {
     const record = await sample();
     const other = createSigner();
     expect(refusal(() => verifyImageRecord({ ...record, publisher: other.publicKey }))).toBe('CONTENT_BAD_SIGNATURE');
   });
 
-  test('does not take a signature over the same bytes made for something else', async () => {
+  test("rejects a truncated signature, and a signature made without the record's context string", async () => {
     const record = await sample();
     const statement = encodeImageRecord(record).subarray(0, -64);
     expect(refusal(() => verifyImageRecord({ ...record, signature: record.signature.subarray(1) }))).toBe(
@@ -76,13 +76,13 @@ describe('an image record', () => {
     expect(refusal(() => verifyImageRecord({ ...record, signature }))).toBe('CONTENT_BAD_SIGNATURE');
   });
 
-  test('with a byte too many, or longer than the limit, is refused', async () => {
+  test('rejects a record that has a trailing byte or exceeds the size limit', async () => {
     const good = encodeImageRecord(await sample());
     expect(refusal(() => decodeImageRecord(Buffer.concat([good, Buffer.of(0)])))).toBe('CONTENT_MALFORMED');
     expect(refusal(() => decodeImageRecord(new Uint8Array(limits.maxImageRecordBytes + 1)))).toBe('CONTENT_TOO_LARGE');
   });
 
-  test('of a signer whose key or signature has the wrong size is a mistake of the caller', async () => {
+  test('throws a TypeError when signing with a signature of the wrong size or a malformed hash', async () => {
     const [fields] = fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
     if (!fields) throw new Error('no sample');
     const broken: Signer = { publicKey: signer.publicKey, sign: async () => new Uint8Array(63) };

@@ -14,8 +14,8 @@ const one = 65536;
 const fixed = (): ManifestBuilder => createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
 const byContent = (): ManifestBuilder => createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k });
 
-describe('the manifest builder', () => {
-  test('merges zeros with zeros and a chunk with the one before it in its pack', () => {
+describe('ManifestBuilder', () => {
+  test('merges adjacent runs of zeros, and consecutive chunks of the same pack', () => {
     const builder = fixed();
     builder.addZeros(one);
     builder.addZeros(2 * one);
@@ -33,7 +33,7 @@ describe('the manifest builder', () => {
     ]);
   });
 
-  test('makes a whole pack one extent', () => {
+  test('represents an entire pack as a single extent', () => {
     const builder = fixed();
     for (let chunk = 0; chunk < 4096; chunk += 1) builder.addChunk(packA, chunk, one);
     const manifest = builder.build();
@@ -42,7 +42,7 @@ describe('the manifest builder', () => {
     expect(decodeManifest(encodeManifest(manifest), manifest.id)).toEqual(manifest);
   });
 
-  test('can build more than once, each time what was added until then', () => {
+  test('builds a manifest of everything added so far on each call', () => {
     const builder = fixed();
     builder.addZeros(one);
     const early = builder.build();
@@ -54,13 +54,13 @@ describe('the manifest builder', () => {
     expect(late.id).not.toBe(early.id);
   });
 
-  test('takes the hash at the start or at the end', () => {
+  test('accepts the image hash either at creation or at build time', () => {
     const hash = { algorithm: 'sha512', value: '0f'.repeat(64) } as const;
     const early = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k, hash }).build();
     expect(early).toEqual(fixed().build({ hash }));
   });
 
-  test('grows through many extents without losing one', () => {
+  test('keeps every extent as its internal arrays grow', () => {
     const builder = byContent();
     for (let i = 0; i < 1000; i += 1) builder.addChunk(i % 2 ? packA : packB, i, 20000 + i);
     const manifest = builder.build();
@@ -70,7 +70,7 @@ describe('the manifest builder', () => {
   });
 });
 
-describe('the manifest builder refuses', () => {
+describe('ManifestBuilder validation', () => {
   test.for([
     ['a chunk after a short one', (b: ManifestBuilder) => (b.addChunk(packA, 0, 5), b.addChunk(packA, 1, one))],
     ['zeros after a short chunk', (b: ManifestBuilder) => (b.addChunk(packA, 0, 5), b.addZeros(one))],
@@ -82,18 +82,18 @@ describe('the manifest builder refuses', () => {
     ['a chunk of no bytes', (b: ManifestBuilder) => b.addChunk(packA, 0, 0)],
     ['a run of no zeros', (b: ManifestBuilder) => b.addZeros(0)],
     ['a chunk that no pack has', (b: ManifestBuilder) => b.addChunk(packA, 4096, one)],
-  ] as const)('%s, as a mistake of the caller', ([, misuse]) => {
+  ] as const)('throws a TypeError for %s', ([, misuse]) => {
     expect(() => misuse(fixed())).toThrow(TypeError);
   });
 
-  test('an image over 16 TiB', () => {
+  test('rejects an image larger than 16 TiB', () => {
     const builder = byContent();
     builder.addZeros(2 ** 44);
     expect(builder.build().imageBytes).toBe(2 ** 44);
     expect(refusal(() => builder.addChunk(packA, 0, 16384))).toBe('CONTENT_TOO_LARGE');
   });
 
-  test('a pack over the limit of packs', () => {
+  test("rejects a pack that would exceed the manifest's pack limit", () => {
     const builder = fixed();
     for (let i = 0; i < limits.maxManifestPacks; i += 1)
       builder.addChunk(i.toString(16).padStart(64, '0') as PackId, 0, one);
@@ -101,7 +101,7 @@ describe('the manifest builder refuses', () => {
     expect(builder.build().imageBytes).toBe(limits.maxManifestPacks * one);
   });
 
-  test('an extent over the limit of extents', () => {
+  test("rejects an extent that would exceed the manifest's extent limit", () => {
     const builder = fixed();
     for (let i = 0; i < limits.maxManifestExtents; i += 1) builder.addChunk(packA, (i % 2) * 9, one);
     expect(refusal(() => builder.addChunk(packB, 100, one))).toBe('CONTENT_TOO_LARGE');

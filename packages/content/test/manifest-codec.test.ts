@@ -15,8 +15,8 @@ import { propertyRuns } from '../../../test/setup/property-runs.ts';
 const anyManifest = anyFitting.map(({ manifest }) => manifest);
 const [packA, packB] = ['aa'.repeat(32) as PackId, 'bb'.repeat(32) as PackId];
 
-describe('a manifest', () => {
-  test('decodes to what was encoded, under the same id', () => {
+describe('manifest codec', () => {
+  test('round-trips a manifest and preserves its ID', () => {
     fc.assert(
       fc.property(anyManifest, (manifest) => {
         expect(decodeManifest(encodeManifest(manifest), manifest.id)).toEqual(manifest);
@@ -24,7 +24,7 @@ describe('a manifest', () => {
     );
   });
 
-  test('has one encoding: damaged bytes are refused or are the encoding of something else', () => {
+  test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', () => {
     fc.assert(
       fc.property(fc.oneof(damaged(anyManifest.map(encodeManifest)), fc.uint8Array()), (bytes) => {
         const decoded = unlessRefused(() => decodeManifest(bytes));
@@ -34,7 +34,7 @@ describe('a manifest', () => {
     );
   });
 
-  test('of an image of no bytes has no extents', () => {
+  test('encodes an empty image with no extents', () => {
     const empty = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k }).build();
     expect(decodeManifest(encodeManifest(empty), empty.id)).toMatchObject({
       imageBytes: 0,
@@ -43,7 +43,7 @@ describe('a manifest', () => {
     });
   });
 
-  test('is refused at every truncation and every flipped bit', () => {
+  test('rejects every truncation and bit flip of a manifest', () => {
     for (const { manifest } of fc.sample(anyFitting, { numRuns: propertyRuns(8), seed: 7 })) {
       const good = encodeManifest(manifest);
       for (const bytes of truncations(good)) {
@@ -95,7 +95,7 @@ const KiB = 1024;
 const one = 64 * KiB;
 const [ZEROS, NEXT] = [0, 1];
 
-test('the hand that forges can write a good one', () => {
+test('decodes a valid manifest written by the hand-encoding helper', () => {
   const good = forged({
     imageBytes: 5 * one + 1,
     packs: [packA, packB],
@@ -113,11 +113,11 @@ test('the hand that forges can write a good one', () => {
   expect([...decoded.extents.offsets]).toEqual([0, one, 2 * one, 4 * one, 5 * one, 5 * one + 1]);
 });
 
-describe('a manifest that names private packs', () => {
+describe('manifests with private packs', () => {
   const secret = (seed: number): Uint8Array => new Uint8Array(32).fill(seed);
   const red = dedupScope('project:red');
 
-  test('names them by their secrets, and knows them by their locators', () => {
+  test('encodes private packs by secret, and identifies them by locator after decoding', () => {
     const bytes = forged({
       imageBytes: 2 * one,
       kinds: [1, 0],
@@ -136,7 +136,7 @@ describe('a manifest that names private packs', () => {
     expect(decoded.secrets.get(locator)).toEqual(secret(0xaa));
   });
 
-  test('has the secrets that the builder was told, of the packs that it uses', () => {
+  test('includes only the secrets of packs that the manifest uses', () => {
     const builder = createManifestBuilder({ dedupScope: red, chunker: fixed64k });
     const [used, unused] = [packLocator(secret(1)), packLocator(secret(2))];
     builder.addSecret(unused, secret(2));
@@ -149,14 +149,14 @@ describe('a manifest that names private packs', () => {
     expect(decodeManifest(encodeManifest(manifest), manifest.id)).toEqual(manifest);
   });
 
-  test('is built with the right secrets of a project’s packs only', () => {
+  test('rejects a secret that belongs to another pack or is added to a public manifest', () => {
     const wrong = createManifestBuilder({ dedupScope: red, chunker: fixed64k });
     expect(() => wrong.addSecret(packA, secret(1))).toThrow(TypeError);
     const everybodys = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     expect(() => everybodys.addSecret(packLocator(secret(1)), secret(1))).toThrow(TypeError);
   });
 
-  test('of a project has the form without secrets where it names none', () => {
+  test("encodes a project's manifest in the format without secrets if it contains none", () => {
     const builder = createManifestBuilder({ dedupScope: red, chunker: fixed64k });
     builder.addChunk(packA, 0, one);
     const manifest = builder.build();
@@ -166,7 +166,7 @@ describe('a manifest that names private packs', () => {
   });
 });
 
-describe('a manifest is malformed', () => {
+describe('malformed manifests', () => {
   const a = [packA];
   const ab = [packA, packB];
   const locatorOfA = packLocator(Buffer.from(packA, 'hex'));
@@ -307,21 +307,21 @@ describe('a manifest is malformed', () => {
       forged({ chunker: cdc64k, imageBytes: 32768, packs: a, extents: [[NEXT, 0, 2, 32768]] }),
     ],
     ['with a chunk of no bytes', forged({ chunker: cdc64k, imageBytes: 0, packs: a, extents: [[NEXT, 0, 0, 0]] })],
-  ] as const)('%s', ([, bytes]) => {
+  ] as const)('rejects a manifest %s', ([, bytes]) => {
     expect(refusal(() => decodeManifest(bytes))).toBe('CONTENT_MALFORMED');
   });
 });
 
-describe('a manifest that declares too much', () => {
+describe('oversized manifests', () => {
   test.for([
     ['an image over 16 TiB', forged({ imageBytes: 2 ** 44 + 1, extents: [] })],
     ['more packs than the limit', forged({ imageBytes: 0, packCount: limits.maxManifestPacks + 1, extents: [] })],
     ['more extents than the limit', forged({ imageBytes: 0, extents: [], extentCount: limits.maxManifestExtents + 1 })],
-  ] as const)('%s, is too large', ([, bytes]) => {
+  ] as const)('rejects a manifest that declares %s', ([, bytes]) => {
     expect(refusal(() => decodeManifest(bytes))).toBe('CONTENT_TOO_LARGE');
   });
 
-  test('is not even hashed when it is longer than the limit', () => {
+  test('rejects input above the size limit without hashing it', () => {
     expect(refusal(() => decodeManifest(new Uint8Array(limits.maxManifestBytes + 1), undefined))).toBe(
       'CONTENT_TOO_LARGE',
     );
@@ -330,12 +330,12 @@ describe('a manifest that declares too much', () => {
   test.for([
     ['4 million extents', forged({ imageBytes: 2 ** 44, extents: [[0, 1]], extentCount: limits.maxManifestExtents })],
     ['131,072 packs', forged({ imageBytes: 2 ** 44, packCount: limits.maxManifestPacks, extents: [[0, 1]] })],
-  ] as const)('%s in 40 bytes, is refused before anything is allocated', ([, bytes]) => {
+  ] as const)('rejects a 40-byte manifest that declares %s before allocating memory', ([, bytes]) => {
     expect(bytes.length).toBeLessThan(40);
     expect(allocatedBytes(() => refusal(() => decodeManifest(bytes)))).toBe(0);
   });
 
-  test('allocates columns of no more than 10 times its bytes, however it lies', () => {
+  test('allocates at most 10 times the input size, regardless of the declared counts', () => {
     const anyBytes = fc.oneof(anyManifest.map(encodeManifest), damaged(anyManifest.map(encodeManifest)));
     fc.assert(
       fc.property(anyBytes, fc.nat(5000), (bytes, extentCount) => {
@@ -349,14 +349,14 @@ describe('a manifest that declares too much', () => {
   });
 });
 
-describe('the size of a manifest', () => {
-  test('stays under its limit for the most packs and the most and longest extents', () => {
+describe('manifest size', () => {
+  test('stays within the size limit with the maximum number of packs and of maximum-length extents', () => {
     const longestExtent = 3 + 2 + 2 + 5;
     const longest = 256 + limits.maxManifestPacks * (1 + 32) + limits.maxManifestExtents * longestExtent;
     expect(longest).toBeLessThan(limits.maxManifestBytes);
   });
 
-  test('is 3 bytes for each change between a base image and its snapshot', () => {
+  test('takes 3 bytes for each switch between base image chunks and snapshot chunks', () => {
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (let i = 0; i < 1000; i += 1) {
       builder.addChunk(packA, 4 * i, one);

@@ -20,8 +20,8 @@ const salt = (seed: number): Uint8Array => new Uint8Array(256).fill(seed);
 const privatePack = (seed = 1): PackDescriptor =>
   createPackDescriptor({ dedupScope: red, lengths: [65536, 3], digests: digests(2), salt: salt(seed) });
 
-describe('a pack descriptor', () => {
-  test('decodes to what was encoded, under the same id', () => {
+describe('pack descriptor codec', () => {
+  test('round-trips a descriptor and preserves its ID', () => {
     fc.assert(
       fc.property(anyDescriptor, (descriptor) => {
         expect(decodePackDescriptor(encodePackDescriptor(descriptor), descriptor.id)).toEqual(descriptor);
@@ -29,7 +29,7 @@ describe('a pack descriptor', () => {
     );
   });
 
-  test('has one encoding: damaged bytes are refused or are the encoding of something else', () => {
+  test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', () => {
     fc.assert(
       fc.property(fc.oneof(damaged(anyDescriptor.map(encodePackDescriptor)), fc.uint8Array()), (bytes) => {
         const decoded = unlessRefused(() => decodePackDescriptor(bytes));
@@ -39,14 +39,14 @@ describe('a pack descriptor', () => {
     );
   });
 
-  test('writes no length but the last where all others are 64 KiB', () => {
+  test("encodes only the last chunk's length when all other chunks are 64 KiB", () => {
     const bytes = (lengths: number[]): number => encodePackDescriptor(pack(lengths)).length - 32 * lengths.length;
     expect(bytes([65536, 65536, 1])).toBe(bytes([1]));
     expect(bytes([65536, 65536, 65537])).toBe(bytes([1]) + 6);
     expect(bytes([65535, 65536])).toBe(bytes([1]) + 3);
   });
 
-  test('of 4,096 chunks fits the limit in the longest form and adds up', () => {
+  test('encodes the largest possible descriptor (4,096 chunks) in exactly the size limit', () => {
     const owner = dedupScope(`project:${'x'.repeat(80)}`);
     const lengths = Array<number>(4096).fill(262144);
     const descriptor = createPackDescriptor({ dedupScope: owner, lengths, digests: digests(4096), salt: salt(1) });
@@ -56,7 +56,7 @@ describe('a pack descriptor', () => {
     expect(descriptor).toMatchObject({ chunkCount: 4096, chunksPerPiece: 16, pieceCount: 256 });
   });
 
-  test('keeps nothing of the buffers it was made from', () => {
+  test('does not retain the buffers that a descriptor was created or decoded from', () => {
     const ours = digests(2);
     const made = createPackDescriptor({ dedupScope: publicScope, lengths: [1, 2], digests: ours });
     const encoded = encodePackDescriptor(made);
@@ -75,13 +75,16 @@ describe('a pack descriptor', () => {
     [2048, 8, 256],
     [2049, 16, 129],
     [4096, 16, 256],
-  ] as const)('of %i chunks has pieces of %i, %i of them', ([count, chunksPerPiece, pieceCount]) => {
-    expect(pack(Array<number>(count).fill(1))).toMatchObject({ chunksPerPiece, pieceCount });
-  });
+  ] as const)(
+    'divides a pack of %i chunks into pieces of %i chunks (piece count: %i)',
+    ([count, chunksPerPiece, pieceCount]) => {
+      expect(pack(Array<number>(count).fill(1))).toMatchObject({ chunksPerPiece, pieceCount });
+    },
+  );
 });
 
-describe('the descriptor of a project’s pack', () => {
-  test('names it by a locator, which is made of a secret that is made of the bytes', () => {
+describe('private pack descriptors', () => {
+  test('derives the secret from the encoded descriptor, and the pack ID from the secret', () => {
     const descriptor = privatePack();
     const encoded = encodePackDescriptor(descriptor);
     expect(descriptor.secret).toEqual(new Uint8Array(digestOf(encoded)));
@@ -91,23 +94,23 @@ describe('the descriptor of a project’s pack', () => {
     expect(packAccess(descriptor)).toEqual({ kind: 'secret', secret: descriptor.secret });
   });
 
-  test('with another salt names another pack, and the same again with the same', () => {
+  test('derives the same pack ID from the same salt, and a different ID from a different salt', () => {
     expect(privatePack(2).id).not.toBe(privatePack(1).id);
     expect(privatePack(1)).toEqual(privatePack(1));
   });
 
-  test('is refused without its salt, because only a public pack is open to all nodes', () => {
+  test('rejects a private descriptor without a salt, because only public packs are open to all nodes', () => {
     const encoded = encodePackDescriptor({ ...privatePack(), salt: undefined });
     expect(refusal(() => decodePackDescriptor(encoded))).toBe('CONTENT_MALFORMED');
     expect(packAccess(pack([5]))).toEqual({ kind: 'open' });
   });
 
-  test('is not taken for that of a pack by whose plain digest it is asked for', () => {
+  test('rejects a private descriptor that is requested by its plain digest instead of its locator', () => {
     const encoded = encodePackDescriptor(privatePack());
     expect(refusal(() => decodePackDescriptor(encoded, digestHex(encoded) as PackId))).toBe('CONTENT_DIGEST_MISMATCH');
   });
 
-  test('keeps nothing of the salt it was made with', () => {
+  test("copies the salt instead of retaining the caller's buffer", () => {
     const given = salt(1);
     const made = createPackDescriptor({ dedupScope: red, lengths: [1], digests: digests(1), salt: given });
     given.fill(9);
@@ -115,7 +118,7 @@ describe('the descriptor of a project’s pack', () => {
   });
 });
 
-describe('a pack descriptor that is not one', () => {
+describe('malformed pack descriptors', () => {
   const good = encodePackDescriptor(pack([65536, 70000, 3]));
   const id = pack([65536, 70000, 3]).id;
   // Layout: "QPK1" and the length-prefixed "public", then the count at offset 11, the mode at 13, the lengths at 14 and
@@ -126,7 +129,7 @@ describe('a pack descriptor that is not one', () => {
     return out;
   };
 
-  test('is refused at every truncation and every flipped bit when its id is known', () => {
+  test('rejects every truncation and bit flip of a descriptor whose ID is known', () => {
     for (const bytes of truncations(good)) {
       expect(refusal(() => decodePackDescriptor(bytes, id))).toBe('CONTENT_DIGEST_MISMATCH');
       expect(refusal(() => decodePackDescriptor(bytes))).toBe('CONTENT_MALFORMED');
@@ -150,29 +153,29 @@ describe('a pack descriptor that is not one', () => {
     ['a table that the short form would do for', changed(17, 0, 0, 1)],
     ['one digest twice', changed(23, ...good.subarray(55, 87))],
     ['a byte too many', Buffer.concat([good, Buffer.of(0)])],
-  ] as const)('with %s is malformed', ([, bytes]) => {
+  ] as const)('rejects a descriptor with %s', ([, bytes]) => {
     expect(refusal(() => decodePackDescriptor(bytes))).toBe('CONTENT_MALFORMED');
   });
 
-  test('with a last chunk over 64 KiB in the short form is malformed', () => {
+  test('rejects a uniform-length descriptor whose last chunk exceeds 64 KiB', () => {
     const short = encodePackDescriptor(pack([65536, 3]));
     short.set([1, 0, 1], 14);
     expect(refusal(() => decodePackDescriptor(short))).toBe('CONTENT_MALFORMED');
   });
 
-  test('is not even hashed when it is longer than the limit', () => {
+  test('rejects input above the size limit without hashing it', () => {
     expect(refusal(() => decodePackDescriptor(new Uint8Array(limits.maxDescriptorBytes + 1), id))).toBe(
       'CONTENT_TOO_LARGE',
     );
   });
 
-  test('allocates nothing by a count that its bytes do not bear out', () => {
+  test('allocates no memory for a chunk count that the input is too short to hold', () => {
     const tiny = Buffer.concat([good.subarray(0, 11), Buffer.of(0, 16, 1, 1, 0, 0)]); // 17 bytes, 4,096 chunks
     expect(allocatedBytes(() => refusal(() => decodePackDescriptor(tiny)))).toBe(0);
   });
 });
 
-describe('making a pack', () => {
+describe('createPackDescriptor', () => {
   test.for([
     ['no chunks', [], 0],
     ['4,097 chunks', Array<number>(4097).fill(1), 4097],
@@ -180,7 +183,7 @@ describe('making a pack', () => {
     ['a chunk over 256 KiB', [262145], 1],
     ['a fraction of a byte', [1.5], 1],
     ['fewer digests than lengths', [1, 1], 1],
-  ] as const)('of %s is a mistake of the caller', ([, lengths, count]) => {
+  ] as const)('throws a TypeError for a pack with %s', ([, lengths, count]) => {
     expect(() => createPackDescriptor({ dedupScope: publicScope, lengths, digests: digests(count) })).toThrow(
       TypeError,
     );
@@ -190,13 +193,13 @@ describe('making a pack', () => {
     ['a public pack with a salt', publicScope, salt(1)],
     ['a project’s pack without one', red, undefined],
     ['a project’s pack with a short one', red, salt(1).subarray(1)],
-  ] as const)('%s is a mistake of the caller', ([, owner, given]) => {
+  ] as const)('throws a TypeError for %s', ([, owner, given]) => {
     expect(() => createPackDescriptor({ dedupScope: owner, lengths: [1], digests: digests(1), salt: given })).toThrow(
       TypeError,
     );
   });
 
-  test('that holds one chunk twice is refused', () => {
+  test('rejects a pack that contains the same chunk twice', () => {
     const twice = Buffer.concat([digests(1), digests(1)]);
     expect(refusal(() => createPackDescriptor({ dedupScope: publicScope, lengths: [1, 1], digests: twice }))).toBe(
       'CONTENT_MALFORMED',

@@ -7,7 +7,7 @@ const peerArb = fc.string({ unit: fc.constantFrom('1', '2', 'D', 'K'), minLength
 const peersArb = fc.record({ requester: peerArb, server: peerArb });
 const secret = new Uint8Array(32).fill(7);
 
-test('a proof is good for the secret and the two peers it was made for, and for nothing else', () => {
+test('accepts a pack proof only for the same secret, requester and server', () => {
   fc.assert(
     fc.property(secretArb, peersArb, secretArb, peersArb, (mine, peers, other, others) => {
       const proof = makePackProof(mine, peers);
@@ -20,13 +20,13 @@ test('a proof is good for the secret and the two peers it was made for, and for 
   );
 });
 
-test('the two peers cannot change places, nor move a letter from one name to the other', () => {
+test('rejects a pack proof if the peers are swapped or a character moves from one peer ID to the other', () => {
   const proof = makePackProof(secret, { requester: 'ab', server: 'c' });
   expect(checkPackProof(proof, secret, { requester: 'c', server: 'ab' })).toBe(false);
   expect(checkPackProof(proof, secret, { requester: 'a', server: 'bc' })).toBe(false);
 });
 
-test('a proof with any bit flipped, of another length, or none at all is refused', () => {
+test('rejects a pack proof that is missing, has the wrong length or has a flipped bit', () => {
   const peers = { requester: 'a', server: 'b' };
   const proof = makePackProof(secret, peers);
   expect(proof.length).toBe(32);
@@ -40,7 +40,7 @@ test('a proof with any bit flipped, of another length, or none at all is refused
   }
 });
 
-test('a secret that is none and a peer without a name are mistakes of the caller', () => {
+test('makePackProof throws a TypeError for a secret or peer ID of invalid length', () => {
   expect(() => makePackProof(secret.subarray(1), { requester: 'a', server: 'b' })).toThrow(TypeError);
   expect(() => makePackProof(secret, { requester: '', server: 'b' })).toThrow(TypeError);
   expect(() => makePackProof(secret, { requester: 'a', server: 'x'.repeat(256) })).toThrow(TypeError);

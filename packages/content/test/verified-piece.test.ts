@@ -26,8 +26,8 @@ const descriptor = createPackDescriptor({
 const bytesOf = (piece: number, mask: number): Uint8Array =>
   Buffer.concat(chunks.filter((_, i) => i >> 2 === piece && (mask >> (i & 3)) & 1));
 
-describe('a piece', () => {
-  test('with any of its chunks is verified, and refused after any one bit is flipped', () => {
+describe('piece verification', () => {
+  test("verifies any subset of a piece's chunks, and rejects it after a single bit flip", () => {
     const anyPart = fc
       .nat(2)
       .chain((piece) =>
@@ -44,7 +44,7 @@ describe('a piece', () => {
     );
   });
 
-  test('that fails names the first bad chunk', () => {
+  test('reports the first corrupt chunk when verification fails', () => {
     const bytes = new Uint8Array(bytesOf(1, 0b1110));
     bytes[bytes.length - 1] = (bytes[bytes.length - 1] ?? 0) ^ 1;
     bytes[chunks[5]?.length ?? 0] = (bytes[chunks[5]?.length ?? 0] ?? 0) ^ 1;
@@ -67,18 +67,18 @@ describe('a piece', () => {
     ['before the first', -1, 1, 100],
     ['with a byte too few', 0, 1, 99],
     ['with a byte too many', 0, 1, 101],
-  ] as const)('%s is malformed', ([, piece, mask, bytes]) => {
+  ] as const)('rejects a piece with %s', ([, piece, mask, bytes]) => {
     expect(refusal(() => verifyPiece(descriptor, piece, mask, new Uint8Array(bytes)))).toBe('CONTENT_MALFORMED');
   });
 
-  test('that its maker just hashed is accepted whole or not at all', () => {
+  test('hashedPiece accepts only a complete piece with a valid index', () => {
     expect(hashedPiece(descriptor, 2, bytesOf(2, 3))).toMatchObject({ piece: 2, mask: 3 });
     expect(refusal(() => hashedPiece(descriptor, 2, bytesOf(2, 1)))).toBe('CONTENT_MALFORMED');
     expect(refusal(() => hashedPiece(descriptor, 3, bytesOf(2, 3)))).toBe('CONTENT_MALFORMED');
     expect(refusal(() => hashedPiece(descriptor, 0.5, bytesOf(0, 15)))).toBe('CONTENT_MALFORMED');
   });
 
-  test('knows its place in the pack', () => {
+  test('computes the chunk range, mask, size and offsets of a piece from the descriptor', () => {
     expect(pieceChunks(descriptor, 2)).toEqual({ first: 8, count: 2 });
     expect(fullPieceMask(descriptor, 1)).toBe(0b1111);
     expect(maskedBytes(descriptor, 2, 0b10)).toBe(109);

@@ -16,7 +16,7 @@ const descriptors = new Map(
   await Promise.all(packs.map(async (id) => [id, (await publisher.cache.findPack(id)) as PackDescriptor] as const)),
 );
 
-test('all that an image is made of is there afterwards', async () => {
+test("addPacks and listImage store an image's packs, record and manifest", async () => {
   const node = createTestNode();
   await addPacks(node, descriptors.values(), {});
   await listImage(node, images[0], {});
@@ -25,7 +25,7 @@ test('all that an image is made of is there afterwards', async () => {
   for (const pack of packs) expect(await node.cache.findPack(pack)).toBeDefined();
 });
 
-test('a full disk is told once nothing is written any more', async () => {
+test('addPacks reports a full disk only after all pending writes have finished', async () => {
   const node = createTestNode();
   const writing = Promise.withResolvers<void>();
   let hasEnded = false;

@@ -91,7 +91,7 @@ async function download(
   return { originAtMs, left, asked: asked.size, cachedBytes: node.cache.usage().presentBytes };
 }
 
-test('waits while the seeder makes progress, and does not try the origin meanwhile or right after', async () => {
+test('waits while the seeder makes progress, and does not try the origin during or right after the wait', async () => {
   const signMs = fc.nat(LONG_MS / 4);
   const stepMs = fc.integer({ min: 1, max: originStallMs - 2 * POLL_MS });
   const property = fc.asyncProperty(signMs, stepMs, fc.nat(STALL_MS - 1000), async (endMs, eachMs, swarmMs) => {
@@ -102,7 +102,7 @@ test('waits while the seeder makes progress, and does not try the origin meanwhi
   await fc.assert(property, { ...runs, examples: [[LONG_MS, 1, STALL_MS - 1000]] });
 });
 
-test('keeps waiting if some calls to a busy seeder are lost', async () => {
+test('keeps waiting when some calls to a busy seeder are lost', async () => {
   const seeder: Seeder = (atMs) => (atMs % 25_000 < 20_000 ? 'lost' : worksUntil(90_000, SIGNED)(atMs));
   expect((await download([seeder])).originAtMs).toBeUndefined();
 });
@@ -115,7 +115,7 @@ const failures = [
   { what: 'stops answering', after: 'lost', graceMs: originStallMs },
 ] as const;
 
-test.for(failures)('reads the origin when the seeder $what, and caches nothing', async ({ after, graceMs }) => {
+test.for(failures)('falls back to the origin without caching when the seeder $what', async ({ after, graceMs }) => {
   const property = fc.asyncProperty(fc.nat(40_000), async (endMs) => {
     const { originAtMs, cachedBytes } = await download([worksUntil(endMs, after)]);
     expect(originAtMs).toBeGreaterThanOrEqual(Math.max(endMs, endMs + graceMs - POLL_MS));
@@ -125,50 +125,53 @@ test.for(failures)('reads the origin when the seeder $what, and caches nothing',
   await fc.assert(property, runs);
 });
 
-test.for(failures)('waits for the next seeder when the first $what', async ({ after }) => {
+test.for(failures)('waits for the next seeder when the first one $what', async ({ after }) => {
   const { originAtMs, asked } = await download([worksUntil(5000, after), worksUntil(60_000, SIGNED)]);
   expect([originAtMs, asked]).toEqual([undefined, 2]);
 });
 
-test('leaves a seeder that has an hour of other work, and asks no second one', async () => {
+test('gives up on a seeder with an hour-long backlog without trying a second seeder', async () => {
   const busy: Seeder = (atMs) => ({ ...working(1e5 * atMs), aheadBytes: 1e5 * (3_600_000 - atMs) });
   const { originAtMs, left, asked } = await download([busy, working]);
   expect([left, asked]).toEqual([['0'], 1]);
   expect(originAtMs).toBeLessThan(10_000);
 });
 
-test('does not take a seeder that waits for an offer for a slow one', async () => {
+test('does not treat a seeder that is waiting for an offer as slow', async () => {
   const seeder: Seeder = (atMs) => (atMs < 90_000 ? { ...working(0), isQueued: true, aheadBytes: 1e9 } : SIGNED);
   expect(await download([seeder])).toMatchObject({ originAtMs: undefined, left: [] });
 });
 
 const awaitsStore: Seeder = (atMs) => (atMs < 200_000 ? { ...working(atMs), awaitsStore: true } : SIGNED);
 
-test('waits with the seeder for a store that hangs', async () => {
+test('keeps waiting for the seeder while the Glance store hangs', async () => {
   expect(await download([awaitsStore], { hangsMs: 190_000 })).toMatchObject({ originAtMs: undefined, left: [] });
 });
 
-test('does not wait for ever while the seeder retries an image that the store cannot send', async () => {
+test('eventually stops waiting while the seeder retries an image that the Glance store cannot send', async () => {
   const retrying: Seeder = (atMs) => ({ ...working(atMs), awaitsStore: true, aheadBytes: atMs % 4000 });
   expect((await download([retrying], { answers: false })).originAtMs).toBeGreaterThan(10 * originStallMs);
 });
 
-test('leaves if the store answers this host and not the seeder', async () => {
+test('gives up on the seeder if the Glance store responds to this host but not to the seeder', async () => {
   const { originAtMs, left } = await download([awaitsStore]);
   expect(left).toEqual(['0']);
   expect(originAtMs).toBeLessThanOrEqual(originStallMs + 3 * POLL_MS);
 });
 
-test('reads the origin after the stall time if the seeder reports a signature that no host has', async () => {
+test('falls back to the origin after the stall timeout if the seeder reports a signature that no host has', async () => {
   expect((await download([() => ({ ...SIGNED })])).originAtMs).toBe(STALL_MS);
 });
 
-test('reads the origin at once if there is no seeder, or no room in the cache', async () => {
+test('reads from the origin immediately if there is no seeder or no cache space', async () => {
   expect(await download([])).toMatchObject({ originAtMs: 0 });
   expect(await download([working], { hasSpace: false })).toMatchObject({ originAtMs: 0, asked: 0 });
 });
 
-test.for([true, false])('a host waits for a seeder without progress only if that is queued (%s)', async (isQueued) => {
-  const { originAtMs } = await download([(atMs) => (atMs < LONG_MS ? { ...working(0), isQueued } : SIGNED)]);
-  expect(originAtMs === undefined).toBe(isQueued);
-});
+test.for([true, false])(
+  'waits for a seeder that makes no progress only if the image is queued (isQueued: %s)',
+  async (isQueued) => {
+    const { originAtMs } = await download([(atMs) => (atMs < LONG_MS ? { ...working(0), isQueued } : SIGNED)]);
+    expect(originAtMs === undefined).toBe(isQueued);
+  },
+);

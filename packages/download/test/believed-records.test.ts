@@ -30,26 +30,29 @@ const cases = signers.flatMap((signer) =>
   ),
 );
 
-test.for(cases)('a record of $signer for $statement on $place', async ({ signer, statement, fields, place }) => {
-  const seeder = createTestNode();
-  const peer = createTestNode();
-  const host = connect(createTestNode(), [seeder], [peer]);
-  const holder = place === 'a peer' ? peer : host;
-  const { manifest } = await ingestBytes(holder, described);
-  const keys = {
-    'a trusted seeder': seeder.signer,
-    'the host itself': host.signer,
-    'another host': peer.signer,
-    'a forger': { ...peer.signer, publicKey: seeder.signer.publicKey },
-  };
-  const { ref, dedupScope, imageBytes, hash } = target;
-  const stated = { ref, dedupScope, imageBytes, hash, manifest: manifest.id, ...fields };
-  const publishedAtMs = holder.clock.wallMs() + 1;
-  await holder.catalog.putRecord(await signImageRecord({ ...stated, publishedAtMs }, keys[signer]));
+test.for(cases)(
+  'uses a record only if it is trusted and current: signed by $signer for $statement, stored on $place',
+  async ({ signer, statement, fields, place }) => {
+    const seeder = createTestNode();
+    const peer = createTestNode();
+    const host = connect(createTestNode(), [seeder], [peer]);
+    const holder = place === 'a peer' ? peer : host;
+    const { manifest } = await ingestBytes(holder, described);
+    const keys = {
+      'a trusted seeder': seeder.signer,
+      'the host itself': host.signer,
+      'another host': peer.signer,
+      'a forger': { ...peer.signer, publicKey: seeder.signer.publicKey },
+    };
+    const { ref, dedupScope, imageBytes, hash } = target;
+    const stated = { ref, dedupScope, imageBytes, hash, manifest: manifest.id, ...fields };
+    const publishedAtMs = holder.clock.wallMs() + 1;
+    await holder.catalog.putRecord(await signImageRecord({ ...stated, publishedAtMs }, keys[signer]));
 
-  const isTrustedHost = signer === 'a trusted seeder' && statement === 'this size and hash';
-  const download = await opened(host, target, { origin: originWith(inOrigin) });
-  const bytes = await collect(download.bytes);
-  expect(download.isSigned).toBe(isTrustedHost);
-  expect(bytes.equals(isTrustedHost ? described : inOrigin)).toBe(true);
-});
+    const isTrustedHost = signer === 'a trusted seeder' && statement === 'this size and hash';
+    const download = await opened(host, target, { origin: originWith(inOrigin) });
+    const bytes = await collect(download.bytes);
+    expect(download.isSigned).toBe(isTrustedHost);
+    expect(bytes.equals(isTrustedHost ? described : inOrigin)).toBe(true);
+  },
+);

@@ -10,7 +10,7 @@ const behindLarge: WaitFacts = {
   limitBytesPerSecond: Infinity,
 };
 
-test('a small image does not wait behind a very large one', () => {
+test('does not wait for the seeder when a small image is queued behind a very large one', () => {
   expect(decideWait(behindLarge)).toBe('leave');
   expect(decideWait({ ...behindLarge, waitingDownloads: 2 })).toBe('leave');
 });
@@ -22,11 +22,11 @@ test.for([
   { imageBytes: 500 * GB },
   { waitingDownloads: 100 },
   { aheadBytes: undefined },
-])('it waits with %j', (facts) => {
+])('waits for the seeder despite a long backlog given %j', (facts) => {
   expect(decideWait({ ...behindLarge, ...facts })).toBe('wait');
 });
 
-test('no host of a mass unshelve leaves, at any place in the queue of any seeder', () => {
+test('always waits for the seeder during a mass unshelve, regardless of queue position and seeder speed', () => {
   const anyStorm = fc.record({
     waitingDownloads: fc.integer({ min: 2, max: 300 }),
     imageBytes: fc.integer({ min: 1, max: 2 * GB }),

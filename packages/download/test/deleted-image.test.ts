@@ -18,7 +18,7 @@ const seeder = createTestNode();
 await ingestBytes(seeder, start, { ref: imageRef('start') });
 const found = await ingestBytes(seeder, disk, { hash: 'sha512' });
 
-test('a slow client also gets the packs that it had not reached when the image was deleted', async () => {
+test('a slow client can still read the packs that it had not reached when the image was deleted', async () => {
   expect(found.manifest.packs).toHaveLength(2);
   const node = createFetchNode(seeder, [seeder]);
   const stream = await opened(node, targetOf(disk));
@@ -29,7 +29,7 @@ test('a slow client also gets the packs that it had not reached when the image w
   expect([...node.cache.inventory()]).toEqual([]);
 });
 
-test('a fill of a complete image that was deleted succeeds, and does not bring its packs back', async () => {
+test('filling a fully cached image after its deletion succeeds without restoring its packs', async () => {
   const node = createFetchNode(seeder, [seeder]);
   await using file = openImageFile(node, found);
   await file.fill();
@@ -38,7 +38,7 @@ test('a fill of a complete image that was deleted succeeds, and does not bring i
   expect([...node.cache.inventory()]).toEqual([]);
 });
 
-test('a filled file gets a name after its image was deleted, and its packs do not come back', async () => {
+test('a filled file can be linked after its image was deleted, without restoring its packs', async () => {
   const temporary = await temporaryCache({ reserveBytes: 0 });
   onTestFinished(() => temporary.dispose());
   const { packs: cache, images: catalog } = temporary.cache;
@@ -50,7 +50,7 @@ test('a filled file gets a name after its image was deleted, and its packs do no
   expect([...cache.inventory()]).toEqual([]);
 });
 
-test('a fill of an incomplete image that was deleted fails, and does not bring its packs back', async () => {
+test('filling a partially cached image after its deletion fails without restoring its packs', async () => {
   const node = createFetchNode(seeder, [seeder]);
   await using file = openImageFile(node, found);
   await file.describe();
@@ -62,7 +62,7 @@ test('a fill of an incomplete image that was deleted fails, and does not bring i
   expect([...node.cache.inventory()]).toEqual([]);
 });
 
-test('packs that were discarded with another image return for an image that is still listed', async () => {
+test('restores packs that were discarded with another image if this image is still in the catalog', async () => {
   const node = createFetchNode(seeder, [seeder]);
   await using file = openImageFile(node, found);
   await file.describe();

@@ -22,8 +22,8 @@ async function passthrough<T>({ clock }: TestNode, work: Promise<T>, each?: () =
 const read = (...args: Parameters<typeof opened>): Promise<Buffer> =>
   opened(...args).then(({ bytes }) => collect(bytes));
 
-describe('a swarm that is silent or slow', () => {
-  test('is replaced by the origin for any range of any image, within the limit', async () => {
+describe('download from a stalled or slow swarm', () => {
+  test('falls back to the origin for any range of any image, subject to the rate limit', async () => {
     const share = fc.double({ min: 0, max: 1, noNaN: true });
     const property = fc.asyncProperty(anyImage, share, share, fc.boolean(), async (bytes, from, part, canRange) => {
       const reads = createCountedReads();
@@ -40,7 +40,7 @@ describe('a swarm that is silent or slow', () => {
     await fc.assert(property, { numRuns: propertyRuns(12) });
   });
 
-  test('is left after the stall time although it sends a piece each second', async () => {
+  test('falls back to the origin after the stall timeout even if the swarm trickles one piece per second', async () => {
     const node = manualNode(await seederOf(image));
     const trickle = async (): Promise<void> => {
       const [next] = node.swarm.missing();
@@ -53,7 +53,7 @@ describe('a swarm that is silent or slow', () => {
   });
 });
 
-test('a full disk does not stop a download, and each byte from the origin passes the limit', async () => {
+test('completes a download on a full disk, and applies the rate limit to every byte from the origin', async () => {
   const [node, reads, origin] = [manualNode(await seederOf(image)), createCountedReads(), originWith(image)];
   const full = (): Promise<never> => Promise.reject(new CodedError('CACHE_DISK_FULL', 'the disk is full'));
   const deps = { ...node, reads, cache: { ...node.cache, writePiece: full }, swarm: { ...node.swarm, fetch: full } };
@@ -61,7 +61,7 @@ test('a full disk does not stop a download, and each byte from the origin passes
   expect([origin.reads.length, reads.stats.budgetedBytes]).toEqual([1, image.length]);
 });
 
-test('the limit counts skipped bytes too, and counts each byte once if an origin is wrapped twice', async () => {
+test('the origin rate limit counts skipped bytes, and counts each byte only once if the origin is wrapped twice', async () => {
   const reads = createCountedReads();
   const skipping: ReturnType<typeof originWith> = {
     ...originWith(image),

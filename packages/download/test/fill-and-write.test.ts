@@ -51,8 +51,8 @@ async function keepSome(
   return keptBytes;
 }
 
-describe('an image that is filled and written', () => {
-  test('is the same, whatever was local and whoever lies', async () => {
+describe('filling and writing an image', () => {
+  test('reproduces the image regardless of which chunks are cached and which peers send corrupt data', async () => {
     const destination = join(directory, 'any');
     const share = fc.constantFrom(0, 0.3, 0.9, 1);
     await fc.assert(
@@ -75,7 +75,7 @@ describe('an image that is filled and written', () => {
     );
   });
 
-  test('takes what other packs of this host hold from there', async () => {
+  test('copies chunks from other local packs instead of fetching them', async () => {
     const seeder = createTestNode();
     const [common, own] = [diskImage(24, 1), noise(4 * 65536, 2)];
     const node = createFetchNode(seeder, [seeder]);
@@ -91,7 +91,7 @@ describe('an image that is filled and written', () => {
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 
-  test('does not spread what has rotted in the packs that it copies from', async () => {
+  test('does not propagate corrupt chunks from the local packs that it copies from', async () => {
     const seeder = createTestNode();
     const image = diskImage(24, 1);
     const { manifest } = await ingestBytes(seeder, image);
@@ -107,7 +107,7 @@ describe('an image that is filled and written', () => {
   });
 });
 
-describe('a node that is stopped at any instant', () => {
+describe('interrupting a node at any point', () => {
   const image = Buffer.concat([diskImage(9, 1), Buffer.alloc(4 * 65536), noise(2 * 65536, 2), Buffer.alloc(512)]);
 
   /** Fetches the image and writes it to `destination`, calling `onPoint` at every interruption point. */
@@ -137,7 +137,7 @@ describe('a node that is stopped at any instant', () => {
   }
 
   test.for(['aborted', 'killed'] as const)(
-    'and %s leaves no image under its name, and goes on from there',
+    'leaves no partial image at the destination when %s, and resumes from the cached chunks',
     async (how) => {
       const seeder = createTestNode();
       await ingestBytes(seeder, image);

@@ -45,8 +45,8 @@ async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedStep
   return node;
 }
 
-describe('a manifest that is filled from the blocks of a file', () => {
-  test('gives the image, for any image in blocks of any size', async () => {
+describe('fillFromBlocks', () => {
+  test('reproduces any image from blocks of any size', async () => {
     const property = fc.asyncProperty(anyImage, anyBlockBytes, async (bytes, blockBytes) => {
       const image = await cut(bytes);
       const node = await fill(image, blocksOf(bytes, blockBytes));
@@ -55,14 +55,14 @@ describe('a manifest that is filled from the blocks of a file', () => {
     await fc.assert(property, runs);
   });
 
-  test('is refused if a hole lies where the image has data', async () => {
+  test('rejects a file that has a hole where the image has data', async () => {
     const image = await cut(sparse);
     await fill(image, blocksOf(sparse, CHUNK));
     const holed = Buffer.from(sparse).fill(0, 0, CHUNK / 2);
     await expect(fill(image, blocksOf(holed, CHUNK / 2))).rejects.toMatchObject(DIFFERS);
   });
 
-  test('is refused if one byte differs, in a chunk or a run of zeros', async () => {
+  test('rejects a file in which one byte differs, whether in a chunk or in a zero run', async () => {
     const image = await cut(sparse);
     const edges = Array.from({ length: 7 }, (_, chunk) => [chunk * CHUNK, (chunk + 1) * CHUNK - 1]).flat();
     const examples = edges.map((at): [number, number] => [Math.min(at, sparse.length - 1), CHUNK]);
@@ -75,17 +75,17 @@ describe('a manifest that is filled from the blocks of a file', () => {
     await fc.assert(property, { examples, numRuns: examples.length + propertyRuns(30) });
   });
 
-  test('is refused if the file has a hole in place of a chunk', async () => {
+  test('rejects a file that has a hole in place of an entire chunk', async () => {
     const punched = Buffer.from(sparse).fill(0, CHUNK, 2 * CHUNK);
     await expect(fill(await cut(sparse), blocksOf(punched, CHUNK))).rejects.toMatchObject(DIFFERS);
   });
 
-  test.for([0, 1, CHUNK, 3 * CHUNK, sparse.length - 1])('is refused if the file ends after %i bytes', async (end) => {
+  test.for([0, 1, CHUNK, 3 * CHUNK, sparse.length - 1])('rejects a file that is truncated to %i bytes', async (end) => {
     await expect(fill(await cut(sparse), blocksOf(sparse.subarray(0, end), CHUNK))).rejects.toMatchObject(DIFFERS);
   });
 });
 
-test('a manifest is filled from another manifest of the same image, and from no other private pack', async () => {
+test('fillFromManifest copies chunks from another manifest of the same image, but not from other private packs', async () => {
   const node = createTestNode();
   const own = await cut(sparse, node);
   const signed = await cut(sparse);
@@ -98,7 +98,7 @@ test('a manifest is filled from another manifest of the same image, and from no 
   expect((await readImage(node, signed.manifest)).equals(sparse)).toBe(true);
 });
 
-test('a manifest is filled from a peer without a record, and not if no peer has its chunks', async () => {
+test("fillFromSwarm fetches a manifest's chunks from a peer without an image record, and fails if no peer has them", async () => {
   const peer = createTestNode();
   const image = await cut(sparse, peer);
   const node = createFetchNode(createTestNode(), [peer]);

@@ -42,14 +42,14 @@ async function seederOf(bytes: Uint8Array, hash?: ImageHash['algorithm']): Promi
   return seeder;
 }
 
-describe('whose word counts', () => {
-  test('that of a trusted publisher does, without an origin', async () => {
+describe('image record selection', () => {
+  test('accepts a record from a trusted publisher without an origin', async () => {
     const seeder = await seederOf(image);
     const fetched = await fillImage(createFetchNode(seeder, [seeder]), anyRef);
     expect(fetched).toMatchObject({ report: { wantedBytes: image.length } });
   });
 
-  test('that of a stranger does not', async () => {
+  test('rejects a record from an untrusted publisher', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(stranger, [seeder]);
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({
@@ -60,7 +60,7 @@ describe('whose word counts', () => {
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
   });
 
-  test('a record counts no more when the origin has another hash or size by now', async () => {
+  test('ignores a record once the origin reports a different hash or size', async () => {
     for (const [bytes, hash] of [
       [diskImage(20, 2), 'sha512'],
       [diskImage(21, 1), undefined],
@@ -74,7 +74,7 @@ describe('whose word counts', () => {
     }
   });
 
-  test('of two versions that trusted publishers know the later one counts, also against what is here', async () => {
+  test('prefers the newer of two versions from trusted publishers, even if the older one is cached locally', async () => {
     const [old, young] = [await seederOf(image), createTestNode()];
     await young.clock.advance(1000);
     const { record } = await ingestBytes(young, diskImage(20, 2));
@@ -83,14 +83,14 @@ describe('whose word counts', () => {
     expect((await fillImage(connect(node, [old, young], [old, young]), anyRef)).record).toEqual(record);
   });
 
-  test('two seeders with different images of one name are reported', async () => {
+  test('reports when two seeders publish different images under the same name', async () => {
     const [one, other] = [await seederOf(image), await seederOf(diskImage(20, 2))];
     const among = connect(createFetchNode(one, [one]), [one, other], [one, other]);
     expect((await fillImage(among, anyRef)).rivals).toBe(1);
     expect((await fillImage(createFetchNode(one, [one]), anyRef)).rivals).toBe(0);
   });
 
-  test("a record with a bad signature is nobody's word", async () => {
+  test('ignores a record with an invalid signature', async () => {
     const seeder = await seederOf(image);
     const [record] = await seeder.catalog.findRecords(anyRef);
     const forged: ImageRecord = { ...(record as ImageRecord), publishedAtMs: 9e12 };
@@ -99,7 +99,7 @@ describe('whose word counts', () => {
     expect((await fillImage(node, record as ImageRecord)).record).toEqual(record);
   });
 
-  test('a record of another image is not taken for this one', async () => {
+  test('ignores a record that belongs to a different image', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     const [record] = await seeder.catalog.findRecords(anyRef);
@@ -109,7 +109,7 @@ describe('whose word counts', () => {
     });
   });
 
-  test('peers are asked with the size and hash that the origin gives, which a private image takes', async () => {
+  test('queries peers with the size and hash from the origin, which private images require', async () => {
     const seeder = await seederOf(image, 'sha512');
     const node = createFetchNode(seeder, [seeder]);
     const requested: unknown[] = [];
@@ -124,7 +124,7 @@ describe('whose word counts', () => {
     expect(requested).toEqual([[anyRef, image.length, sha512(image)]]);
   });
 
-  test('a record that does not fit its manifest is passed over', async () => {
+  test('skips a record that does not match its manifest', async () => {
     const seeder = await seederOf(image);
     const [record] = await seeder.catalog.findRecords(anyRef);
     const { publisher: _publisher, signature: _signature, ...fields } = record as ImageRecord;
@@ -139,8 +139,8 @@ describe('whose word counts', () => {
   });
 });
 
-describe('where an image comes from', () => {
-  test('the seeder, when it makes the raw image on request', async () => {
+describe('image source selection', () => {
+  test('finds a raw image that the seeder builds on request', async () => {
     const seeder = createTestNode();
     const node = createFetchNode(seeder, [seeder]);
     const key = { ref: anyRef, imageBytes: 1, hash: { algorithm: 'sha512', value: 'ab'.repeat(64) } } as const;
@@ -153,13 +153,13 @@ describe('where an image comes from', () => {
     expect([found?.record.ref, found?.manifest.imageBytes]).toEqual([source.ref, image.length]);
   });
 
-  test('nowhere, when no seeder has signed it', async () => {
+  test('fails without reading from the origin if no seeder has signed the image', async () => {
     const node = { ...createFetchNode(stranger, []), origin: originWith(image) };
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_NOT_FOUND' });
     expect(node.origin.sentBytes).toBe(0);
   });
 
-  test('the origin, for what the peers lack: neighbours in one read', async () => {
+  test('reads chunks that no peer has from the origin, combining adjacent chunks into one request', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image, { hash: 'sha512' });
     const origin = originWith(image);
@@ -172,7 +172,7 @@ describe('where an image comes from', () => {
     expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
-  test('nowhere, when peers know how it is made but nobody has all of it', async () => {
+  test('fails if peers have the manifest and descriptors but not all of the chunks', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
     const node = createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]);
@@ -186,7 +186,7 @@ describe('where an image comes from', () => {
     expect((await fillImage(connect(node, [seeder], [seeder]), anyRef)).report.bytesBySource.peer).toBe(image.length);
   });
 
-  test('never an origin whose bytes are not what the manifest says', async () => {
+  test('rejects origin data that does not match the manifest', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
     const other = diskImage(20, 2);
@@ -196,7 +196,7 @@ describe('where an image comes from', () => {
     expect(node.cache.usage().presentBytes).toBe(0);
   });
 
-  test('the peers, when the origin is down', async () => {
+  test('fetches from peers when the origin is down', async () => {
     const seeder = await seederOf(image);
     const node = { ...createFetchNode(seeder, [seeder]), origin: createBrokenOrigin() };
     expect((await fillImage(node, anyRef)).report.bytesBySource.peer).toBe(image.length);
@@ -207,7 +207,7 @@ describe('where an image comes from', () => {
     });
   });
 
-  test('nowhere, when no peer knows a pack that the manifest names', async () => {
+  test('fails if no peer has the descriptor of a pack that the manifest lists', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image, { hash: 'sha512' });
     const forgetful = createTestNode();
@@ -217,7 +217,7 @@ describe('where an image comes from', () => {
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_UNKNOWN_LAYOUT', canRetry: true });
   });
 
-  test('peers that appear while it is patient', async () => {
+  test('uses peers that appear before the search times out', async () => {
     const seeder = await seederOf(image, 'sha512');
     const peers: TestNode[] = [];
     const node = { ...createFetchNode(seeder, peers), origin: originWith(image) };
@@ -228,7 +228,7 @@ describe('where an image comes from', () => {
     expect((await fetching).report).toMatchObject({ bytesBySource: { peer: image.length, origin: 0 } });
   });
 
-  test('nowhere after its time to search, or as soon as it is told to stop', async () => {
+  test('stops searching for an image when the search times out or is aborted', async () => {
     const node = createFetchNode(stranger, []);
     const fetching = expect(fillImage(node, anyRef, { searchMs: 5000 })).rejects.toMatchObject({
       code: 'IMAGE_NOT_FOUND',
@@ -243,8 +243,8 @@ describe('where an image comes from', () => {
   });
 });
 
-describe('a fetch', () => {
-  test('keeps what it needs from eviction while it runs, and nothing afterwards', async () => {
+describe('chunk fetch', () => {
+  test('protects its packs from eviction only while the fetch is running', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     const evictions: number[] = [];
@@ -255,7 +255,7 @@ describe('a fetch', () => {
     expect((await node.cache.evict(0)).evictedBytes).toBe(image.length);
   });
 
-  test('tells how far it is, from what was here to all of it', async () => {
+  test('reports monotonic progress from the start of the fetch to its completion', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     await ingestBytes(node, Buffer.concat([image.subarray(0, 10 * 65536), noise(65536, 8)]), { ref: imageRef('half') });
@@ -268,10 +268,10 @@ describe('a fetch', () => {
   });
 });
 
-describe('the image of a project', () => {
+describe('private image of a project', () => {
   const red = dedupScope('project:red');
 
-  test('is fetched with the secrets of its packs, which its manifest tells', async () => {
+  test('fetches a private image using the pack secrets from its manifest', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestImage(seeder, { ref: anyRef, dedupScope: red, bytes: streamOf(image) });
     const node = createFetchNode(seeder, [seeder]);
@@ -281,7 +281,7 @@ describe('the image of a project', () => {
     for (const [pack, secret] of manifest.secrets) expect(node.cache.access(pack)).toEqual({ kind: 'secret', secret });
   });
 
-  test('is not made of packs whose locators alone its manifest names, though they are here', async () => {
+  test('rejects a manifest that lists private packs without their secrets, even if the packs are cached', async () => {
     const node = createTestNode();
     const { manifest } = await ingestImage(node, { ref: anyRef, dedupScope: red, bytes: streamOf(image) });
     const forger = createTestNode();

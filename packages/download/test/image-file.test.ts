@@ -33,7 +33,7 @@ function watched(node: FetchNode) {
   return { ...node, swarm: { ...node.swarm, fetch }, fetches };
 }
 
-test('reads that overlap return their ranges, whatever is damaged, dropped or evicted meanwhile', async () => {
+test('concurrent reads return correct data even if chunks are corrupted, dropped or evicted in the meantime', async () => {
   const share = fc.double({ min: 0, max: 1, noNaN: true });
   const read = fc.record({ shares: fc.array(fc.tuple(share, share), { maxLength: 3 }), isUrgent: fc.boolean() });
   const round = fc.record({ reads: fc.array(read, { minLength: 1, maxLength: 3 }), dropped: fc.nat() });
@@ -65,14 +65,14 @@ test('reads that overlap return their ranges, whatever is damaged, dropped or ev
   await fc.assert(property, { numRuns: propertyRuns(40) });
 });
 
-test('a file whose descriptors exceed the memory limit requests none of them', async () => {
+test("does not request any descriptors if a file's descriptors would exceed the memory limit", async () => {
   const node = createFetchNode(seeder, [seeder]);
   await using file = openImageFile({ ...node, maxDescriptors: 0.5 }, found);
   await expect(file.fill()).rejects.toMatchObject({ code: 'IMAGE_TOO_LARGE' });
   expect(node.cache.usage().packs).toBe(0);
 });
 
-test('a read fetches only the chunks of its ranges, in one fetch', async () => {
+test('a read fetches only the chunks of its ranges, in a single fetch', async () => {
   const node = watched(createFetchNode(seeder, [seeder]));
   await using file = openImageFile(node, found);
   await collect(file.read([chunkRange(20), chunkRange(3, 3), { from: 41 * CHUNK - 1, to: 41 * CHUNK + 1 }]));
@@ -81,7 +81,7 @@ test('a read fetches only the chunks of its ranges, in one fetch', async () => {
   expect([file.has(chunkRange(3, 3)), file.has(chunkRange(3, 4))]).toEqual([true, false]);
 });
 
-test('a reader gets each chunk when it arrives, before the rest of its piece', async () => {
+test('a reader receives each chunk as it arrives, without waiting for the rest of its piece', async () => {
   const node = manualNode(seeder);
   await using file = openImageFile(node, found);
   const blocks = file.read(whole);
@@ -99,23 +99,26 @@ test('a reader gets each chunk when it arrives, before the rest of its piece', a
   await expectEnded(node);
 });
 
-test.for([10, 25])('two fills count each byte once, if the first one ends after %d of 25 pieces', async (pieces) => {
-  const node = manualNode(seeder);
-  await using file = openImageFile(node, found);
-  const first = new AbortController();
-  const fills = Promise.allSettled([file.fill(whole, { signal: first.signal }), file.fill(whole)]);
-  await until(() => node.swarm.wanted.length === 2);
-  for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
-    if (piece === pieces) first.abort();
-    await settle();
-    await node.swarm.deliver(pack, piece);
-  }
-  await fills;
-  expect(file.progress().peer).toBe(disk.length);
-});
+test.for([10, 25])(
+  'two concurrent fills count each byte once when the first one stops after %d of 25 pieces',
+  async (pieces) => {
+    const node = manualNode(seeder);
+    await using file = openImageFile(node, found);
+    const first = new AbortController();
+    const fills = Promise.allSettled([file.fill(whole, { signal: first.signal }), file.fill(whole)]);
+    await until(() => node.swarm.wanted.length === 2);
+    for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
+      if (piece === pieces) first.abort();
+      await settle();
+      await node.swarm.deliver(pack, piece);
+    }
+    await fills;
+    expect(file.progress().peer).toBe(disk.length);
+  },
+);
 
 describe('urgent reads', () => {
-  test('fetch only their own chunks if they are scattered', async () => {
+  test('scattered urgent reads fetch only their own chunks', async () => {
     const node = watched(createFetchNode(seeder, [seeder]));
     await using file = openImageFile(node, found);
     const chunks = [90, 2, 70, 30, 50];
@@ -123,21 +126,26 @@ describe('urgent reads', () => {
     expect(node.fetches).toEqual(chunks.map((chunk) => ({ priority: 'urgent', chunks: [chunk] })));
   });
 
-  test.for([CHUNK / 16, CHUNK, MIB])('of %d bytes in a row read ahead, and each byte counts once', async (length) => {
-    const node = watched(createFetchNode(seeder, [seeder]));
-    await using file = openImageFile(node, found);
-    for (let from = 0; from < disk.length; from += length) {
-      const to = Math.min(disk.length, from + length);
-      expect((await collect(file.read([{ from, to }], { isUrgent: true }))).equals(disk.subarray(from, to))).toBe(true);
-      if (to % CHUNK === 0) await settle();
-    }
-    const urgent = node.fetches.filter(({ priority }) => priority === 'urgent').flatMap(({ chunks }) => chunks);
-    expect(urgent.length * CHUNK).toBeLessThanOrEqual(2 * Math.max(CHUNK, length) + CHUNK);
-    expect(file.progress().peer).toBe(disk.length);
-  });
+  test.for([CHUNK / 16, CHUNK, MIB])(
+    'sequential urgent reads of %d bytes trigger readahead and count each byte once',
+    async (length) => {
+      const node = watched(createFetchNode(seeder, [seeder]));
+      await using file = openImageFile(node, found);
+      for (let from = 0; from < disk.length; from += length) {
+        const to = Math.min(disk.length, from + length);
+        expect((await collect(file.read([{ from, to }], { isUrgent: true }))).equals(disk.subarray(from, to))).toBe(
+          true,
+        );
+        if (to % CHUNK === 0) await settle();
+      }
+      const urgent = node.fetches.filter(({ priority }) => priority === 'urgent').flatMap(({ chunks }) => chunks);
+      expect(urgent.length * CHUNK).toBeLessThanOrEqual(2 * Math.max(CHUNK, length) + CHUNK);
+      expect(file.progress().peer).toBe(disk.length);
+    },
+  );
 
   test.for(['addPack', 'writePiece', 'readChunks', 'findChunks', 'findPack'] as const)(
-    'go on while %s of the cache fails, and other reads fail',
+    "urgent reads succeed while the cache's %s fails, but normal reads do not",
     async (call) => {
       const bare = createTestNode();
       const fail = (): Promise<never> => Promise.reject(new CodedError('CACHE_IO', 'the disk fails'));
@@ -151,17 +159,20 @@ describe('urgent reads', () => {
     },
   );
 
-  test.for(['addPack', 'findPack'] as const)('download a descriptor once while %s of the cache fails', async (call) => {
-    const bare = createTestNode();
-    const cache: PackCache = { ...bare.cache, [call]: () => Promise.reject(new CodedError('CACHE_IO', 'it fails')) };
-    const node = connect({ ...bare, cache }, [seeder], [seeder]);
-    const findDescriptor = vi.spyOn(node.swarm, 'findDescriptor');
-    await using file = openImageFile(node, found);
-    for (const chunk of [90, 2, 70]) await collect(file.read([chunkRange(chunk)], { isUrgent: true }));
-    expect(findDescriptor).toHaveBeenCalledTimes(1);
-  });
+  test.for(['addPack', 'findPack'] as const)(
+    "urgent reads download a descriptor only once while the cache's %s fails",
+    async (call) => {
+      const bare = createTestNode();
+      const cache: PackCache = { ...bare.cache, [call]: () => Promise.reject(new CodedError('CACHE_IO', 'it fails')) };
+      const node = connect({ ...bare, cache }, [seeder], [seeder]);
+      const findDescriptor = vi.spyOn(node.swarm, 'findDescriptor');
+      await using file = openImageFile(node, found);
+      for (const chunk of [90, 2, 70]) await collect(file.read([chunkRange(chunk)], { isUrgent: true }));
+      expect(findDescriptor).toHaveBeenCalledTimes(1);
+    },
+  );
 
-  test('end well if the cache is lost after their last block', async () => {
+  test('an urgent read completes if the cache becomes unavailable after its last block', async () => {
     const loss = new AbortController();
     await using file = openImageFile({ ...createFetchNode(seeder, [seeder]), cacheLoss: () => loss.signal }, found);
     const blocks = file.read([chunkRange(1)], { isUrgent: true });
@@ -170,7 +181,7 @@ describe('urgent reads', () => {
     expect((await blocks.next()).done).toBe(true);
   });
 
-  test('that wait for a disk that hangs go on when the cache reports its loss', async () => {
+  test('an urgent read that is blocked on a hung disk continues once the cache is reported unavailable', async () => {
     const bare = createTestNode();
     const hanging = Promise.withResolvers<never>();
     const loss = new AbortController();
@@ -186,8 +197,8 @@ describe('urgent reads', () => {
   });
 });
 
-describe('a damaged chunk', () => {
-  test('is fetched again while a long read runs, and no other chunk is', async () => {
+describe('corrupt chunk in the cache', () => {
+  test('refetches only the corrupt chunk during a long read', async () => {
     const node = watched(createFetchNode(seeder, [seeder]));
     await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 6 });
     await using file = openImageFile(node, found);
@@ -196,7 +207,7 @@ describe('a damaged chunk', () => {
     expect((await node.cache.verify()).badChunks).toEqual([]);
   });
 
-  test('is found in a pack that was discarded while the file was open', async () => {
+  test('detects a corrupt chunk in a pack that was discarded while the file was open', async () => {
     const node = createFetchNode(seeder, [seeder]);
     await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 3 });
     await using file = openImageFile(node, found);
@@ -204,7 +215,7 @@ describe('a damaged chunk', () => {
     expect((await collect(file.read(whole))).equals(disk)).toBe(true);
   });
 
-  test('is an error if no host has a good one, and is absent afterwards', async () => {
+  test('fails the read and drops the corrupt chunk if no host has an intact one', async () => {
     const node = createFetchNode(seeder, [await createKnowingPeer(seeder, found.manifest)]);
     await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 6 });
     await using file = openImageFile(node, found);
@@ -212,7 +223,7 @@ describe('a damaged chunk', () => {
     await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
   });
 
-  test('ends the read if this host damages each copy', async () => {
+  test('fails the read if this host corrupts the chunk after every download', async () => {
     const node = createFetchNode(seeder, [seeder]);
     await openImageFile(node, found).fill();
     const readChunks: PackCache['readChunks'] = async (...args) => (await node.cache.readChunks(...args)).fill(7, 0, 9);
@@ -221,14 +232,14 @@ describe('a damaged chunk', () => {
   });
 });
 
-test('a read ends if the cache loses its chunks after each download', async () => {
+test('fails a read if the cache loses its chunks after every download', async () => {
   const node = createFetchNode(seeder, [seeder]);
   const readable: PackCache['readable'] = () => createChunkSet(100);
   await using file = openImageFile({ ...node, cache: { ...node.cache, readable } }, found);
   await expect(collect(file.read([chunkRange(3)]))).rejects.toThrow(`loses byte ${3 * CHUNK} of the image`);
 });
 
-test('closing a file ends its reads, its fills and its reading ahead, and frees its packs', async () => {
+test('closing a file aborts its reads, fills and readahead, and releases its packs', async () => {
   const node = manualNode(seeder);
   const file = openImageFile(node, found);
   const urgent = [0, 1].map((i) => collect(file.read([chunkRange(16 * i, 16)], { isUrgent: true })));
@@ -239,10 +250,13 @@ test('closing a file ends its reads, its fills and its reading ahead, and frees 
   await expectEnded(node);
 });
 
-test.for([true, false])('the catalog lists the image only if the caller wants that (%s)', async (isListed) => {
-  const node = createFetchNode(seeder, [seeder]);
-  await using file = openImageFile(node, found, { isListed });
-  await file.fill();
-  expect(await node.catalog.findRecords(anyRef)).toHaveLength(Number(isListed));
-  expect(countChunks(node.cache.present(pack) ?? createChunkSet(1))).toBe(100);
-});
+test.for([true, false])(
+  'adds the image to the catalog only if the caller requests it (isListed: %s)',
+  async (isListed) => {
+    const node = createFetchNode(seeder, [seeder]);
+    await using file = openImageFile(node, found, { isListed });
+    await file.fill();
+    expect(await node.catalog.findRecords(anyRef)).toHaveLength(Number(isListed));
+    expect(countChunks(node.cache.present(pack) ?? createChunkSet(1))).toBe(100);
+  },
+);

@@ -50,22 +50,25 @@ async function startHost(model: StoreModel) {
   return { node, counts, run, download, openFile: () => openImageFile(node, found, { origin: fileOrigin }) };
 }
 
-describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', (model) => {
+describe.for([FILES, RBD, CINDER])('snapshot available only from Glance ($name store)', (model) => {
   const expectOnePass = (counts: { requests: number; sentBytes: number }): void => {
     expect(counts.sentBytes).toBeLessThanOrEqual(snapshot.length);
     expect(counts.requests).toBeLessThanOrEqual(model.maxRequests);
   };
 
-  test.for([1, 400, 3000])('is downloaded at once and in one pass, at %i ms for each block', async (blockMs) => {
-    const { node, counts, download } = await startHost({ ...model, blockMs });
-    const beganMs = node.clock.now();
-    await download();
-    expectOnePass(counts);
-    expect(node.clock.now() - beganMs).toBeLessThan(2 * model.answerMs + 72 * blockMs + 2000);
-    expect(node.reads.stats).toEqual({ budgetedBytes: counts.sentBytes, openReads: 0 });
-  });
+  test.for([1, 400, 3000])(
+    'downloads the snapshot without delay and reads it from Glance only once, at %i ms per block',
+    async (blockMs) => {
+      const { node, counts, download } = await startHost({ ...model, blockMs });
+      const beganMs = node.clock.now();
+      await download();
+      expectOnePass(counts);
+      expect(node.clock.now() - beganMs).toBeLessThan(2 * model.answerMs + 72 * blockMs + 2000);
+      expect(node.reads.stats).toEqual({ budgetedBytes: counts.sentBytes, openReads: 0 });
+    },
+  );
 
-  test('leaves the store once if the tracker is gone', async () => {
+  test('reads the snapshot from the Glance store only once if the tracker is unavailable', async () => {
     const { node, counts, download } = await startHost({ ...model, blockMs: 1000 });
     const fetch: typeof node.swarm.fetch = (wants, options) =>
       node.swarm.fetch(wants, { ...options, origin: undefined });
@@ -73,7 +76,7 @@ describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', 
     expect(counts).toEqual({ requests: 1, sentBytes: snapshot.length });
   });
 
-  test('leaves the store once if the cache becomes full', async () => {
+  test('reads the snapshot from the Glance store only once if the cache fills up', async () => {
     const { node, counts, download } = await startHost({ ...model, blockMs: 1000 });
     const writePiece: typeof node.cache.writePiece = async (piece) => {
       if (node.cache.usage().presentBytes > 2 * MIB) throw new CodedError('CACHE_DISK_FULL', 'the disk is full');
@@ -83,7 +86,7 @@ describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', 
     expectOnePass(counts);
   });
 
-  test('is filled window after window in one pass, which frees its slot in the limit between them', async () => {
+  test('fills successive ranges in a single scan of the origin, releasing the limiter slot between them', async () => {
     const { node, counts, run, openFile } = await startHost(model);
     await using file = openFile();
     for (const window of changes) {
@@ -95,14 +98,14 @@ describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', 
     expect(node.cache.usage().presentBytes).toBe(changes.length * MIB);
   });
 
-  test('costs only what a broken connection has lost', async () => {
+  test('rereads from Glance no more than the data lost with a broken connection', async () => {
     const { counts, download } = await startHost({ ...model, breaksAt: [500_000] });
     await download();
     expect(counts.sentBytes).toBeLessThanOrEqual(snapshot.length + 500_000);
   });
 });
 
-test('a store with quick ranges sends only the changes to a host that has the base image', async () => {
+test('reads only the changed blocks from a store with fast range requests if the host has the base image', async () => {
   const { node, counts, download } = await startHost(FILES);
   await using file = openImageFile({ ...node, swarm: connect(node, [seeder], [seeder]).swarm }, base);
   await file.fill();
@@ -110,13 +113,13 @@ test('a store with quick ranges sends only the changes to a host that has the ba
   expect(counts.sentBytes).toBe(changes.length * MIB);
 });
 
-test('a store without ranges that always breaks off is not read for ever', async () => {
+test('gives up on a store without range support whose responses are always interrupted', async () => {
   const { counts, download } = await startHost({ ...RBD, breaksAt: Array.from({ length: 100 }, () => MIB) });
   await expect(download()).rejects.toMatchObject({ code: 'IMAGE_STALLED' });
   expect(counts.requests).toBeLessThanOrEqual(5);
 });
 
-test('a fill fails if the origin has other bytes than the manifest', async () => {
+test("fails a fill if the origin's data does not match the manifest", async () => {
   const { node, run } = await startHost(RBD);
   const reader = limitedOrigin(createModelStore(node.clock, baseImage, RBD).origin, node.reads);
   await using file = openImageFile(node, found, { origin: { reader, image: target } });

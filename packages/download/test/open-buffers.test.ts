@@ -6,8 +6,8 @@ import { connect } from '../../image/test/support/fetch-node.ts';
 import { MIB, image, opened, seederOf, targetOf } from './support/open-images.ts';
 import { anyRef, createTestNode } from '../../image/test/support/test-node.ts';
 
-describe('the buffers of an opened image', () => {
-  test('may all be given back as they come, and the next reader gets the same ones', async () => {
+describe('download buffers', () => {
+  test('reuses recycled download buffers for the next reader', async () => {
     const compute = createCompute({ maxThreads: 0 });
     const seeder = await seederOf(image);
     const node = { ...connect(seeder, [seeder], []), compute };
@@ -30,7 +30,7 @@ describe('the buffers of an opened image', () => {
     expect([...(await read())].filter((buffer) => !first.has(buffer))).toEqual([]);
   });
 
-  test('are their reader’s still while an ingest reads them too', async () => {
+  test("leaves a reader's buffers intact while an ingest also reads them", async () => {
     const image = noise(20 * MIB, 9);
     const seeder = await seederOf(image);
     const node = { ...connect(seeder, [seeder], []), compute: createCompute({ maxThreads: 0 }) };

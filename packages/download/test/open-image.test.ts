@@ -28,8 +28,8 @@ import { createBrokenOrigin } from './support/watched-origin.ts';
 import type { WatchedOrigin } from './support/watched-origin.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
-describe('an image that is all here', () => {
-  test('comes as it is, in whole and in any part, and says that it was here', async () => {
+describe('fully cached image', () => {
+  test('returns a cached image, or any range of it, and reports the data as local', async () => {
     const seeder = await seederOf(image);
     const node = connect(seeder, [seeder], []);
     const whole = await opened(node, targetOf(image));
@@ -48,7 +48,7 @@ describe('an image that is all here', () => {
     }
   });
 
-  test('is not looked for among peers', async () => {
+  test('does not query peers for a fully cached image', async () => {
     const seeder = await seederOf(image);
     const node = {
       ...connect(seeder, [seeder], []),
@@ -61,15 +61,15 @@ describe('an image that is all here', () => {
     [0, image.length + 1],
     [-1, 2],
     [0.5, 1],
-  ])('has no part from %d of %d bytes', async ([offset = 0, length = 0]) => {
+  ])('rejects an invalid range with offset %d and length %d', async ([offset = 0, length = 0]) => {
     const seeder = await seederOf(image);
     const node = connect(seeder, [seeder], []);
     await expect(open(node, targetOf(image), { offset, length })).rejects.toMatchObject({ code: 'IMAGE_BAD_RANGE' });
   });
 });
 
-describe('what nobody can say', () => {
-  test('is left to the caller: an image that nobody knows, or knows with another hash or size', async () => {
+describe('image unknown to the cluster', () => {
+  test('returns undefined for an image that no host knows, or knows only with a different hash or size', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     expect(await open(node, { ...targetOf(image), ref: imageRef('other') })).toBeUndefined();
@@ -77,7 +77,7 @@ describe('what nobody can say', () => {
     expect(await open(node, targetOf(image.subarray(0, MIB)))).toBeUndefined();
   });
 
-  test('so is one that a peer shows to others than its owner', async () => {
+  test('returns undefined for an image that a peer publishes in a different dedup scope', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     expect(await open(node, { ...targetOf(image), dedupScope: dedupScope('project:a') })).toBeUndefined();
@@ -85,8 +85,8 @@ describe('what nobody can say', () => {
   });
 });
 
-describe('an image that is being fetched', () => {
-  test('is exactly the image, whatever is here at first and in whatever order the rest comes', async () => {
+describe('image being fetched', () => {
+  test('returns the exact image regardless of which pieces are cached and the order in which the rest arrive', async () => {
     await fc.assert(
       fc.asyncProperty(
         anyImage,
@@ -129,7 +129,7 @@ describe('an image that is being fetched', () => {
     );
   });
 
-  test('begins when its first bytes are here, and says where its bytes came from', async () => {
+  test('opens the download once the first bytes have arrived, and reports the bytes per source', async () => {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);
     const { pack } = await deliverable(seeder);
@@ -148,7 +148,7 @@ describe('an image that is being fetched', () => {
     expect(await node.catalog.findRecords(anyRef)).toEqual(await seeder.catalog.findRecords(anyRef));
   });
 
-  test('ends although the cache drops chunks that were read already', async () => {
+  test('completes the download even if the cache drops chunks that were already read', async () => {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);
     const { pack } = await deliverable(seeder);
@@ -163,7 +163,7 @@ describe('an image that is being fetched', () => {
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
   });
 
-  test('comes whole if it is deleted after its last chunk has arrived, and leaves the host then', async () => {
+  test('completes the download if the image is deleted after its last chunk arrived, and then removes it from the host', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     await collect((await opened(node, targetOf(image))).bytes);
@@ -175,14 +175,14 @@ describe('an image that is being fetched', () => {
     expect([await node.catalog.findRecords(anyRef), [...node.cache.inventory()]]).toEqual([[], []]);
   });
 
-  test('is fetched once for two readers', async () => {
+  test('serves an image to two concurrent readers', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     const both = await Promise.all([1, 2].map(async () => collect((await opened(node, targetOf(image))).bytes)));
     expect(both.every((bytes) => bytes.equals(image))).toBe(true);
   });
 
-  test('goes on from the origin when its peer goes in the middle', async () => {
+  test('resumes from the origin when the peer disconnects mid-download', async () => {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);
     const { pack } = await deliverable(seeder);
@@ -200,7 +200,7 @@ describe('an image that is being fetched', () => {
     expect(node.cache.usage().presentBytes).toBe(image.length);
   });
 
-  test('and from nowhere when there is no origin: then it breaks off', async () => {
+  test('fails when the peer disconnects mid-download and there is no origin', async () => {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);
     const { pack } = await deliverable(seeder);
@@ -221,7 +221,7 @@ async function deliverable(seeder: TestNode): Promise<{ readonly pack: Parameter
   return entry;
 }
 
-describe('bytes that do not come', () => {
+describe('stalled download', () => {
   async function begun(options: OpenImageOptions = {}) {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);
@@ -239,7 +239,7 @@ describe('bytes that do not come', () => {
     return { node, pack, stream, reading, bytes: () => Buffer.concat(read), error: () => error };
   }
 
-  test('are read from the origin when they have stayed away too long, in one request', async () => {
+  test('reads the rest from the origin in a single request after the stall timeout', async () => {
     const origin = originWith(image);
     const { node, reading, bytes } = await begun({ origin });
     const before = bytes().length;
@@ -253,7 +253,7 @@ describe('bytes that do not come', () => {
     expect(bytes().equals(image)).toBe(true);
   });
 
-  test('end the stream when there is no origin', async () => {
+  test('fails a stalled download if there is no origin', async () => {
     const { node, reading, error, bytes } = await begun();
     await node.clock.advance(STALL_MS - 1);
     await settle();
@@ -264,7 +264,7 @@ describe('bytes that do not come', () => {
     await expectEnded(node);
   });
 
-  test('end the stream when the origin fails, hangs or has other bytes', async () => {
+  test('fails a stalled download if the origin fails, hangs or returns different data', async () => {
     const other = originWith(diskImage(100, 2));
     const hanging: WatchedOrigin = {
       ...originWith(image),
@@ -295,7 +295,7 @@ describe('bytes that do not come', () => {
     }
   });
 
-  test('are waited for while other hosts receive the image, but not for ever', async () => {
+  test('waits longer, but not indefinitely, while other hosts are receiving the image', async () => {
     const { node, error } = await begun();
     const begunMs = node.clock.now();
     while (error() === undefined) {
@@ -308,7 +308,7 @@ describe('bytes that do not come', () => {
     await expectEnded(node);
   });
 
-  test('are waited for without an origin as long as other downloads of this host come first', async () => {
+  test('keeps waiting without an origin while the download is queued behind other downloads on this host', async () => {
     const { node, reading, error } = await begun();
     for (let seconds = 0; seconds < 120; seconds += 1) {
       node.swarm.queue();
@@ -321,7 +321,7 @@ describe('bytes that do not come', () => {
     await expectEnded(node);
   });
 
-  test('are waited for before the first of them is here as long as others come', async () => {
+  test('keeps waiting for the first bytes as long as later pieces are arriving', async () => {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);
     const { pack } = await deliverable(seeder);
@@ -335,7 +335,7 @@ describe('bytes that do not come', () => {
     expect((await collect((await opening).bytes)).equals(image)).toBe(true);
   });
 
-  test('refuse the image where not even the first come, so that the caller can take it from elsewhere', async () => {
+  test('rejects the open call if no data arrives at all, so that the caller can use another source', async () => {
     const node = manualNode(await seederOf(image));
     const opening = open(node, targetOf(image));
     const refused = expect(opening).rejects.toMatchObject({ code: 'IMAGE_STALLED', details: { offset: 0 } });
@@ -347,9 +347,9 @@ describe('bytes that do not come', () => {
   });
 });
 
-describe('a reader who leaves', () => {
+describe('canceled reader', () => {
   test.for(['by returning', 'by the signal', 'by the signal before the first bytes'])(
-    '%s ends the fetch and lets go of the packs',
+    '%s stops the fetch and releases the packs',
     async (how) => {
       const seeder = await seederOf(image);
       const node = manualNode(seeder);
@@ -378,13 +378,13 @@ describe('a reader who leaves', () => {
   );
 });
 
-test.for([diskImage(2, 3), Buffer.alloc(0)])('an image of $length bytes comes whole', async (small) => {
+test.for([diskImage(2, 3), Buffer.alloc(0)])('downloads a small image of $length bytes in full', async (small) => {
   const seeder = await seederOf(small);
   const stream = await opened(createFetchNode(seeder, [seeder]), targetOf(small));
   expect((await collect(stream.bytes)).equals(small)).toBe(true);
 });
 
-test('a range that lies in a later pack comes from the origin if no peer has it', async () => {
+test('reads a range in a later pack from the origin if no peer has it', async () => {
   const seeder = createTestNode();
   const first = diskImage(16, 1);
   const whole = Buffer.concat([first, diskImage(16, 2)]);

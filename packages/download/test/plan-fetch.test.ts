@@ -31,15 +31,18 @@ async function planWith(
   return { plan, requestedFor };
 }
 
-describe('a pack of many chunks', () => {
-  test.for([0, 1, 5, 504, 993])('is copied where eight in a row are here, from chunk %i on', async (first) => {
-    const shared = Array.from({ length: 8 }, (_, i) => first + i);
-    const { plan } = await planWith([...shared, 300]);
-    const copied = plan.copies.flatMap(({ copies }) => copies.map(({ chunk }) => chunk));
-    expect(copied.sort((a, b) => a - b)).toEqual([...shared, 300].sort((a, b) => a - b));
-  });
+describe('fetch plan for a large pack', () => {
+  test.for([0, 1, 5, 504, 993])(
+    'finds all local duplicates if eight consecutive chunks are cached, starting at chunk %i',
+    async (first) => {
+      const shared = Array.from({ length: 8 }, (_, i) => first + i);
+      const { plan } = await planWith([...shared, 300]);
+      const copied = plan.copies.flatMap(({ copies }) => copies.map(({ chunk }) => chunk));
+      expect(copied.sort((a, b) => a - b)).toEqual([...shared, 300].sort((a, b) => a - b));
+    },
+  );
 
-  test('that has nothing in common with what is here costs an eighth of the lookups', async () => {
+  test('looks up only an eighth of the chunks if the pack shares nothing with the cache', async () => {
     const { plan, requestedFor } = await planWith([]);
     expect(plan.copies).toEqual([]);
     expect(plan.wants).toEqual([{ pack: wanted.descriptor.id, chunks: fullChunkSet(wanted.descriptor.chunkCount) }]);

@@ -20,7 +20,7 @@ function aheadOf(reads: readonly (ImageRange & { readonly isMiss?: boolean })[])
 const scan = (from: number, readBytes: number, count: number): ImageRange[] =>
   Array.from({ length: count }, (_, i) => ({ from: from + i * readBytes, to: from + (i + 1) * readBytes }));
 
-test('a scan requests each byte once, and before it reads it, also between the reads of another scan', () => {
+test('prefetches each byte of a sequential scan once and before it is read, even when interleaved with another scan', () => {
   fc.assert(
     fc.property(fc.integer({ min: 64 * KIB, max: 2 * MIB }), fc.nat(2 ** 30), (readBytes, start) => {
       const reads = scan(start, readBytes, Math.ceil((100 * MIB) / readBytes));
@@ -39,7 +39,7 @@ test('a scan requests each byte once, and before it reads it, also between the r
   );
 });
 
-test('a short run wastes at most a third of its bytes', () => {
+test('readahead for a short sequential run wastes at most a third of the fetched bytes', () => {
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 31 }), (count) => {
       const endOfAhead = Math.max(...aheadOf(scan(0, 64 * KIB, count)).map((range) => range?.to ?? 0));
@@ -48,7 +48,7 @@ test('a short run wastes at most a third of its bytes', () => {
   );
 });
 
-test('scattered reads, and reads of chunks that are here, fetch nothing else', () => {
+test('does not read ahead for scattered reads or cache hits', () => {
   const scattered = Array.from({ length: 50 }, (_, i) => ({ from: i * 10 * MIB, to: i * 10 * MIB + MIB / 4 }));
   const hits = scan(0, MIB, 50).map((read) => ({ ...read, isMiss: false }));
   for (const reads of [scattered, hits]) expect(aheadOf(reads).filter((range) => range !== undefined)).toEqual([]);

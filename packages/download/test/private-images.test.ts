@@ -47,7 +47,7 @@ async function copiedBy(node: TestNode, descriptor: PackDescriptor): Promise<num
   return (await planFetch(node, needs, () => descriptor)).copies.flatMap(({ copies }) => copies).length;
 }
 
-test('the secrets of a manifest open only chunks of its image, whatever the host has stored before', async () => {
+test("a manifest's secrets grant access only to that image's chunks, regardless of what the host stored earlier", async () => {
   const anyIngest = fc.record({ name: fc.constantFrom('a', 'b', 'c'), disk: anyDisk, isHashed: fc.boolean() });
   const property = fc.asyncProperty(anyDisk, fc.array(anyIngest, { maxLength: 5 }), async (baseImage, ingests) => {
     const node = createTestNode();
@@ -68,7 +68,7 @@ test('the secrets of a manifest open only chunks of its image, whatever the host
   await fc.assert(property, { numRuns: propertyRuns(20) });
 });
 
-test('a host copies from a private image only for an author that has this image', async () => {
+test('copies chunks from a private image only for a pack whose author also has that image', async () => {
   const property = fc.asyncProperty(anyDisk, anyDisk, async (first, second) => {
     const [victim, stranger] = [createTestNode(), createTestNode()];
     await ingest(victim, 'first', first);
@@ -78,7 +78,7 @@ test('a host copies from a private image only for an author that has this image'
   await fc.assert(property, { numRuns: propertyRuns(10) });
 });
 
-test('the reader of an image cannot use its salt or its secret for guesses about a related image', async () => {
+test("a reader cannot use an image's salt or secret to probe the contents of a related image", async () => {
   const victim = createTestNode();
   await ingest(victim, 'secret', [0, 1, 2]);
   const [shared] = (await descriptorsOf(victim, (await ingest(victim, 'shared', [0, 3])).manifest)) as [PackDescriptor];
@@ -90,7 +90,7 @@ test('the reader of an image cannot use its salt or its secret for guesses about
   expect(await guess(packSalt(new Uint8Array(32), digests, [shared.secret as Uint8Array]))).toBe(1);
 });
 
-test('a snapshot of a private image is downloaded without the chunks that the host has of that image', async () => {
+test('downloading a snapshot of a private image reuses the chunks that the host has cached for that image', async () => {
   const shelver = createTestNode();
   const other = createFetchNode(shelver, [shelver]);
   const fetch = async (name: string, disk: readonly number[]) => {
@@ -104,7 +104,7 @@ test('a snapshot of a private image is downloaded without the chunks that the ho
   expect(await fetch('snapshot', [0, 1, 2, 4, 5, 6])).toBe(3);
 });
 
-test('an image gets the same packs again, although related images have arrived since', async () => {
+test('ingesting an image again yields the same packs, even after related images were added', async () => {
   const node = createTestNode();
   const { manifest } = await ingest(node, 'first', [0, 1, 2]);
   for (const disk of [[0, 1, 2], [0, 1, 2, 3], [2]]) {
@@ -113,7 +113,7 @@ test('an image gets the same packs again, although related images have arrived s
   }
 });
 
-test('a seeder that reads a snapshot uses the packs of its copy, but not those that a false record names', async () => {
+test('a seeder that ingests a snapshot reuses the packs of its replica, but not packs listed by a forged record', async () => {
   const shelver = createTestNode();
   const seeder = createFetchNode(shelver, [shelver]);
   const [disk, other] = [[0, 1, 2] as const, [0, 3] as const];
@@ -128,7 +128,7 @@ test('a seeder that reads a snapshot uses the packs of its copy, but not those t
   expect(manifest.packs).not.toContain(uploaded.manifest.packs[0]);
 });
 
-test('a descriptor with a false length does not make a host delete the chunk that it names', async () => {
+test('a descriptor with incorrect chunk lengths does not cause the host to delete the chunks it refers to', async () => {
   const node = createTestNode();
   const { manifest } = await ingest(node, 'baseImage', [0, 1], { dedupScope: publicScope });
   const digests = Buffer.concat([0, 1].map((at) => digestOf(diskOf([at]))));
@@ -150,7 +150,7 @@ test('a descriptor with a false length does not make a host delete the chunk tha
   }
 });
 
-test('a local copy names the chunks that were evicted after its plan, and copies their neighbours', async () => {
+test('copyLocal returns the chunks that were evicted after planning, and still copies the adjacent ones', async () => {
   const [seeder, node] = [createTestNode(), createTestNode()];
   const shared = { dedupScope: publicScope };
   const [baseImage] = await descriptorsOf(node, (await ingest(node, 'baseImage', [0, 1, 2], shared)).manifest);
@@ -169,7 +169,7 @@ test('a local copy names the chunks that were evicted after its plan, and copies
     expect(diskOf([block]).equals(await node.cache.readChunks(pack.id, chunk, 1))).toBe(true);
 });
 
-test('a host that reads an image again does not take a pack with a copied salt for its own', async () => {
+test('a host that ingests an image again does not mistake a forged pack with a copied salt for its own', async () => {
   const node = createTestNode();
   const { manifest } = await ingest(node, 'image', [0, 1]);
   const [{ salt }] = (await descriptorsOf(node, manifest)) as [PackDescriptor];
@@ -182,7 +182,7 @@ test('a host that reads an image again does not take a pack with a copied salt f
   expect((await readImage(node, again.manifest)).equals(diskOf([0, 1]))).toBe(true);
 });
 
-test('a host copies from the private base image, however many similar snapshots the seeder has', async () => {
+test('copies chunks from a private base image regardless of how many similar snapshots the seeder has', async () => {
   const seeder = createTestNode();
   const host = createFetchNode(seeder, [seeder]);
   const { record } = await ingest(seeder, 'baseImage', [0, 1, 2], { hash: 'sha512' });

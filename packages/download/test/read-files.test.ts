@@ -82,7 +82,7 @@ const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<
   cut: (path, share) => truncate(path, Math.floor(share * CHUNK)),
 };
 
-test('reads yield their ranges, whatever has happened to the files of the cache between them', async () => {
+test('readFiles yields correct data even if the cache files are corrupted or truncated between reads', async () => {
   const share = fc.double({ min: 0, max: 1, noNaN: true });
   const round = fc.record({
     shares: fc.array(fc.tuple(share, share), { maxLength: 4 }),
@@ -108,7 +108,7 @@ test('reads yield their ranges, whatever has happened to the files of the cache 
   await fc.assert(property, { numRuns: propertyRuns(25) });
 });
 
-describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 'a copy', () => {
+describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 'cached replica', () => {
   const image = noise(40 * CHUNK, 4);
   const WEEK_MS = 7 * 24 * 3_600_000;
   async function startWithHalf() {
@@ -126,7 +126,7 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     return { ...host, path, read };
   }
 
-  test('needs no hash for seven days after its chunks have arrived, and then one', async () => {
+  test('needs no rehash of cached chunks for seven days after they arrive, and then rehashes them once', async () => {
     await using host = await startWithHalf();
     expect(await host.read()).toBe(0);
     host.state.nowMs = WEEK_MS - 1;
@@ -142,24 +142,27 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     ['a zeroed range', 'fallocate --zero-range --length 4096 $0'],
     ['a cut and an extension', 'cp $0 t && truncate -s 4096 $0 && truncate -r t $0'],
     ['a copy over it', 'head -c $(stat -c %s $0) /dev/urandom > t && cp -p --reflink=auto t $0'],
-  ] as const)('is right after %s, also if the cache writes to it afterwards', async ([, command]) => {
-    await using host = await startWithHalf();
-    for (let round = 0; round < 2; round += 1) {
-      await awaitTick();
-      execSync(command.replaceAll('$0', host.path), { cwd: host.root, stdio: 'pipe' });
-      expect(await host.read()).toBeGreaterThan(0);
-    }
-  });
+  ] as const)(
+    'returns correct data from a pack file after %s, even if the cache writes to the file afterwards',
+    async ([, command]) => {
+      await using host = await startWithHalf();
+      for (let round = 0; round < 2; round += 1) {
+        await awaitTick();
+        execSync(command.replaceAll('$0', host.path), { cwd: host.root, stdio: 'pipe' });
+        expect(await host.read()).toBeGreaterThan(0);
+      }
+    },
+  );
 });
 
-test('a long copy comes in one range', async () => {
+test('readFiles yields a long contiguous run as a single file range', async () => {
   await using host = await start(noise(300 * CHUNK, 5));
   await host.file.fill();
   const batches = await Array.fromAsync(host.file.readFiles([{ from: 1, to: 300 * CHUNK }]), ({ ranges }) => ranges);
   expect(batches).toMatchObject([[{ position: 1, length: 300 * CHUNK - 1 }]]);
 });
 
-test('scattered chunks come in one batch, whose descriptors cannot write', async () => {
+test('readFiles yields scattered chunks in one batch with read-only file descriptors', async () => {
   await using host = await start(noise(40 * CHUNK, 1));
   await host.file.fill();
   expect(await host.packFiles()).toHaveLength(1);
@@ -172,7 +175,7 @@ test('scattered chunks come in one batch, whose descriptors cannot write', async
   expect(lengths).toEqual([20 * CHUNK]);
 });
 
-test('a read fails if the cache loses chunks while the caller copies them', async () => {
+test('readFiles fails if the cache loses chunks while the caller is copying them', async () => {
   await using host = await start(noise(4 * CHUNK, 2));
   const batches = host.file.readFiles([{ from: 0, to: 4 * CHUNK }]);
   await batches.next();
@@ -180,7 +183,7 @@ test('a read fails if the cache loses chunks while the caller copies them', asyn
   await expect(batches.next()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
 });
 
-test('a copy on this host fills the cache only with the bytes of the image', async () => {
+test('fillFromCopy caches data from a local file only if it matches the image', async () => {
   const image = noise(40 * CHUNK + 5, 3);
   await using host = await start(image);
   const fillWith = async (bytes: Buffer, ranges: readonly ImageRange[]): Promise<void> => {

@@ -35,12 +35,12 @@ function downloadAlone({ bytes, originRate, peerRate, seen, wallMs = 0 }: Alone)
   return { ms, originBytes: fromOrigin };
 }
 
-describe('one download', () => {
+describe('single download', () => {
   const anyDownload = fc.record({ seconds: between(0.1, 300), originRate: between(0.1 * MB, assumedBytesPerSecond) });
   const anyPeerRate = fc.oneof(fc.constant(0), between(1, 1000 * MB));
   const runs = { numRuns: propertyRuns(60) };
 
-  test('takes at most the stall time and a small factor longer than from the origin, at any speed of the peers', () => {
+  test("takes at most the stall timeout plus a small multiple of the origin's time, at any peer speed", () => {
     const property = fc.property(anyDownload, anyPeerRate, ({ seconds, originRate }, rate) => {
       const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate: () => rate });
       expect(ms).toBeLessThanOrEqual(stallMs + trialMs + slowFactor * seconds * 1000);
@@ -48,7 +48,7 @@ describe('one download', () => {
     fc.assert(property, runs);
   });
 
-  test('keeps that bound if the peers change their speed, or are fast only while they are compared', () => {
+  test('stays within its time bound even if the peers change speed or are fast only during origin trials', () => {
     const anyRates = fc.array(anyPeerRate, { minLength: 1, maxLength: 6 });
     const property = fc.property(anyDownload, anyRates, fc.boolean(), ({ seconds, originRate }, rates, isCheating) => {
       const peerRate: Alone['peerRate'] = (nowMs, isDirect) =>
@@ -59,7 +59,7 @@ describe('one download', () => {
     fc.assert(property, runs);
   });
 
-  test('is not held for ever by a false report that the image spreads', () => {
+  test('does not wait indefinitely on false reports that other hosts are receiving the image', () => {
     const seen = { hasSpread: true };
     const property = fc.property(anyDownload, anyTime, ({ seconds, originRate }, wallMs) => {
       const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate: () => 0, seen, wallMs });
@@ -68,14 +68,14 @@ describe('one download', () => {
     fc.assert(property, runs);
   });
 
-  test('reads nothing from the origin while the swarm is as fast as the limit, or reads are paused', () => {
+  test('does not read from the origin if the swarm matches the origin rate limit or origin reads are paused', () => {
     const slow = { bytes: 100 * MB, originRate: 100 * MB, peerRate: () => MB };
     expect(downloadAlone(slow).originBytes).toBeGreaterThan(0);
     for (const limitBytesPerSecond of [MB, 0])
       expect(downloadAlone({ ...slow, seen: { limitBytesPerSecond } }).originBytes).toBe(0);
   });
 
-  test('returns to the swarm when that has recovered', () => {
+  test('returns from the origin to the swarm once the swarm has recovered', () => {
     const peerRate = (nowMs: number): number => (nowMs < 15_000 ? 0 : 10 * MB);
     const { originBytes } = downloadAlone({ bytes: 1000 * MB, originRate: 10 * MB, peerRate });
     expect(originBytes / (10 * MB)).toBeLessThan(5 + (2 * trialMs) / 1000);
@@ -104,22 +104,22 @@ function storm(hosts: number, bytes: number, linkRate: number, wallMs: number, s
   return linkBytes / seededBytes;
 }
 
-describe('an honest storm', () => {
-  test('of 20 hosts at 20 Mbit/s reads nothing from the origin', () => {
+describe('storm without malicious hosts', () => {
+  test('a storm of 20 hosts on a 20 Mbit/s link never falls back to the origin', () => {
     fc.assert(
       fc.property(anyTime, (wallMs) => storm(20, 32 * 2 ** 20, 2.5 * MB, wallMs, 0) < 1.0001),
       { numRuns: 10 },
     );
   });
 
-  test('waits for a seeder that is paused for ten minutes', () => {
+  test('hosts in a storm wait for a seeder that is paused for ten minutes', () => {
     const property = fc.property(fc.integer({ min: 20, max: 100 }), anyTime, (hosts, wallMs) => {
       expect(storm(hosts, 10_000 * MB, 125 * MB, wallMs, 10_000, 600_000)).toBeLessThanOrEqual(1.08);
     });
     fc.assert(property, { numRuns: 3 });
   });
 
-  test('puts at most 1.08 copies on the link, whatever its size and speed', () => {
+  test("a storm of any size and speed sends at most 1.08x the image size over the origin's link", () => {
     const anyStorm = fc.tuple(fc.integer({ min: 2, max: 300 }), between(5, 300), between(MB, 125 * MB), fc.nat(10_000));
     const property = fc.property(anyStorm, anyTime, ([hosts, seconds, rate, startsMs], wallMs) => {
       expect(storm(hosts, seconds * rate, rate, wallMs, startsMs)).toBeLessThanOrEqual(1.08);

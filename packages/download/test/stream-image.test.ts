@@ -22,8 +22,8 @@ async function* readImage(
   yield* (await opened({ ...connect(node, [], []), ...node }, target, { ...options, find })).bytes;
 }
 
-describe('the stream of an image', () => {
-  test('gives exactly the bytes asked for, whatever lies at the ends', async () => {
+describe('image stream', () => {
+  test('streams exactly the requested bytes, regardless of where the range starts and ends', async () => {
     await fc.assert(
       fc.asyncProperty(
         anyImage,
@@ -43,7 +43,7 @@ describe('the stream of an image', () => {
     );
   });
 
-  test('never gives a buffer that is empty or larger than 1 MiB', async () => {
+  test('never yields a buffer that is empty or larger than 1 MiB', async () => {
     const node = createTestNode();
     const image = Buffer.concat([diskImage(33, 1), Buffer.alloc(5 << 20), noise(1 << 20, 3)]);
     const { manifest } = await ingestBytes(node, image);
@@ -54,7 +54,7 @@ describe('the stream of an image', () => {
     expect(Math.max(...lengths)).toBeLessThanOrEqual(1 << 20);
   });
 
-  test('reads no pack that the part asked for does not lie in', async () => {
+  test('reads only the chunks that overlap the requested range', async () => {
     const seeder = createTestNode();
     const node = createTestNode();
     const { manifest } = await ingestBytes(seeder, diskImage(8, 1));
@@ -67,7 +67,7 @@ describe('the stream of an image', () => {
     });
   });
 
-  test('goes on through a chunk that has rotted, with one from a peer', async () => {
+  test('replaces a corrupt chunk with one from a peer and continues streaming', async () => {
     const seeder = createTestNode();
     const node = createFetchNode(seeder, [seeder]);
     const image = diskImage(8, 1);
@@ -83,7 +83,7 @@ describe('the stream of an image', () => {
     [0.5, 1],
     [0, -1],
     [Number.NaN, 1],
-  ])('from %d for %d bytes is refused: the image has 524,288', async ([offset = 0, length = 0]) => {
+  ])('rejects offset %d with length %d for an image of 524,288 bytes', async ([offset = 0, length = 0]) => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, diskImage(8, 1));
     await expect(collect(readImage(node, manifest, { offset, length }))).rejects.toMatchObject({
@@ -91,7 +91,7 @@ describe('the stream of an image', () => {
     });
   });
 
-  test('lets go of its packs when it is left early, or aborted', async () => {
+  test("releases the image's packs when the stream is closed early or aborted", async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, diskImage(64, 1));
     for await (const buffer of readImage(node, manifest)) {

@@ -6,7 +6,7 @@ import { seek } from '../src/mount/seek.ts';
 
 const CHUNK = 65_536;
 
-test('a program that skips holes misses no data, and finds all holes up to the limit', () => {
+test('seeking over holes never skips data, and finds all holes up to the limit', () => {
   fc.assert(
     fc.property(fc.array(fc.boolean(), { minLength: 1, maxLength: 20 }), fc.nat(12), (hasData, maxHoles) => {
       const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });

@@ -31,21 +31,30 @@ async function check(findFault: (number: number, hasServiceToken: boolean) => nu
   return image !== undefined;
 }
 
-test.for([0, 502, 503, 504])('an image is allowed although three of four requests fail (%i)', async (status) => {
-  expect(await check((number) => (number % 4 === 0 ? undefined : status))).toBe(true);
-});
+test.for([0, 502, 503, 504])(
+  'allows access to an image even if three out of four Glance requests fail (status %i)',
+  async (status) => {
+    expect(await check((number) => (number % 4 === 0 ? undefined : status))).toBe(true);
+  },
+);
 
-test.for([0, 500, 503])('a Glance that keeps failing (%i) has not refused the image', async (status) => {
-  await expect(check(() => status)).rejects.toMatchObject({ code: 'GATEWAY_GLANCE_UNREACHABLE' });
-});
+test.for([0, 500, 503])(
+  'reports Glance as unreachable, instead of denying access, if every request fails (status %i)',
+  async (status) => {
+    await expect(check(() => status)).rejects.toMatchObject({ code: 'GATEWAY_GLANCE_UNREACHABLE' });
+  },
+);
 
-test("the user's token is enough if the service token has expired", async () => {
+test('falls back to the user token if the service token has expired', async () => {
   expect(await check((_, hasServiceToken) => (hasServiceToken ? 401 : undefined))).toBe(true);
 });
 
-test.for([401, 403, 404])('an image is refused after a %i for either request', async (status) => {
-  expect([await check(() => status), await check((number) => (number > 1 ? status : undefined))]).toEqual([
-    false,
-    false,
-  ]);
-});
+test.for([401, 403, 404])(
+  'denies access to an image if the metadata request or the authorization probe returns %i',
+  async (status) => {
+    expect([await check(() => status), await check((number) => (number > 1 ? status : undefined))]).toEqual([
+      false,
+      false,
+    ]);
+  },
+);

@@ -33,12 +33,12 @@ const closed = (socket: Socket): Promise<void> => new Promise((resolve) => void 
 const asNova = { headers: { 'X-Auth-Token': 'good' } };
 const slow = 'GET /v2/slow HTTP/1.1\r\nHost: g\r\nX-Auth-Token: good\r\n\r\n';
 
-describe('when clients have all connections, a new client', () => {
+describe('the connection limit', () => {
   it.each([
     ['has sent nothing', ''],
     ['never ends its headers', 'GET /v2/images HTTP/1.1\r\nX-Slow: '],
     ['never ends its body', 'POST /v2/images HTTP/1.1\r\nHost: g\r\nContent-Length: 9\r\n\r\nabc'],
-  ])('gets the place of one that %s', async (_, text) => {
+  ])('frees a slot for a new client by closing a connection that %s', async (_, text) => {
     // This fake Glance does not respond to a request until its body has arrived.
     const { glance, gateway } = await start({ maxConnections: 2 }, (request) => {
       if (request.method !== 'POST') answerAsGlance(request);
@@ -52,7 +52,7 @@ describe('when clients have all connections, a new client', () => {
     expect(download.destroyed).toBe(false);
   });
 
-  it('waits until a request has had its time at Glance', async () => {
+  it('gives Glance time to check a pending request before closing its connection for a new client', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start({ maxConnections: 1, clock, requestMs: 4000 }, (request) => {
       if (request.headers['x-auth-token'] === 'good') answerAsGlance(request);
@@ -69,11 +69,11 @@ describe('when clients have all connections, a new client', () => {
   });
 });
 
-describe('a client that sends requests without waiting for answers', () => {
+describe('HTTP pipelining', () => {
   const requests = (count: number): string =>
     Array.from({ length: count }, (_, n) => `GET /${n} HTTP/1.1\r\nHost: g\r\nX-Auth-Token: good\r\n\r\n`).join('');
 
-  it('has one of them at Glance at a time, and gets the answers in order', async () => {
+  it('forwards pipelined requests to Glance one at a time and responds in order', async () => {
     let atGlance = 0;
     const { glance, gateway } = await start({}, (request) => {
       atGlance += 1;
@@ -93,7 +93,7 @@ describe('a client that sends requests without waiting for answers', () => {
     expect(glance.connections).toBe(1);
   });
 
-  it('is cut off if it sends too many', async () => {
+  it('disconnects a client that pipelines too many requests', async () => {
     const { glance, gateway } = await start({});
     const client = await open(gateway, requests(1000));
     await closed(client);
@@ -101,7 +101,7 @@ describe('a client that sends requests without waiting for answers', () => {
   });
 });
 
-describe('a flood of connections', () => {
+describe('connection floods', () => {
   const request = (line: string, token: string, more = ''): string =>
     `${line} HTTP/1.1\r\nHost: g\r\nX-Auth-Token: ${token}\r\n${more}\r\n`;
 
@@ -114,7 +114,7 @@ describe('a flood of connections', () => {
     ['slow downloads with many tokens', (n) => request('GET /v2/slow', `good-${n}`)],
     ['slow uploads', () => request('PUT /v2/slow', 'good-other', 'Content-Length: 99\r\n')],
     ['idle connections of a user', (n) => request('GET /v2/images', `good-${n}`)],
-  ])('that send %s only delays Nova', async (_, textOf) => {
+  ])('still serves Nova during a flood of connections that send %s', async (_, textOf) => {
     const clock = createVirtualClock();
     let hasNovaRequested = false;
     const { glance, gateway } = await start({ maxConnections: 8, clock, requestMs: 4000 }, (requested) => {

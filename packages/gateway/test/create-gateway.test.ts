@@ -20,14 +20,14 @@ async function start(
   return { glance, gateway };
 }
 
-describe('the gateway', () => {
-  it('listens at several addresses', async () => {
+describe('createGateway', () => {
+  it('listens on multiple addresses', async () => {
     const { gateway } = await start();
     const { host, port } = await gateway.gateway.listen({ host: '127.0.0.1', port: 0 });
     for (const url of [gateway.url, `http://${host}:${port}`]) expect((await query(url, '/')).status).toBe(200);
   });
 
-  it('says which address it cannot have', async () => {
+  it('includes the address in the error when it cannot listen', async () => {
     const { gateway } = await start();
     await expect(gateway.gateway.listen({ host: '127.0.0.1', port: gateway.port })).rejects.toMatchObject({
       code: 'GATEWAY_BAD_ADDRESS',
@@ -35,12 +35,12 @@ describe('the gateway', () => {
     });
   });
 
-  it('ends a request whose headers never end', async () => {
+  it('responds with 408 to a request whose headers never finish', async () => {
     const { gateway } = await start({ idleConnectionMs: 10 });
     expect(await requestRaw(gateway.port, 'GET / HTTP/1.1\r\nX-Slow: ')).toContain('408 Request Timeout');
   });
 
-  it('counts every answer by what was asked', async () => {
+  it('reports the route and status of every response to the observer', async () => {
     const { gateway } = await start();
     const id = '7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e';
     await query(gateway.url, '/versions');
@@ -51,7 +51,7 @@ describe('the gateway', () => {
     ]);
   });
 
-  it('closes twice as once, and kept connections with it', async () => {
+  it('closes keep-alive connections on shutdown and tolerates a second close', async () => {
     const { gateway } = await start();
     const kept = connect(gateway.port, '127.0.0.1');
     kept.write('GET / HTTP/1.1\r\nHost: g\r\n\r\n');

@@ -24,8 +24,8 @@ async function remove(url: string, id: string, caller: object = {}): Promise<num
   return answer.statusCode;
 }
 
-describe('a DELETE', () => {
-  test('that Glance carries out makes the cluster forget the image that Glance showed before', async () => {
+describe('image deletion', () => {
+  test('looks up the image first and removes it from the cluster once Glance has deleted it', async () => {
     const { glance, images, url } = await open();
     const { id } = glance.add(ACTIVE);
     expect(await remove(url, id)).toBe(204);
@@ -34,7 +34,7 @@ describe('a DELETE', () => {
     expect(glance.requests.map(({ line }) => line)).toEqual([`GET /v2/images/${id}`, `DELETE /v2/images/${id}`]);
   });
 
-  test('uses the record that the same action of Nova has read', async () => {
+  test('reuses the metadata that Nova fetched earlier in the same action when deleting an image', async () => {
     const { glance, images, url } = await open();
     const { id } = glance.add(ACTIVE);
     const headers = { 'X-OpenStack-Request-ID': 'req-1', 'X-Auth-Token': 'hers' };
@@ -44,7 +44,7 @@ describe('a DELETE', () => {
     expect(glance.requests.map(({ line }) => line)).toEqual([`GET /v2/images/${id}`, `DELETE /v2/images/${id}`]);
   });
 
-  test.for([403, 404, 409, 500])('that Glance refuses with %i changes nothing', async (status) => {
+  test.for([403, 404, 409, 500])('keeps the cached image if Glance rejects the deletion with %i', async (status) => {
     const { glance, images, url } = await open();
     const { id } = glance.add(ACTIVE);
     glance.deleteStatus = status;
@@ -52,7 +52,7 @@ describe('a DELETE', () => {
     expect(images.forgotten).toEqual([]);
   });
 
-  test('of an image without data, or that Glance does not show, is passed on alone', async () => {
+  test('only forwards the deletion if the image has no data or its metadata is unavailable', async () => {
     const { glance, images, url } = await open({ answerMs: 30 });
     expect(await remove(url, glance.add().id)).toBe(204);
     glance.onShow = () => true; // never respond to the metadata request
@@ -60,7 +60,7 @@ describe('a DELETE', () => {
     expect(images.forgotten).toEqual([]);
   });
 
-  test('is answered at once, whatever becomes of the forgetting', async () => {
+  test('responds to a deletion immediately, even if removing the image from the cluster fails or hangs', async () => {
     const { glance, images, url } = await open();
     images.onForget = () => Promise.reject(new Error('no peer is there'));
     expect(await remove(url, glance.add(ACTIVE).id)).toBe(204);

@@ -10,7 +10,7 @@ import { query } from './support/start-gateway.ts';
 const SHOW = `/v2/images/${ID}`;
 const headers = { 'X-OpenStack-Request-ID': 'req-nova' };
 
-test('an action that has given up its prepared disk does not wait for the same signature, but the next one does', async () => {
+test('does not wait for a signature again after disk preparation gave up on it, but waits for the next Nova action', async () => {
   const plan: PreparedDisks['plan'] = async (_, { client }) => {
     const stalled = new CodedError('SWARM_NOT_SIGNED', 'the seeder has stalled');
     await expect(client?.wait(() => Promise.reject(stalled))).rejects.toBe(stalled);
@@ -23,7 +23,7 @@ test('an action that has given up its prepared disk does not wait for the same s
   expect(gateway.images.awaited).toHaveLength(1);
 });
 
-test('a request that Nova repeats after its timeout does not wait again', async () => {
+test('does not wait for a signature again when Nova retries a request after a timeout', async () => {
   const { gateway } = await start();
   const ended = Promise.withResolvers<void>();
   gateway.images.onAwaitSignature = (_, options) =>
@@ -45,7 +45,7 @@ test.for([
     glance: withData(({ socket }) => void socket.end('HTTP/1.1 206 Partial Content\r\nContent-Length: 1\r\n\r\n')),
     answers: false,
   },
-])('a store that $what answers the host: $answers', async ({ glance, answers }) => {
+])('probeStore returns $answers for a Glance store that $what', async ({ glance, answers }) => {
   let result: boolean | undefined;
   const plan: PreparedDisks['plan'] = async (_, { client, signal }) => {
     result = await client?.probeStore({ signal });

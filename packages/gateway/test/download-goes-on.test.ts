@@ -31,12 +31,12 @@ async function pass(seconds: number, clock: VirtualClock): Promise<void> {
   }
 }
 
-describe('a download from Quarry that has begun', () => {
+describe('failover during a download', () => {
   const breaks: readonly (readonly [how: string, then: () => Promise<unknown>])[] = [
     ['fails', fail],
     ['ends too early', async () => undefined],
   ];
-  it.each(breaks)('goes on from Glance at the very byte where Quarry %s', async (_, then) => {
+  it.each(breaks)('resumes from Glance at the exact byte offset when the cluster source %s', async (_, then) => {
     const { glance, gateway } = await start();
     gateway.images.onOpen = async (_image, options) => openBroken(bytes, options, 131_072, then);
     const answer = await query(gateway.url, FILE);
@@ -50,7 +50,7 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.images.origin).toEqual({ held: 0, takenBytes: bytes.length - 131_072 });
   });
 
-  it('goes on within its range', async () => {
+  it('resumes a range request from Glance within the requested range', async () => {
     const { glance, gateway } = await start();
     gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 70_000, fail);
     const answer = await query(gateway.url, FILE, { headers: { Range: 'bytes=50000-100000' } });
@@ -58,7 +58,7 @@ describe('a download from Quarry that has begun', () => {
     expect(rangesOf(glance)).toEqual(['bytes=70000-100000']);
   });
 
-  it('goes on by what it needs of the whole where the store has no ranges', async () => {
+  it('resumes by skipping the start of the full image if the Glance store does not support ranges', async () => {
     const { glance, gateway } = await start(answerAsGlance(image, { hasRanges: false }));
     gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 131_072, fail);
     const answer = await query(gateway.url, FILE);
@@ -67,7 +67,7 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.images.origin.takenBytes).toBe(bytes.length);
   });
 
-  it.each([5_000, 30_000])('goes on from Glance where Quarry is silent for %d ms', async (waitsMs) => {
+  it.each([5_000, 30_000])('resumes from Glance when the cluster sends no data for %d ms', async (waitsMs) => {
     const clock = createVirtualClock();
     const { gateway } = await start(asGlance, { clock, download: { stallMs: waitsMs } });
     gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 131_072, never);
@@ -89,7 +89,7 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.served).toMatchObject([{ served: 'quarry', reason: 'IMAGE_STALLED' }]);
   });
 
-  it('ends a range at its last byte where the store has no ranges', async () => {
+  it('stops at the last requested byte when resuming a range from a Glance store without range support', async () => {
     const { glance, gateway } = await start(answerAsGlance(image, { hasRanges: false }));
     gateway.images.onOpen = async (_, options) =>
       gateway.images.opened.length === 1 ? openBroken(bytes, options, 70_000, fail) : undefined;
@@ -98,7 +98,7 @@ describe('a download from Quarry that has begun', () => {
     expect(rangesOf(glance)).toEqual(['bytes=70000-100000', undefined]);
   });
 
-  it('is cut when the gateway closes, also if its client does not read', async () => {
+  it('aborts a download when the gateway shuts down, even if the client is not reading', async () => {
     const large = Buffer.alloc(32 * 2 ** 20); // larger than the socket buffers
     const { gateway } = await start(answerAsGlance(imageFixture(large)));
     gateway.images.onOpen = async (_, options) => openBytes(large, options, large.length);
@@ -110,7 +110,7 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.served).toMatchObject([{ served: 'interrupted', reason: 'GATEWAY_CLOSED' }]);
   });
 
-  it('waits for its turn at Glance, however long others read', async () => {
+  it('keeps waiting for a Glance read slot long after the stall timeout while other downloads are reading', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(asGlance, { clock, download: { stallMs: 5_000 } });
     gateway.images.onOpen = async (_, options) =>
@@ -127,7 +127,7 @@ describe('a download from Quarry that has begun', () => {
     expect(rangesOf(glance)).toEqual(['bytes=131072-300000']);
   });
 
-  it('goes on from Glance also where Quarry got on for longer than the stall time and then stops', async () => {
+  it('resumes from Glance when the cluster stalls after making progress for longer than the stall timeout', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(asGlance, { clock, download: { stallMs: 5_000 } });
     gateway.images.onOpen = async (_, options) => ({
@@ -142,14 +142,14 @@ describe('a download from Quarry that has begun', () => {
     expect(rangesOf(glance)).toEqual(['bytes=131072-300000']);
   });
 
-  it('has time to go on elsewhere also where the stall time is short and nothing else is said', async () => {
+  it('completes the download from Glance when only a short stall timeout is configured', async () => {
     const { gateway } = await start(asGlance, { download: { stallMs: 200 } });
     gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 131_072, never);
     const answer = await query(gateway.url, FILE);
     expect(answer.body.equals(bytes)).toBe(true);
   });
 
-  describe('and goes on from Glance', () => {
+  describe('after failover to Glance', () => {
     /**
      * Starts a download whose cluster source fails at byte 131072. Glance sends another 64 KiB and then pauses.
      * Resolves once the client has received that data.
@@ -185,7 +185,7 @@ describe('a download from Quarry that has begun', () => {
       throw new Error('Glance was not asked');
     };
 
-    it('comes back to Quarry when that can go on, and the rest never leaves the store', async () => {
+    it('switches back to the cluster when it recovers, and stops reading from the Glance store', async () => {
       const clock = createVirtualClock();
       const { gateway, answered, glanceSocket } = await startDetour(clock);
       const closed = once(glanceSocket(), 'close');
@@ -200,7 +200,7 @@ describe('a download from Quarry that has begun', () => {
       expect(gateway.images.origin).toEqual({ held: 0, takenBytes: 65_536 });
     });
 
-    it('asks Quarry again and again, and stays with Glance as long as it cannot', async () => {
+    it('keeps retrying the cluster, and reads from Glance for as long as the cluster is unavailable', async () => {
       const clock = createVirtualClock();
       const { gateway, answered, glanceGives } = await startDetour(clock);
       gateway.images.onOpen = async () => undefined;
@@ -213,7 +213,7 @@ describe('a download from Quarry that has begun', () => {
       expect(gateway.images.origin.held).toBe(0);
     });
 
-    it('ends what was opened for the way back when the download is cut', async () => {
+    it('cancels a pending attempt to switch back to the cluster when the download is aborted', async () => {
       const clock = createVirtualClock();
       const { gateway, answered, glanceSocket } = await startDetour(clock);
       let isEnded = false;
@@ -234,7 +234,7 @@ describe('a download from Quarry that has begun', () => {
     });
   });
 
-  it('goes on from Quarry where Glance is busy and Quarry can again', async () => {
+  it('resumes from the cluster if it recovers while the download is waiting for a Glance read slot', async () => {
     const { glance, gateway } = await start(asGlance, { download: { retryMs: 5 } });
     gateway.images.onOriginRead = never;
     gateway.images.onOpen = async (_, options) =>
@@ -249,7 +249,7 @@ describe('a download from Quarry that has begun', () => {
     ['Glance has another image under the id by now', { os_hash_value: 'ab'.repeat(64) }, 200],
     ['the image is gone', {}, 404],
     ['the token has expired', {}, 401],
-  ])('is cut where Quarry fails and %s', async (_, record, status) => {
+  ])('aborts the download if the cluster source fails and %s', async (_, record, status) => {
     let shows = 0;
     const { glance, gateway } = await start((request) => {
       if (request.target.endsWith('/file') || shows++ === 0) return asGlance(request);
@@ -267,7 +267,7 @@ describe('a download from Quarry that has begun', () => {
   it.each([
     ['another range', 'bytes 0-168928/300001'],
     ['another size', 'bytes 131072-300000/300002'],
-  ])('is cut where Glance goes on with %s', async (_, range) => {
+  ])('aborts the download if Glance resumes it with %s', async (_, range) => {
     const { gateway } = await start(
       withData((request) => reply(request, '206 Partial Content', [['Content-Range', range]], bytes.subarray(131_072))),
     );
@@ -277,7 +277,7 @@ describe('a download from Quarry that has begun', () => {
     expect(bytes.subarray(0, 131_072).equals(answer.body)).toBe(true);
   });
 
-  it('is cut if a proxy sends the rest in an unknown encoding', async () => {
+  it('aborts the download if a proxy sends the remaining data in an unknown encoding', async () => {
     const { glance, gateway } = await start(
       withData((request) =>
         reply(
@@ -297,7 +297,7 @@ describe('a download from Quarry that has begun', () => {
     expect(glance.requests.filter(isData).map(({ headers }) => headers['accept-encoding'])).toEqual(['identity']);
   });
 
-  it('asks Glance again where that is silent for the stall time', async () => {
+  it('requests the remaining range again when Glance sends no data for the stall timeout', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(
       withData((request, n) => {
@@ -321,7 +321,7 @@ describe('a download from Quarry that has begun', () => {
     expect(rangesOf(glance)).toEqual(['bytes=131072-300000', 'bytes=196608-300000']);
   });
 
-  it('is cut where Glance is silent for long, and not before', async () => {
+  it('aborts the download only after Glance has been unresponsive for the entire idle timeout', async () => {
     const clock = createVirtualClock();
     let isRequested = false;
     const { gateway } = await start(
@@ -339,7 +339,7 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.served).toMatchObject([{ served: 'interrupted' }]);
   });
 
-  it('is cut where its turn at Glance does not come in time, and not before', async () => {
+  it('aborts the download only after it has waited the entire queue timeout for a Glance read slot', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(asGlance, {
       clock,
@@ -363,7 +363,7 @@ describe('a download from Quarry that has begun', () => {
     expect(rangesOf(glance)).toEqual([]);
   });
 
-  it('ends all that is under way where the client leaves', async () => {
+  it('cancels the read from the cluster when the client disconnects', async () => {
     const { gateway } = await start();
     let reason: unknown;
     gateway.images.onOpen = async (_, options) => {
@@ -381,7 +381,7 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.served).toMatchObject([{ served: 'interrupted', reason: 'GATEWAY_CLIENT_GONE' }]);
   });
 
-  it('holds Quarry up where the client does not read', async () => {
+  it('applies backpressure to the cluster source while the client is not reading', async () => {
     const big = patternBytes(32 * 2 ** 20);
     const { gateway } = await start(answerAsGlance(imageFixture(big)));
     let given = 0;

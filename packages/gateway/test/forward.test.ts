@@ -33,8 +33,8 @@ async function until(what: () => boolean): Promise<void> {
   while (!what()) await new Promise((resolve) => setImmediate(resolve));
 }
 
-describe('a request that is passed on', () => {
-  it('arrives with its headers in their order and case, without those of the connection', async () => {
+describe('request forwarding', () => {
+  it('preserves the order and case of request headers and removes hop-by-hop headers', async () => {
     const { glance, gateway } = await start((request) => reply(request, '200 OK', []));
     const lines = ['Host: quarry:9292', 'x-Odd: \xe9', 'X-Auth-Token: t', 'x-odd: 2', 'Accept-Encoding: gzip'];
     await requestRaw(
@@ -49,7 +49,7 @@ describe('a request that is passed on', () => {
     ]);
   });
 
-  it('names Glance as its host, for a proxy that routes by name; links in the answer lead back to the gateway', async () => {
+  it("sets the Host header to Glance's address and rewrites links in the response to point to the gateway", async () => {
     const glance: ScriptedGlance = await startScriptedGlance((request) => {
       const own = `${glance.url}/image/v2/`;
       if (request.method === 'POST') return reply(request, '201 Created', [['Location', `${own}images/1`]]);
@@ -68,7 +68,7 @@ describe('a request that is passed on', () => {
     expect(made.headers.location).toBe(`${gateway.url}/v2/images/1`);
   });
 
-  it('is redirected within the gateway, but not in a circle', async () => {
+  it('rewrites redirects to point to the gateway unless that would create a loop', async () => {
     const { glance, gateway } = await start((request) =>
       reply(request, '302 Found', [['Location', `https://127.0.0.1:${glance.port}/v2/`]]),
     );
@@ -76,7 +76,7 @@ describe('a request that is passed on', () => {
     expect((await query(gateway.url, '/v2/')).headers.location).toBe(`https://127.0.0.1:${glance.port}/v2/`);
   });
 
-  it('keeps its length, or is chunked where it had none', async () => {
+  it("preserves the request's Content-Length, and uses chunked encoding if there is none", async () => {
     const bodies: string[] = [];
     const { glance, gateway } = await start(async (request) => {
       if (request.headers['transfer-encoding']) {
@@ -96,7 +96,7 @@ describe('a request that is passed on', () => {
     expect(glance.requests.map(({ headers }) => headers['content-length'])).toEqual(['2', undefined, '0']);
   });
 
-  it('sends its body only once Glance says that it is welcome, if it says that it waits for that', async () => {
+  it('relays 100 Continue from Glance to a client that waits for it before sending its body', async () => {
     const seen: string[] = [];
     const { gateway } = await start(async (request) => {
       seen.push('head');
@@ -118,7 +118,7 @@ describe('a request that is passed on', () => {
     socket.destroy();
   });
 
-  it('is answered where Glance refuses it before its body is read', async () => {
+  it("relays Glance's rejection of a request whose body has not been read yet", async () => {
     const { gateway } = await start((request) => {
       request.socket.write('HTTP/1.1 413 Too Large\r\nContent-Type: text/plain\r\nContent-Length: 3\r\n\r\nbig');
     });
@@ -127,7 +127,7 @@ describe('a request that is passed on', () => {
     expect(answer.body.toString()).toBe('big');
   });
 
-  it('is sent again on a new connection where the kept one was just closed, if to ask twice is to ask once', async () => {
+  it('retries a safe request on a new connection if Glance just closed the keep-alive connection', async () => {
     let isStale = false;
     const { glance, gateway } = await start((request) => {
       if (isStale && request.connection === 0) return void request.socket.resetAndDestroy();
@@ -143,7 +143,7 @@ describe('a request that is passed on', () => {
     ]);
   });
 
-  it('has a connection of its own where it must not be sent twice', async () => {
+  it('opens a new connection for each request that is unsafe to retry', async () => {
     const { glance, gateway } = await start((request) => reply(request, '204 No Content', []));
     await query(gateway.url, '/v2/images');
     for (const method of ['DELETE', 'POST', 'PATCH', 'PUT']) await query(gateway.url, '/v2/images/x', { method });
@@ -151,15 +151,15 @@ describe('a request that is passed on', () => {
   });
 });
 
-describe('an answer that is passed on', () => {
-  it('is the same to the byte: status line, headers, body', async () => {
+describe('response relaying', () => {
+  it('relays the status line, headers and body byte for byte', async () => {
     const head = 'HTTP/1.1 299 Odd  Reason\r\nx-b: 1\r\nX-A: \xe9\r\nX-b: 2\r\nDate: never\r\nContent-Length: 3\r\n';
     const { gateway } = await start(({ socket }) => void socket.write(`${head}\r\na\xffb`, 'latin1'));
     const answer = await requestRaw(gateway.port, 'GET / HTTP/1.1\r\nHost: g\r\nConnection: close\r\n\r\n');
     expect(answer).toBe(`${head}Connection: close\r\n\r\na\xffb`);
   });
 
-  it('keeps the connection open in the words of Glance: only for who asks', async () => {
+  it('sends "Connection: keep-alive" only to clients that request it, as Glance does', async () => {
     const { gateway } = await start((request) => reply(request, '200 OK', [['X-A', '1']]));
     const requested = (connection: string): string => `GET / HTTP/1.1\r\nHost: g\r\n${connection}\r\n`;
     const text = requested('Connection: keep-alive\r\n') + requested('') + requested('Connection: close\r\n');
@@ -169,7 +169,7 @@ describe('an answer that is passed on', () => {
     );
   });
 
-  it('is not followed where it leads elsewhere', async () => {
+  it('relays a redirect to another server without following it', async () => {
     const { gateway } = await start((request) => reply(request, '302 Found', [['Location', 'http://127.0.0.1:1/']]));
     expect(await query(gateway.url, '/v2')).toMatchObject({
       status: 302,
@@ -177,7 +177,7 @@ describe('an answer that is passed on', () => {
     });
   });
 
-  it('gets no date of ours', async () => {
+  it('does not add a Date header to a relayed response', async () => {
     const { gateway } = await start((request) => reply(request, '200 OK', []));
     expect((await query(gateway.url, '/')).headers.date).toBeUndefined();
   });
@@ -185,21 +185,21 @@ describe('an answer that is passed on', () => {
   it.each([
     ['in chunks', 'Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n1\r\nc\r\n0\r\n\r\n'],
     ['until the connection closes', 'Connection: close\r\n\r\nabc'],
-  ])('arrives whole where Glance sends it %s', async (_, rest) => {
+  ])('relays the complete body when Glance sends it %s', async (_, rest) => {
     const { gateway } = await start(({ socket }) => void socket.end(`HTTP/1.1 200 OK\r\n${rest}`));
     const answer = await query(gateway.url, '/');
     expect(answer).toMatchObject({ status: 200, isWhole: true });
     expect(answer.body.toString()).toBe('abc');
   });
 
-  it('comes after what Glance says in between', async () => {
+  it('relays the final response that follows an interim 1xx response', async () => {
     const { gateway } = await start(({ socket }) => {
       socket.write('HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok');
     });
     expect((await query(gateway.url, '/')).body.toString()).toBe('ok');
   });
 
-  it('keeps the body of a 503, as HTML and as JSON', async () => {
+  it('preserves the HTML or JSON body of a 503 response', async () => {
     for (const [type, body] of [
       ['text/html', '<html>busy</html>'],
       ['application/json', '{"code":"503"}'],
@@ -211,7 +211,7 @@ describe('an answer that is passed on', () => {
     }
   });
 
-  it('gets a Content-Type where it is an error without one: Nova fails on that, and does not ask again', async () => {
+  it('adds a Content-Type to an error response that has none, because Nova would fail instead of retrying', async () => {
     const { gateway } = await start((request) => reply(request, '503 Busy', []));
     expect((await query(gateway.url, '/')).headers['content-type']).toBe('text/plain');
   });
@@ -219,7 +219,7 @@ describe('an answer that is passed on', () => {
   it.each([
     ['is cut short', (socket: WireRequest['socket']) => void socket.end('abc')],
     ['is reset', (socket: WireRequest['socket']) => void socket.write('abc', () => socket.resetAndDestroy())],
-  ])('is cut for the client where it %s, never padded', async (_, then) => {
+  ])("aborts the client connection without padding the body when Glance's response %s", async (_, then) => {
     const { gateway } = await start(({ socket }) => {
       socket.write('HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n', () => then(socket));
     });
@@ -228,7 +228,7 @@ describe('an answer that is passed on', () => {
     expect('abc'.startsWith(answer.body.toString())).toBe(true);
   });
 
-  it('is cut where a chunked one breaks off, without the mark of its end', async () => {
+  it('omits the terminating chunk when a chunked response from Glance is truncated', async () => {
     const { gateway } = await start(({ socket }) => {
       socket.end('HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n');
     });
@@ -236,7 +236,7 @@ describe('an answer that is passed on', () => {
     expect(answer).not.toMatch(/\r\n0\r\n\r\n$/);
   });
 
-  it('is cut where Glance is silent in the middle for too long', async () => {
+  it('aborts the response when Glance stalls mid-body for longer than the idle timeout', async () => {
     const clock = createVirtualClock();
     const { gateway } = await start(
       ({ socket }) => void socket.write('HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc'),
@@ -253,7 +253,7 @@ describe('an answer that is passed on', () => {
     expect(await answered).toMatchObject({ status: 200, isWhole: false });
   });
 
-  it('waits for a client that does not read, and for nobody else', async () => {
+  it('does not time out a response while waiting for a client that is not reading', async () => {
     const clock = createVirtualClock();
     const body = Buffer.alloc(24 * 2 ** 20, 'x');
     const { glance, gateway } = await start(
@@ -279,13 +279,13 @@ describe('an answer that is passed on', () => {
   });
 });
 
-describe('a Glance that does not answer', () => {
+describe('Glance failures', () => {
   it.each([
     ['GET', 503],
     ['DELETE', 503],
     ['POST', 503],
     ['PUT', 502],
-  ])('that cannot be reached makes of a %s a %i in words', async (method, status) => {
+  ])('responds to a %s with a plain-text %i when Glance is unreachable', async (method, status) => {
     const { glance, gateway } = await start(() => {});
     await glance.close();
     const answer = await query(gateway.url, '/v2/images', { method, headers: { 'X-Auth-Token': 'secret' } });
@@ -299,21 +299,21 @@ describe('a Glance that does not answer', () => {
     ['POST', 502],
     ['PUT', 502],
   ])(
-    'that breaks off before it answers makes of a %s a %i: what was sent may have been done',
+    'responds to a %s with %i when Glance disconnects after it might have processed the request',
     async (method, status) => {
       const { gateway } = await start(({ socket }) => void socket.destroy());
       expect(await query(gateway.url, '/v2/images', { method })).toMatchObject({ status });
     },
   );
 
-  it('that speaks no HTTP makes a 503 of a question, and tells nothing of what it said', async () => {
+  it('responds with 503 when the upstream server does not speak HTTP, without exposing what it sent', async () => {
     const { gateway } = await start(({ socket }) => void socket.end('SSH-2.0-secret\r\n\r\n'));
     const answer = await query(gateway.url, '/v2/images');
     expect(answer.status).toBe(503);
     expect(answer.body.toString() + gateway.log.join('')).not.toContain('SSH-2.0');
   });
 
-  it('that hangs makes a 503 after the time it has to answer', async () => {
+  it('responds with 503 when Glance does not respond within the timeout', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(() => {}, { clock, answerMs: 1_000 });
     const answered = query(gateway.url, '/v2/images');
@@ -322,7 +322,7 @@ describe('a Glance that does not answer', () => {
     expect(await answered).toMatchObject({ status: 503 });
   });
 
-  it('may take as long as it likes to carry out what must not be asked twice', async () => {
+  it('waits indefinitely for Glance to respond to a request that is unsafe to retry', async () => {
     const clock = createVirtualClock();
     let finish: () => void = () => {};
     const { glance, gateway } = await start(
@@ -339,8 +339,8 @@ describe('a Glance that does not answer', () => {
   });
 });
 
-describe('a client', () => {
-  it('that leaves before the answer ends the request to Glance', async () => {
+describe('client failures', () => {
+  it('aborts the Glance request when the client disconnects before the response', async () => {
     const { glance, gateway } = await start(() => {});
     const socket = connect(gateway.port, '127.0.0.1');
     socket.write('GET / HTTP/1.1\r\nHost: g\r\n\r\n');
@@ -350,7 +350,7 @@ describe('a client', () => {
     expect(gateway.answered).toEqual([]);
   });
 
-  it('that leaves in the middle of its upload does not make it look like a whole one', async () => {
+  it('does not send Glance the terminating chunk when the client disconnects mid-upload', async () => {
     let ended = '';
     const { glance, gateway } = await start(async (request) => {
       ended = await bodyOf(request);
@@ -363,7 +363,7 @@ describe('a client', () => {
     expect(ended).not.toContain('0\r\n\r\n');
   });
 
-  it('that speaks no HTTP, or too much of it, is told so in a word', async () => {
+  it('rejects malformed and oversized HTTP requests', async () => {
     const { gateway } = await start((request) => reply(request, '200 OK', []), { maxHeaderBytes: 2_000 });
     expect(await requestRaw(gateway.port, 'nonsense\r\n\r\n')).toMatch(
       /^HTTP\/1.1 400 Bad Request\r\nContent-Type: text/,

@@ -41,16 +41,19 @@ function proxy(frame: Frame, { hasRanges = true, record = image.record, data = b
   };
 }
 
-describe.for(Object.entries(FRAMES))('behind a proxy that answers with %s', ([, frame]) => {
-  test.for([true, false])('an image is shared and limited (ranges: %s)', async (hasRanges) => {
-    const { gateway } = await start(proxy(frame, { hasRanges }));
-    const answer = await query(gateway.url, FILE, { headers: { 'Accept-Encoding': 'gzip, deflate' } });
-    expect(answer.body.equals(bytes)).toBe(true);
-    expect(answer.headers['content-length']).toBe(`${bytes.length}`);
-    expect(gateway.images.origin.takenBytes).toBe(bytes.length);
-  });
+describe.for(Object.entries(FRAMES))('a proxy that responds with %s', ([, frame]) => {
+  test.for([true, false])(
+    'serves the complete image and counts it against the Glance rate limit (range support: %s)',
+    async (hasRanges) => {
+      const { gateway } = await start(proxy(frame, { hasRanges }));
+      const answer = await query(gateway.url, FILE, { headers: { 'Accept-Encoding': 'gzip, deflate' } });
+      expect(answer.body.equals(bytes)).toBe(true);
+      expect(answer.headers['content-length']).toBe(`${bytes.length}`);
+      expect(gateway.images.origin.takenBytes).toBe(bytes.length);
+    },
+  );
 
-  test('an answer that breaks off is continued, and does not count as the image', async () => {
+  test('detects a truncated response and resumes the download', async () => {
     let answers = 0;
     const [whole, cut] = [proxy(frame, { hasRanges: false }), proxy(frame, { data: bytes.subarray(0, 200_000) })];
     const { gateway } = await start((request) => (isData(request) && answers++ === 0 ? cut : whole)(request));
@@ -58,14 +61,17 @@ describe.for(Object.entries(FRAMES))('behind a proxy that answers with %s', ([, 
     expect(answers).toBe(2);
   });
 
-  test.for([-100_000, -1])('an image that is passed on is cut if its size is wrong by %i', async (difference) => {
-    const record = { ...image.record, os_hash_value: null, size: bytes.length - difference };
-    const { gateway } = await start(proxy(frame, { record }));
-    expect((await query(gateway.url, FILE).catch(() => undefined))?.isWhole).not.toBe(true);
-  });
+  test.for([-100_000, -1])(
+    'aborts a forwarded download whose size differs from the metadata by %i bytes',
+    async (difference) => {
+      const record = { ...image.record, os_hash_value: null, size: bytes.length - difference };
+      const { gateway } = await start(proxy(frame, { record }));
+      expect((await query(gateway.url, FILE).catch(() => undefined))?.isWhole).not.toBe(true);
+    },
+  );
 });
 
-test('an image with the largest record that Glance allows is shared, and the client gets the whole record', async () => {
+test('serves an image with the largest metadata that Glance allows, and relays that metadata in full', async () => {
   const notes = Array.from({ length: 128 }, (_, i) => [`note${i}`, '"\\x'.repeat(8000)]);
   const record = { ...Object.fromEntries(notes), ...image.record };
   const { gateway } = await start(proxy(chunked, { record }), { preparedDisks: { plan: async () => undefined } });

@@ -2,14 +2,14 @@ import { createBufferAllocator, createVirtualClock } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
 import { freeBuffer, Tee } from '../src/tee.ts';
 
-describe('a buffer that is freed', () => {
-  it('is empty, and its memory is given back', () => {
+describe('freeBuffer', () => {
+  it('empties the buffer and releases its memory', () => {
     const bytes = new Uint8Array(64);
     freeBuffer(bytes);
     expect([bytes.length, bytes.buffer.byteLength]).toEqual([0, 0]);
   });
 
-  it('stays where it is a part of something larger, or other threads may see it', () => {
+  it('does not free a view into a larger buffer, or a buffer that is shared between threads', () => {
     const part = new Uint8Array(64).subarray(0, 32);
     const shared = new Uint8Array(new SharedArrayBuffer(64));
     for (const bytes of [part, shared]) freeBuffer(bytes);
@@ -17,7 +17,7 @@ describe('a buffer that is freed', () => {
   });
 });
 
-describe('a tee', () => {
+describe('Tee buffer release', () => {
   const clock = createVirtualClock();
   const source = async function* (count: number): AsyncGenerator<Uint8Array, void, undefined> {
     for (let i = 0; i < count; i += 1) yield Uint8Array.of(i);
@@ -30,7 +30,7 @@ describe('a tee', () => {
     return { freed, tee: new Tee(source(count), { clock }, { ...options, onDone }) };
   };
 
-  it('is done with a buffer when both readers are, whoever is first', async () => {
+  it('releases a buffer once both readers have finished with it, in either order', async () => {
     const { tee, freed } = start(3);
     const ofFirst = await Array.fromAsync(tee.first);
     const second = secondOf(tee, 1);
@@ -45,7 +45,7 @@ describe('a tee', () => {
     expect(freed).toEqual([0, 1]);
   });
 
-  it('does not count freed buffers as waiting for the second reader', async () => {
+  it("does not count freed buffers toward the second reader's backlog", async () => {
     const blocks = async function* (): AsyncGenerator<Uint8Array> {
       for (let i = 0; i < 20; i += 1) yield new Uint8Array(10_000);
     };
@@ -58,7 +58,7 @@ describe('a tee', () => {
     expect(await second.next()).toMatchObject({ done: true });
   });
 
-  it('keeps nothing for a second reader that was left behind', async () => {
+  it('does not retain buffers for a second reader that was dropped', async () => {
     const { tee, freed } = start(4);
     const ofFirst: Uint8Array[] = [];
     for (let i = 0; i < 3; i += 1) ofFirst.push((await tee.first[Symbol.asyncIterator]().next()).value as Uint8Array);

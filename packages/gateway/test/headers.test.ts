@@ -2,29 +2,29 @@ import { describe, expect, it } from 'vitest';
 import { endToEndHeaders, findHeader } from '../src/headers.ts';
 
 describe('endToEndHeaders', () => {
-  it('keeps order, case and repetition', () => {
+  it('preserves header order, case and duplicates', () => {
     const raw = ['X-b', '1', 'x-A', '2', 'X-B', '3', 'Set-Cookie', 'a', 'Set-Cookie', 'b'];
     expect(endToEndHeaders(raw)).toEqual(raw);
   });
 
-  it('leaves out what belongs to the connection, and what its Connection header names', () => {
+  it('removes hop-by-hop headers, including those listed in the Connection header', () => {
     const raw = ['Host', 'g', 'Connection', 'keep-alive, X-Hop', 'x-hop', '1', 'Keep-Alive', 't', 'TE', 'trailers'];
     const more = ['Transfer-Encoding', 'chunked', 'Upgrade', 'h2c', 'Proxy-Connection', 'close', 'Trailer', 'x'];
     expect(endToEndHeaders([...raw, ...more])).toEqual(['Host', 'g']);
   });
 
-  it('keeps the length and the host, whatever a Connection header says of them', () => {
+  it('keeps Content-Length and Host even if the Connection header lists them', () => {
     const raw = ['Connection', 'content-length, host', 'Content-Length', '5', 'Host', 'g'];
     expect(endToEndHeaders(raw)).toEqual(['Content-Length', '5', 'Host', 'g']);
   });
 
-  it('leaves out what it is told to', () => {
+  it('removes the headers that the caller excludes', () => {
     expect(endToEndHeaders(['Range', 'bytes=0-', 'Accept', '*/*'], ['range'])).toEqual(['Accept', '*/*']);
   });
 });
 
 describe('findHeader', () => {
-  it('finds the first of a name in any case', () => {
+  it('returns the first header with a matching name, ignoring case', () => {
     expect(findHeader(['X-A', '1', 'x-a', '2'], 'x-a')).toBe('1');
     expect(findHeader(['X-A', '1'], 'x-b')).toBeUndefined();
   });

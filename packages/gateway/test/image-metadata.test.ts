@@ -14,8 +14,8 @@ function parse(fields: Record<string, unknown>) {
   );
 }
 
-describe("Glance's record of an image", () => {
-  test('tells of a snapshot whose image, and which instance, it is of', () => {
+describe('parseMetadata', () => {
+  test('extracts the base image and instance of a snapshot', () => {
     expect(parse({ base_image_ref: BASE, instance_uuid: 'i-1', size: null, os_hash_algo: null })).toEqual({
       ref: REF,
       dedupScope: 'project:p1',
@@ -38,7 +38,7 @@ describe("Glance's record of an image", () => {
     [{ visibility: undefined }, 'project:p1'],
     [{ owner: null }, 'project:unowned'],
     [{ owner: '' }, 'project:unowned'],
-  ] as const)('%o is of the domain %s', ([fields, dedupScope]) => {
+  ] as const)('maps %o to dedup scope %s', ([fields, dedupScope]) => {
     expect(parse(fields).dedupScope).toBe(dedupScope);
   });
 
@@ -50,17 +50,20 @@ describe("Glance's record of an image", () => {
     ['sha512', HEX.slice(1), undefined],
     ['constructor', HEX, undefined],
     [null, null, undefined],
-  ] as const)('a hash %s of %s is read as it is, or not at all', ([os_hash_algo, os_hash_value, hash]) => {
-    const record = parse({ status: 'active', size: 3, os_hash_algo, os_hash_value });
-    expect(record.hash).toEqual(hash);
-    expect(boundImage(record) !== undefined).toBe(hash !== undefined);
-  });
+  ] as const)(
+    'accepts a hash only if it is supported and well-formed (algorithm %s, value %s)',
+    ([os_hash_algo, os_hash_value, hash]) => {
+      const record = parse({ status: 'active', size: 3, os_hash_algo, os_hash_value });
+      expect(record.hash).toEqual(hash);
+      expect(boundImage(record) !== undefined).toBe(hash !== undefined);
+    },
+  );
 
-  test('what names the base image may be anything, and is then no image', () => {
+  test('ignores a base_image_ref that is not a valid image ID', () => {
     expect(parse({ base_image_ref: '../../etc/passwd' }).baseImage).toBeUndefined();
   });
 
-  test('shows a signature and an instance, however many properties a user adds', () => {
+  test('finds the signature, instance and base image among thousands of user properties', () => {
     const others = Object.fromEntries(Array.from({ length: 2000 }, (_, index) => [`p${index}`, 'short']));
     const record = parse({ ...others, img_signature: 'x'.repeat(500), instance_uuid: BASE, base_image_ref: BASE });
     expect(record).toMatchObject({ isSigned: true, instance: BASE, baseImage: BASE });
@@ -72,7 +75,7 @@ describe("Glance's record of an image", () => {
     ['null', 'null'],
     ['no status', JSON.stringify({ id: ID })],
     ['an owner that names no project', JSON.stringify({ id: ID, status: 'active', owner: 'a/../b' })],
-  ] as const)('%s is refused', ([, text]) => {
+  ] as const)('rejects metadata that %s', ([, text]) => {
     expect(() => parseMetadata(text, REF)).toThrow(expect.objectContaining({ code: 'GATEWAY_BAD_RESPONSE' }));
   });
 });

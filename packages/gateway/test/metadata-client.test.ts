@@ -13,7 +13,7 @@ const LONG = 'x'.repeat(300_000);
 const ZIPPED = gzipSync('ok').toString('latin1');
 const CHUNKED = head('200 OK', 'Transfer-Encoding: chunked');
 
-describe.for(['request', 'get'] as const)('%s', (send) => {
+describe.for(['request', 'get'] as const)('Upstream.%s', (send) => {
   /** Starts a fake Glance that sends the given text and closes the connection. Without any text, it never responds. */
   async function start(answer?: string) {
     const received = Promise.withResolvers<[string, Socket]>();
@@ -55,9 +55,11 @@ describe.for(['request', 'get'] as const)('%s', (send) => {
     ['too long headers', head('200 OK', `X: ${LONG}`), 'GATEWAY_BAD_RESPONSE'],
     ['another protocol', 'SSH-2.0\r\n', 'GATEWAY_BAD_RESPONSE'],
     ['nothing', '', 'GATEWAY_GLANCE_UNREACHABLE'],
-  ])('understands %s', async ([, answer, expected]) => expect(await (await start(answer)).result).toBe(expected));
+  ])('handles a Glance response with %s', async ([, answer, expected]) =>
+    expect(await (await start(answer)).result).toBe(expected),
+  );
 
-  test('sends all headers of the caller, and the name of Glance', async () => {
+  test("sends all of the caller's headers, with Host set to Glance's address", async () => {
     const { received, host } = await start('');
     const lines = (await received)[0].toLowerCase().split('\r\n');
     expect(lines.filter((line) => line !== '' && !line.startsWith('connection:'))).toEqual([
@@ -70,12 +72,15 @@ describe.for(['request', 'get'] as const)('%s', (send) => {
     ]);
   });
 
-  test.for(['GATEWAY_STALLED', 'GATEWAY_CLOSED'])('leaves a silent Glance with %s', async (code) => {
-    const { result, received, clock, upstream } = await start();
-    const closed = once((await received)[1], 'close');
-    if (code === 'GATEWAY_CLOSED') upstream.close();
-    else await clock.advance(1000);
-    expect(await result).toBe(code);
-    await closed;
-  });
+  test.for(['GATEWAY_STALLED', 'GATEWAY_CLOSED'])(
+    'fails with %s and closes the connection when Glance does not respond',
+    async (code) => {
+      const { result, received, clock, upstream } = await start();
+      const closed = once((await received)[1], 'close');
+      if (code === 'GATEWAY_CLOSED') upstream.close();
+      else await clock.advance(1000);
+      expect(await result).toBe(code);
+      await closed;
+    },
+  );
 });

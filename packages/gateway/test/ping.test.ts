@@ -44,20 +44,20 @@ function statusOf(headers: Record<string, string>, path = '*'): Promise<number |
   });
 }
 
-describe('a question that may not be passed on', () => {
-  test('is answered by the gateway itself, and Glance hears nothing of it', async () => {
+describe('OPTIONS health probe', () => {
+  test('responds to OPTIONS with Max-Forwards: 0 without contacting Glance', async () => {
     expect(await statusOf({ 'Max-Forwards': '0' })).toBe(200);
     expect(await statusOf({ 'Max-Forwards': '0' }, '/v2/images')).toBe(200);
     expect(requested).toEqual([]);
   });
 
-  test('is Glance’s to answer where it may be', async () => {
+  test('forwards OPTIONS to Glance if Max-Forwards is absent or nonzero', async () => {
     expect(await statusOf({}, '/v2/images')).toBe(405);
     expect(await statusOf({ 'Max-Forwards': '1' }, '/v2/images')).toBe(405);
     expect(requested).toEqual(['OPTIONS /v2/images', 'OPTIONS /v2/images']);
   });
 
-  test('is answered while Glance is silent', async () => {
+  test('responds to OPTIONS with Max-Forwards: 0 while Glance is unresponsive', async () => {
     glance.removeAllListeners('request');
     const waiting = statusOf({}, '/v2/images').catch(() => undefined);
     expect(await statusOf({ 'Max-Forwards': '0' })).toBe(200);

@@ -24,7 +24,7 @@ const withQcow2 = (request: WireRequest): void =>
 const show = async (url: string, sent: Record<string, string> = headers): Promise<unknown> =>
   JSON.parse((await query(url, SHOW, { headers: sent })).body.toString());
 
-test('Nova gets an empty image without a hash while its disk is prepared', async () => {
+test('sends Nova metadata without a hash, and an empty body, when its disk is prepared', async () => {
   const { gateway } = await start(asGlance, { preparedDisks: disks(placed) });
   const details = await query(gateway.url, SHOW, { headers });
   const { checksum: _, os_hash_algo: __, os_hash_value: ___, ...rest } = image.record;
@@ -37,13 +37,13 @@ test('Nova gets an empty image without a hash while its disk is prepared', async
   expect(gateway.served).toMatchObject([{ served: 'prepared', sentBytes: 0, reason: undefined }]);
 });
 
-test('Nova gets the format raw once its file is replaced, also from a gateway that has just started', async () => {
+test('reports disk_format raw to Nova once its file has been replaced, even on a freshly started gateway', async () => {
   const { gateway } = await start(withQcow2, { preparedDisks: { plan: async () => 'placed' } });
   expect(await show(gateway.url)).toEqual({ ...qcow2, disk_format: 'raw' });
   expect(await show(gateway.url, { 'X-Auth-Token': 'secret' })).toEqual(qcow2);
 });
 
-test('the download breaks off if the files cannot be placed after the headers, and the image stays qcow2', async () => {
+test('aborts the download and keeps reporting qcow2 if preparation fails after the headers were sent', async () => {
   const failing: Preparation['run'] = async ({ beginAnswer }) => {
     beginAnswer();
     throw new Error('the writer has died');
@@ -54,7 +54,7 @@ test('the download breaks off if the files cannot be placed after the headers, a
   expect(await show(gateway.url)).toMatchObject({ disk_format: 'qcow2' });
 });
 
-test('the image follows if the disk cannot be prepared, with what a client needs to notice a broken download', async () => {
+test('falls back to sending the image, with Content-Md5 and Content-Length, if the disk cannot be prepared', async () => {
   const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
   gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
   await query(gateway.url, SHOW, { headers });
@@ -70,7 +70,7 @@ test('the image follows if the disk cannot be prepared, with what a client needs
 
 const wrong = Buffer.from(bytes).fill(7, 1000, 1001);
 
-test('the gateway does not hash an image that a seeder has signed', async () => {
+test('does not hash an image that a seeder has signed', async () => {
   const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
   gateway.images.onOpen = async (_, options) => openBytes(wrong, options); // only hashing would detect the corruption
   await query(gateway.url, SHOW, { headers });
@@ -78,14 +78,14 @@ test('the gateway does not hash an image that a seeder has signed', async () => 
   expect([answer.isWhole, answer.body.equals(wrong)]).toEqual([true, true]);
 });
 
-test('the gateway compares the hash that Nova does not know: a right unsigned image arrives', async () => {
+test('delivers an unsigned image that matches the hash withheld from Nova', async () => {
   const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
   await query(gateway.url, SHOW, { headers });
   const answer = await query(gateway.url, FILE, { headers });
   expect([answer.isWhole, answer.body.equals(bytes)]).toEqual([true, true]);
 });
 
-test('the gateway compares the hash that Nova does not know: a wrong unsigned image breaks off', async () => {
+test('aborts the download of an unsigned image that does not match the hash withheld from Nova', async () => {
   const wrongGlance = answerAsGlance({ ...image, bytes: wrong });
   const { gateway } = await start(wrongGlance, { preparedDisks: disks(async () => false) });
   await query(gateway.url, SHOW, { headers });
@@ -98,7 +98,7 @@ test('the gateway compares the hash that Nova does not know: a wrong unsigned im
 test.for([
   ['an image of which no disk is expected', headers, false],
   ['a client that is not Nova', { 'X-Auth-Token': 'secret' }, true],
-] as const)('%s: metadata and image are the usual ones', async ([, sent, isExpected]) => {
+] as const)('serves unmodified metadata and data for %s', async ([, sent, isExpected]) => {
   const { gateway } = await start(asGlance, {
     preparedDisks: isExpected ? disks(placed) : { plan: async () => undefined },
   });
@@ -109,7 +109,7 @@ test.for([
   expect(answer.body.equals(bytes)).toBe(true);
 });
 
-test('no disk is prepared for a caller that Glance refuses', async () => {
+test('does not prepare a disk for a caller that Glance rejects', async () => {
   let requested = 0;
   const prepare = async (): Promise<boolean> => (requested += 1) > 0;
   const answer = (request: WireRequest): void =>
@@ -122,7 +122,7 @@ test('no disk is prepared for a caller that Glance refuses', async () => {
   expect(requested).toBe(0);
 });
 
-test('Glance is asked with the token of the same caller whether it may read the base image', async () => {
+test('checks access to the base image with the token of the same caller', async () => {
   const allowed: boolean[] = [];
   const { gateway, glance } = await start(asGlance, {
     preparedDisks: {
@@ -137,14 +137,14 @@ test('Glance is asked with the token of the same caller whether it may read the 
   expect(new Set(glance.requests.map((request) => request.headers['x-auth-token']))).toEqual(new Set(['secret']));
 });
 
-test('Nova gets an error instead of the metadata if it must not download the image', async () => {
+test('returns an error instead of the metadata if Nova must not download the image', async () => {
   const refusal = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'an old disk is in the way');
   const { gateway } = await start(asGlance, { preparedDisks: { plan: () => Promise.reject(refusal) } });
   const answer = await query(gateway.url, SHOW, { headers });
   expect([answer.status, answer.body.toString()]).toEqual([503, 'an old disk is in the way\n']);
 });
 
-test('a preparation that needs to be alone gives way to a running download of another client', async () => {
+test('falls back to a regular download if a preparation needs exclusive access while another client is downloading', async () => {
   const alone: Preparation['run'] = async (options) => {
     try {
       using _alone = options.excludeOthers();

@@ -43,8 +43,8 @@ async function startCloud(lifeSeconds: number | undefined, { holdsKeystone = fal
 
 const heldRequests = ({ glance }: Cloud): number => glance.requests.filter(isData).length;
 
-describe('a download that Glance allowed before the token expired', () => {
-  it('goes on from Glance after Quarry has failed, where the token is about to expire', async () => {
+describe('token expiry during a download', () => {
+  it('resumes from the reserved Glance response if the cluster fails after the token has expired', async () => {
     const cloud = await startCloud(5);
     const failing = Promise.withResolvers<never>();
     cloud.gateway.images.onOpen = async (_image, options) => openBroken(bytes, options, 131_072, () => failing.promise);
@@ -58,7 +58,7 @@ describe('a download that Glance allowed before the token expired', () => {
     expect(cloud.gateway.images.origin.held).toBe(0);
   });
 
-  it('comes from Glance after it has waited for its turn', async () => {
+  it('serves from the reserved Glance response if the token expires while waiting for a read slot', async () => {
     const cloud = await startCloud(5);
     const turn = Promise.withResolvers<void>();
     cloud.gateway.images.onOriginRead = async () => {
@@ -74,7 +74,7 @@ describe('a download that Glance allowed before the token expired', () => {
     expect(answer.body.equals(bytes)).toBe(true);
   });
 
-  it('holds no second worker of Glance while its own request is open', async () => {
+  it('does not occupy a second Glance worker while the download is already reading from Glance', async () => {
     const cloud = await startCloud(5, { holdsKeystone: true });
     const taking = Promise.withResolvers<void>();
     const mayTake = Promise.withResolvers<void>();
@@ -94,7 +94,7 @@ describe('a download that Glance allowed before the token expired', () => {
     expect((await answered).body.equals(bytes)).toBe(true);
   });
 
-  it('stops waiting for a seeder while the token is still good', async () => {
+  it('stops waiting for a seeder before the token expires', async () => {
     const { gateway } = await startCloud(5);
     gateway.images.onAwaitSignature = (_, options) => unlessAborted(new Promise(() => {}), options);
     expect((await query(gateway.url, FILE, { headers: TOKEN })).body.equals(bytes)).toBe(true);
@@ -104,7 +104,7 @@ describe('a download that Glance allowed before the token expired', () => {
   it.each([
     ['is good for longer', 3600, '/v3/auth/tokens'],
     ['expires at an unknown time', undefined, '/v2/images?limit'],
-  ])('costs Glance nothing if the token %s', async (_, lifeSeconds, lastQuestion) => {
+  ])('does not reserve a Glance response if the token %s', async (_, lifeSeconds, lastQuestion) => {
     const cloud = await startCloud(lifeSeconds);
     const ending = Promise.withResolvers<undefined>();
     cloud.gateway.images.onOpen = async (_image, options) => {

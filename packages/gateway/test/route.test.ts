@@ -11,11 +11,11 @@ describe('route', () => {
     ['GET', `/v2/images/${ID}/file?prefer=ceph,file`, 'file-get'],
     ['PUT', `/v2/images/${ID}/file`, 'file-put'],
     ['DELETE', `/v2/images/${ID}`, 'delete'],
-  ])('%s %s is %s', (method, target, kind) => {
+  ])('routes %s %s to %s', (method, target, kind) => {
     expect(route(method, target)).toEqual({ kind, image: ID });
   });
 
-  it('keeps the case of an id, as Glance does', () => {
+  it('preserves the case of an image ID, as Glance does', () => {
     expect(route('GET', `/v2/images/${ID.toUpperCase()}`)).toEqual({ kind: 'show', image: ID.toUpperCase() });
   });
 
@@ -38,11 +38,11 @@ describe('route', () => {
     ['GET', `/v1/images/${ID}`],
     ['GET', `http://glance/v2/images/${ID}`],
     ['OPTIONS', '*'],
-  ])('%s %j is for Glance alone', (method, target) => {
+  ])('forwards %s %j to Glance without special handling', (method, target) => {
     expect(route(method, target)).toEqual({ kind: 'other' });
   });
 
-  it('never throws, and takes nothing but the plain spelling of the five', () => {
+  it('never throws, and matches only the canonical form of the supported routes', () => {
     const part = fc.oneof(
       fc.constantFrom('/v2/images/', ID, '/file', '?', '?prefer=x', '%2e', '..', '//', '#', 'FILE', ID.toUpperCase()),
       fc.string(),

@@ -8,8 +8,8 @@ import { openBroken, openBytes } from './support/memory-images.ts';
 import { reply } from './support/scripted-glance.ts';
 import { query } from './support/start-gateway.ts';
 
-describe('an image that Quarry knows', () => {
-  it('is served without a byte of Glance, under the headers that Glance would have sent', async () => {
+describe('downloads of a cached image', () => {
+  it('serves a cached image without reading data from Glance, using the headers that Glance would send', async () => {
     const { glance, gateway } = await start();
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     const answer = await query(gateway.url, FILE, { headers: { 'X-Auth-Token': 'secret' } });
@@ -33,7 +33,7 @@ describe('an image that Quarry knows', () => {
     ]);
   });
 
-  it('does not free the buffers of the node, which may use them again', async () => {
+  it("does not free the node's buffers, which the node can reuse", async () => {
     const { gateway } = await start();
     const buffer = Uint8Array.from(bytes);
     gateway.images.onOpen = async () => ({ bytes: Readable.from([buffer]) });
@@ -42,7 +42,7 @@ describe('an image that Quarry knows', () => {
     expect(buffer).toHaveLength(bytes.length);
   });
 
-  it('is served in part where a range is asked for', async () => {
+  it('serves a range request with a partial response', async () => {
     const { gateway } = await start();
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     const answer = await query(gateway.url, FILE, { headers: { Range: 'bytes=1000-70000' } });
@@ -51,7 +51,7 @@ describe('an image that Quarry knows', () => {
     expect(gateway.images.opened).toMatchObject([{ offset: 1000, length: 69_001 }]);
   });
 
-  it('is opened with all that Glance says of it', async () => {
+  it("passes all of the image's Glance metadata to the image service", async () => {
     const { gateway } = await start();
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     await query(gateway.url, FILE, { headers: { 'X-Auth-Token': 'secret' } });
@@ -69,7 +69,7 @@ describe('an image that Quarry knows', () => {
     });
   });
 
-  it('is told of in the audit by who asked, and without his tokens', async () => {
+  it('identifies the client in the audit log without recording its tokens', async () => {
     const { gateway } = await start();
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     const headers = {
@@ -95,7 +95,7 @@ describe('an image that Quarry knows', () => {
     expect(gateway.answered).toEqual([{ route: 'file-get', status: 200 }]);
   });
 
-  it('is asked for with both tokens each time, and nothing is remembered', async () => {
+  it('authorizes every download with both tokens and never caches the result', async () => {
     const { glance, gateway } = await start();
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     const headers = { 'X-Auth-Token': 'user', 'X-Service-Token': 'service', Accept: '*/*' };
@@ -106,7 +106,7 @@ describe('an image that Quarry knows', () => {
   });
 
   it.each(['401 Unauthorized', '403 Forbidden', '404 Not Found'])(
-    'is not served where Glance says %s to the data, and its answer is the client’s',
+    'relays a %s from the authorization probe instead of serving the image',
     async (status) => {
       const { gateway } = await start((request) => {
         if (!request.target.endsWith('/file')) return asGlance(request);
@@ -136,21 +136,24 @@ describe('an image that Quarry knows', () => {
     ['has a hash that we do not know', { record: { os_hash_algo: 'sha3_512' } }],
     ['is another one', { record: { id: '00000000-0000-4000-8000-000000000000' } }],
     ['is empty', { record: { size: 0 } }],
-  ])('is left to Glance where it %s', async (_, { status, record }: { status?: number; record?: object }) => {
-    const { glance, gateway } = await start((request) => {
-      if (request.target.endsWith('/file'))
-        return reply(request, '418 Own Words', [['Content-Type', 'text/html']], 'x');
-      const body = JSON.stringify({ ...image.record, ...record });
-      reply(request, `${status ?? 200} So`, [['Content-Type', 'application/json']], body);
-    });
-    const answer = await query(gateway.url, FILE);
-    expect(answer.status).toBe(418);
-    expect(glance.requests.length).toBe(2);
-    expect(gateway.images.opened).toEqual([]);
-  });
+  ])(
+    'forwards the download to Glance if the image %s',
+    async (_, { status, record }: { status?: number; record?: object }) => {
+      const { glance, gateway } = await start((request) => {
+        if (request.target.endsWith('/file'))
+          return reply(request, '418 Own Words', [['Content-Type', 'text/html']], 'x');
+        const body = JSON.stringify({ ...image.record, ...record });
+        reply(request, `${status ?? 200} So`, [['Content-Type', 'application/json']], body);
+      });
+      const answer = await query(gateway.url, FILE);
+      expect(answer.status).toBe(418);
+      expect(glance.requests.length).toBe(2);
+      expect(gateway.images.opened).toEqual([]);
+    },
+  );
 
   it.each([{ Range: 'bytes=0-1,4-5' }, { Range: 'bytes=300001-' }, { 'Content-Range': 'bytes 0-9/*' }])(
-    'is left to Glance where the request has %j',
+    'forwards the download to Glance if the request has %j',
     async (headers) => {
       const { glance, gateway } = await start();
       const straight = await query(glance.url, FILE, { headers });
@@ -160,7 +163,7 @@ describe('an image that Quarry knows', () => {
     },
   );
 
-  it('is left to Glance where the probe brings something that is no image', async () => {
+  it('forwards the download to Glance if the authorization probe returns something other than an image', async () => {
     const { gateway } = await start((request) => {
       if (request.target.endsWith('/file')) return reply(request, '200 OK', [['Content-Type', 'x']], bytes);
       asGlance(request);
@@ -172,7 +175,7 @@ describe('an image that Quarry knows', () => {
     expect(gateway.images.origin).toEqual({ held: 0, takenBytes: bytes.length });
   });
 
-  it('makes a 503 in words where Glance cannot be asked, which Nova asks again', async () => {
+  it('returns a plain-text 503, which Nova retries, when Glance is unreachable', async () => {
     const { glance, gateway } = await start();
     await glance.close();
     const answer = await query(gateway.url, FILE);
@@ -192,7 +195,7 @@ describe('an image that Quarry knows', () => {
     ['where opening fails', fail],
     ['where its first byte fails', async (o: OpenOptions) => openBroken(bytes, o, o.offset, fail)],
     ['where it is shorter than it should be', async (o: OpenOptions) => openBytes(bytes, { ...o, length: 0 })],
-  ] as const)('is passed on from Glance, before the first byte, %s', async (_, onOpen) => {
+  ] as const)('serves the entire image from Glance if the cluster source %s', async (_, onOpen) => {
     const { gateway } = await start(asGlance, { download: { retryMs: 10_000 } });
     gateway.images.onOpen = (_image, options) => onOpen(options);
     const answer = await query(gateway.url, FILE);
@@ -202,29 +205,32 @@ describe('an image that Quarry knows', () => {
     expect(gateway.images.origin.held).toBe(0);
   });
 
-  it.each([5_000, 30_000])('is passed on from Glance where Quarry makes no progress for %d ms', async (waitsMs) => {
-    const clock = createVirtualClock();
-    const { gateway } = await start(asGlance, { clock, download: { stallMs: waitsMs } });
-    let isGivenUp = false;
-    gateway.images.onOpen = (_, { signal }) =>
-      new Promise((_resolve, reject) => {
-        signal.addEventListener('abort', () => {
-          isGivenUp = true;
-          reject(signal.reason);
+  it.each([5_000, 30_000])(
+    'serves the image from Glance if the cluster makes no progress for %d ms',
+    async (waitsMs) => {
+      const clock = createVirtualClock();
+      const { gateway } = await start(asGlance, { clock, download: { stallMs: waitsMs } });
+      let isGivenUp = false;
+      gateway.images.onOpen = (_, { signal }) =>
+        new Promise((_resolve, reject) => {
+          signal.addEventListener('abort', () => {
+            isGivenUp = true;
+            reject(signal.reason);
+          });
         });
-      });
-    const answered = query(gateway.url, FILE);
-    await until(() => gateway.images.opened.length > 0);
-    await clock.advance(waitsMs - 1);
-    expect(gateway.images.origin.held).toBe(0);
-    await clock.advance(251);
-    expect((await answered).body.equals(bytes)).toBe(true);
-    await until(() => isGivenUp);
-  });
+      const answered = query(gateway.url, FILE);
+      await until(() => gateway.images.opened.length > 0);
+      await clock.advance(waitsMs - 1);
+      expect(gateway.images.origin.held).toBe(0);
+      await clock.advance(251);
+      expect((await answered).body.equals(bytes)).toBe(true);
+      await until(() => isGivenUp);
+    },
+  );
 });
 
-describe('closing the gateway', () => {
-  it('lets a download end within the grace, and answers others until then', async () => {
+describe('gateway shutdown', () => {
+  it('lets a download finish within the grace period, and serves other requests until then', async () => {
     const { gateway } = await start();
     let resume: () => void = noGrant;
     gateway.images.onOpen = async (_, options) =>
@@ -244,7 +250,7 @@ describe('closing the gateway', () => {
     await expect(query(gateway.url, '/v2/images')).rejects.toMatchObject({ code: 'ECONNREFUSED' });
   });
 
-  it('cuts what is not over after the grace', async () => {
+  it('aborts downloads that are still running when the grace period ends', async () => {
     const clock = createVirtualClock();
     const { gateway } = await start(asGlance, { clock });
     gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 131_072, never);

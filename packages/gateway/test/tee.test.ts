@@ -63,15 +63,15 @@ function secondOf(tee: Tee, bufferBytes = 1000): AsyncIterable<Uint8Array> {
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-describe('a tee', () => {
-  test('gives both readers everything', async () => {
+describe('Tee', () => {
+  test('delivers the entire stream to both readers', async () => {
     const tee = new Tee(chunksOf(50), { clock }, OPTIONS);
     const [one, two] = await Promise.all([drain(tee.first), drain(secondOf(tee))]);
     expect(one).toEqual(await drain(chunksOf(50)));
     expect(two).toEqual(one);
   });
 
-  test('reads nothing before the first reader asks', async () => {
+  test('does not read the source until the first reader requests data', async () => {
     let requested = 0;
     const source = (async function* () {
       requested += 1;
@@ -85,7 +85,7 @@ describe('a tee', () => {
     expect((await second).length).toBe(1);
   });
 
-  test('keeps in a file what a second reader takes only when the first has everything', async () => {
+  test('spools data to disk for a second reader that starts after the first has finished', async () => {
     const tee = new Tee(chunksOf(100), { clock, spool }, { ...OPTIONS, maxAheadBytes: 60_000 });
     expect((await drain(tee.first)).length).toBe(100_000);
     while (spool.usedBytes === 0) await turn();
@@ -93,7 +93,7 @@ describe('a tee', () => {
     while (spool.usedBytes > 0) await turn();
   });
 
-  test('saves in writes of medium size', async () => {
+  test('spills to disk in medium-sized writes', async () => {
     await useSpool(64 * MIB, 64 * MIB);
     const writes = new Set<number>();
     const counting = beforeWrites(async ({ length }) => writes.add(length));
@@ -105,7 +105,7 @@ describe('a tee', () => {
     while (spool.usedBytes > 0) await turn();
   });
 
-  test('fills the blocks of the second reader from files and from memory alike', async () => {
+  test("fills the second reader's blocks from both spool files and memory", async () => {
     const tee = new Tee(chunksOf(100), { clock, spool }, OPTIONS);
     const sent = await drain(tee.first);
     expect(spool.usedBytes).toBeGreaterThan(0);
@@ -115,7 +115,7 @@ describe('a tee', () => {
     expect(Buffer.concat(blocks).equals(sent)).toBe(true);
   });
 
-  test('frees the files that the second reader has read, and then needs no more', async () => {
+  test('releases spool files as the second reader consumes them, and creates no more once it has caught up', async () => {
     const tee = new Tee(chunksOf(400), { clock, spool }, OPTIONS);
     const first = tee.first[Symbol.asyncIterator]();
     for (let i = 0; i < 200; i += 1) await first.next();
@@ -129,29 +129,32 @@ describe('a tee', () => {
     expect(readBytes).toBe(400_000);
   });
 
-  test.for([0, 1, 5])('slows down streams that are larger than a spool of %i files, and loses none', async (files) => {
-    await useSpool(files * FILE_BYTES);
-    const pass = async (): Promise<Buffer> => {
-      const tee = new Tee(chunksOf(250), { clock, spool }, OPTIONS);
-      let aheadBytes = 0;
-      const sending = (async () => {
-        for await (const { length } of tee.first) aheadBytes += length;
-      })();
-      const blocks: Uint8Array[] = [];
-      for await (const bytes of secondOf(tee)) {
-        blocks.push(bytes);
-        aheadBytes -= bytes.length;
-        expect(aheadBytes).toBeLessThan(files * FILE_BYTES + 3 * OPTIONS.maxAheadBytes);
-        await turn();
-      }
-      await sending;
-      return Buffer.concat(blocks);
-    };
-    const all = await drain(chunksOf(250));
-    for (const seen of await Promise.all([pass(), pass(), pass()])) expect(seen.equals(all)).toBe(true);
-  });
+  test.for([0, 1, 5])(
+    'applies backpressure without losing data when streams exceed a spool of %i files',
+    async (files) => {
+      await useSpool(files * FILE_BYTES);
+      const pass = async (): Promise<Buffer> => {
+        const tee = new Tee(chunksOf(250), { clock, spool }, OPTIONS);
+        let aheadBytes = 0;
+        const sending = (async () => {
+          for await (const { length } of tee.first) aheadBytes += length;
+        })();
+        const blocks: Uint8Array[] = [];
+        for await (const bytes of secondOf(tee)) {
+          blocks.push(bytes);
+          aheadBytes -= bytes.length;
+          expect(aheadBytes).toBeLessThan(files * FILE_BYTES + 3 * OPTIONS.maxAheadBytes);
+          await turn();
+        }
+        await sending;
+        return Buffer.concat(blocks);
+      };
+      const all = await drain(chunksOf(250));
+      for (const seen of await Promise.all([pass(), pass(), pass()])) expect(seen.equals(all)).toBe(true);
+    },
+  );
 
-  test('waits for a slow second reader for any time, if that makes progress', async () => {
+  test('waits indefinitely for a slow second reader as long as it makes progress', async () => {
     const tee = new Tee(chunksOf(100), { clock }, OPTIONS);
     const sending = drain(tee.first);
     for await (const _ of secondOf(tee)) {
@@ -161,38 +164,41 @@ describe('a tee', () => {
     expect((await sending).length).toBe(100_000);
   });
 
-  test('waits for slow writes', async () => {
+  test('waits for slow spool writes without dropping the second reader', async () => {
     const slow = beforeWrites(() => clock.advance(OPTIONS.stallMs / 3));
     const tee = new Tee(chunksOf(100), { clock, spool: slow }, OPTIONS);
     const sent = await drain(tee.first);
     expect(sent.equals(await drain(secondOf(tee)))).toBe(true);
   });
 
-  test.for(['the second reader', 'the disk'])('goes on alone and frees its files if %s stalls', async (part) => {
-    await useSpool(2 * FILE_BYTES);
-    const writing = Promise.withResolvers<void>();
-    const watched = beforeWrites(async () => {
-      writing.resolve();
-      if (part === 'the disk') await new Promise(() => {});
-    });
-    const tee = new Tee(chunksOf(100), { clock, spool: watched }, OPTIONS);
-    const stalled = new Promise((resolve) => (tee.onStall = resolve));
-    const sending = drain(tee.first);
-    await writing.promise;
-    expect((await outwait(sending)).length).toBe(100_000);
-    expect(await stalled).toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
-    await expect(drain(secondOf(tee))).rejects.toBe(await stalled);
-    while (spool.usedBytes > 0) await turn();
-  });
+  test.for(['the second reader', 'the disk'])(
+    'drops the second reader and releases its spool files if %s stalls',
+    async (part) => {
+      await useSpool(2 * FILE_BYTES);
+      const writing = Promise.withResolvers<void>();
+      const watched = beforeWrites(async () => {
+        writing.resolve();
+        if (part === 'the disk') await new Promise(() => {});
+      });
+      const tee = new Tee(chunksOf(100), { clock, spool: watched }, OPTIONS);
+      const stalled = new Promise((resolve) => (tee.onStall = resolve));
+      const sending = drain(tee.first);
+      await writing.promise;
+      expect((await outwait(sending)).length).toBe(100_000);
+      expect(await stalled).toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
+      await expect(drain(secondOf(tee))).rejects.toBe(await stalled);
+      while (spool.usedBytes > 0) await turn();
+    },
+  );
 
-  test('goes on alone at once if a write fails', async () => {
+  test('drops the second reader immediately if a spool write fails', async () => {
     const failing = beforeWrites(() => Promise.reject(new Error('the disk is broken')));
     const tee = new Tee(chunksOf(100), { clock, spool: failing }, OPTIONS);
     expect((await drain(tee.first)).length).toBe(100_000);
     await expect(drain(secondOf(tee))).rejects.toThrow('the disk is broken');
   });
 
-  test('goes on alone where the second reader fails', async () => {
+  test('keeps serving the first reader if the second reader fails', async () => {
     const tee = new Tee(chunksOf(100), { clock, spool }, { ...OPTIONS, maxAheadBytes: 60_000 });
     const failing = (async () => {
       for await (const _ of secondOf(tee)) throw new Error('the disk is full');
@@ -203,7 +209,7 @@ describe('a tee', () => {
     while (spool.usedBytes > 0) await turn();
   });
 
-  test('does not end well for the second where the first leaves in the middle', async () => {
+  test('fails the second reader if the first reader stops mid-stream', async () => {
     const tee = new Tee(chunksOf(5), { clock }, OPTIONS);
     const second = drain(secondOf(tee));
     const refused = expect(second).rejects.toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
@@ -212,7 +218,7 @@ describe('a tee', () => {
     await refused;
   });
 
-  test('tells the second reader why it was dropped, but not when the first has everything', async () => {
+  test('passes the drop reason to the second reader, unless the first reader has already finished', async () => {
     const early = new Tee(chunksOf(5), { clock }, OPTIONS);
     early.drop(new Error('Glance said no'));
     await expect(drain(secondOf(early))).rejects.toThrow('Glance said no');
@@ -222,14 +228,14 @@ describe('a tee', () => {
     expect((await drain(secondOf(late))).length).toBe(3000);
   });
 
-  test('removes the file of a second reader that never began', async () => {
+  test('removes the spool files on close if the second reader never started', async () => {
     const tee = new Tee(chunksOf(100, 200), { clock, spool }, OPTIONS);
     await drain(tee.first);
     tee.close();
     while (spool.usedBytes > 0) await turn();
   });
 
-  test('whatever the speeds and failures: the first gets all, the second all or an error', async () => {
+  test('delivers all data to the first reader, and all data or an error to the second, for any timing and failure', async () => {
     const speed = fc.array(fc.nat(3), { minLength: 1, maxLength: 5 });
     const index = fc.option(fc.nat(40), { nil: undefined });
     await fc.assert(

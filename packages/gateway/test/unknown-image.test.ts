@@ -9,8 +9,8 @@ import { reply } from './support/scripted-glance.ts';
 import type { WireRequest } from './support/scripted-glance.ts';
 import { query } from './support/start-gateway.ts';
 
-describe('an image that no seeder has signed', () => {
-  it('is passed on from Glance within the limit after the seeders have refused, and is not stored', async () => {
+describe('downloads of an unsigned image', () => {
+  it('serves the image from Glance, rate limited and without caching it, if the seeders decline to sign it', async () => {
     const { gateway } = await start();
     const answer = await query(gateway.url, FILE);
     expect(answer.body.equals(bytes)).toBe(true);
@@ -22,7 +22,7 @@ describe('an image that no seeder has signed', () => {
     ]);
   });
 
-  it('comes from the cluster when a seeder signs it on request', async () => {
+  it('serves the image from the cluster if a seeder signs it on request', async () => {
     const { glance, gateway } = await start(asGlance, { download: { retryMs: 5 } });
     gateway.images.onAwaitSignature = async () => {
       gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
@@ -32,7 +32,7 @@ describe('an image that no seeder has signed', () => {
     expect(gateway.served).toMatchObject([{ served: 'quarry', reason: undefined }]);
   });
 
-  it('is passed on as it comes if a proxy uses an unknown encoding', async () => {
+  it('relays the response unchanged if a proxy uses an unknown encoding', async () => {
     const { gateway } = await start(
       withData((request) => reply(request, '200 OK', [['Content-Encoding', 'compress']], bytes)),
     );
@@ -43,7 +43,7 @@ describe('an image that no seeder has signed', () => {
     expect(gateway.images.origin.takenBytes).toBe(bytes.length);
   });
 
-  it('is passed on in part, without a request to the seeders', async () => {
+  it('serves a range request from Glance without asking the seeders to sign the image', async () => {
     const { gateway } = await start();
     const answer = await query(gateway.url, FILE, { headers: { Range: 'bytes=5-50000' } });
     expect(answer).toMatchObject({ status: 206, isWhole: true });
@@ -51,7 +51,7 @@ describe('an image that no seeder has signed', () => {
     expect(gateway.images.awaited).toEqual([]);
   });
 
-  it('waits for the budget, and takes what a seeder has signed meanwhile', async () => {
+  it('switches to the cluster if a seeder signs the image while the download waits for the Glance read budget', async () => {
     const { glance, gateway } = await start(asGlance, { download: { retryMs: 5 } });
     let isReleased = false;
     let grant: () => void = () => {};
@@ -69,7 +69,7 @@ describe('an image that no seeder has signed', () => {
     await until(() => isReleased);
   });
 
-  it('is passed on no faster than the budget lets it', async () => {
+  it('relays data from Glance no faster than the read budget allows', async () => {
     const { gateway } = await start();
     let grant: () => void = noGrant;
     gateway.images.onOriginRead = async () => ({
@@ -100,7 +100,7 @@ describe('an image that no seeder has signed', () => {
     ['503 Service Unavailable', 'application/json', '{"code":"503"}'],
     ['204 No Content', 'text/html', ''],
     ['500 Internal Server Error', 'text/plain', ''],
-  ])('brings the client Glance’s own %s (%s)', async (status, type, body) => {
+  ])("relays Glance's %s response (%s) to the client", async (status, type, body) => {
     const { gateway } = await start(withData((request) => reply(request, status, [['Content-Type', type]], body)));
     const answer = await query(gateway.url, FILE);
     expect(`${answer.status} ${answer.statusMessage} ${answer.headers['content-type']}`).toBe(`${status} ${type}`);
@@ -111,7 +111,7 @@ describe('an image that no seeder has signed', () => {
     expect(gateway.served).toEqual([]);
   });
 
-  it('makes a 503 in words where Glance breaks off before the first byte', async () => {
+  it('returns a plain-text 503 if Glance disconnects before the first byte', async () => {
     const { gateway } = await start(withData(({ socket }) => void socket.resetAndDestroy()));
     const answer = await query(gateway.url, FILE);
     expect(answer).toMatchObject({ status: 503, isWhole: true });
@@ -122,7 +122,7 @@ describe('an image that no seeder has signed', () => {
   it.each([
     ['truncates', (socket: WireRequest['socket']) => void socket.end()],
     ['resets', (socket: WireRequest['socket']) => void socket.resetAndDestroy()],
-  ])('goes on at the very byte where Glance %s the body', async (_, then) => {
+  ])('resumes at the exact byte offset when Glance %s the body', async (_, then) => {
     const { glance, gateway } = await start(
       withData((request, n) => {
         if (n > 0) return asGlance(request);
@@ -138,7 +138,7 @@ describe('an image that no seeder has signed', () => {
     expect(rangesOf(glance)[1]).toMatch(/^bytes=\d+-300000$/);
   });
 
-  it('goes on when Glance is back, where it was gone for less than the stall time', async () => {
+  it('resumes the download after a Glance outage that is shorter than the stall timeout', async () => {
     const { glance, gateway } = await start(
       withData((request, n) => {
         if (n === 0) {
@@ -155,7 +155,7 @@ describe('an image that no seeder has signed', () => {
     expect(gateway.images.origin.held).toBe(0);
   });
 
-  it('is cut where Glance hangs in the body for long', async () => {
+  it('aborts the download if Glance stalls mid-body for the entire idle timeout', async () => {
     const clock = createVirtualClock();
     const { gateway } = await start(
       withData((request, n) => {
@@ -179,7 +179,7 @@ describe('an image that no seeder has signed', () => {
     expect(gateway.images.origin.held).toBe(0);
   });
 
-  it('ends its read of Glance when the client leaves', async () => {
+  it('stops reading from Glance when the client disconnects', async () => {
     const { gateway } = await start(
       withData((request) => {
         head(request);

@@ -13,7 +13,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { createUpstream, type Upstream, type UpstreamOptions } from '../src/index.ts';
 
-describeWith(['openssl'], 'a Glance behind TLS', () => {
+describeWith(['openssl'], 'Upstream over TLS', () => {
   let dir: string;
   let server: https.Server;
   let port: number;
@@ -79,24 +79,30 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
     }
   }
 
-  it.for(clients)('is spoken to where the authority is known, whatever host the client names (%s)', async (send) => {
-    expect(await query(send, { url: `https://localhost:${port}`, caFile: certificate() })).toBe(200);
-    expect(tokens.splice(0)).toEqual(['secret']);
-  });
+  it.for(clients)(
+    "connects to a Glance with a trusted CA, regardless of the client's Host header (%s)",
+    async (send) => {
+      expect(await query(send, { url: `https://localhost:${port}`, caFile: certificate() })).toBe(200);
+      expect(tokens.splice(0)).toEqual(['secret']);
+    },
+  );
 
-  it.for(clients)('hears no token where nobody vouches for it (%s)', async (send) => {
+  it.for(clients)('does not send the token to a server with an untrusted certificate (%s)', async (send) => {
     await expect(query(send, { url: `https://localhost:${port}` })).rejects.toMatchObject({
       code: 'GATEWAY_GLANCE_UNREACHABLE',
     });
     expect(tokens).toEqual([]);
   });
 
-  it.for(clients)('hears no token where its name is another (%s)', async (send) => {
-    await expect(query(send, { url: `https://127.0.0.1:${port}`, caFile: certificate() })).rejects.toMatchObject({
-      code: 'GATEWAY_GLANCE_UNREACHABLE',
-    });
-    expect(tokens).toEqual([]);
-  });
+  it.for(clients)(
+    'does not send the token to a server whose certificate is for a different host name (%s)',
+    async (send) => {
+      await expect(query(send, { url: `https://127.0.0.1:${port}`, caFile: certificate() })).rejects.toMatchObject({
+        code: 'GATEWAY_GLANCE_UNREACHABLE',
+      });
+      expect(tokens).toEqual([]);
+    },
+  );
 
   async function upload(blocks: Iterable<Buffer>, rawHeaders: string[] = [], at = port): Promise<[number, string]> {
     const upstream = createUpstream({ clock: systemClock }, { url: `https://localhost:${at}`, caFile: certificate() });
@@ -110,17 +116,23 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
     }
   }
 
-  it.for([0, 1, 16_385, 2 ** 20])('gets every byte of an upload in blocks of %i bytes', async (blockBytes) => {
-    const blocks = Array.from({ length: 12 }, () => randomBytes(blockBytes));
-    expect(await upload(blocks)).toEqual([200, createHash('sha256').update(Buffer.concat(blocks)).digest('hex')]);
-  });
+  it.for([0, 1, 16_385, 2 ** 20])(
+    'delivers every byte of an upload that is sent in blocks of %i bytes',
+    async (blockBytes) => {
+      const blocks = Array.from({ length: 12 }, () => randomBytes(blockBytes));
+      expect(await upload(blocks)).toEqual([200, createHash('sha256').update(Buffer.concat(blocks)).digest('hex')]);
+    },
+  );
 
-  it.for([0, 70_000, 2 ** 20, 5e6])('is heard if it refuses an upload after %i bytes, and closes', async (bytes) => {
-    const blocks = Array.from<Buffer>({ length: 1000 }).fill(Buffer.alloc(2 ** 18));
-    expect(await upload(blocks, ['X-Refuse-After', String(bytes)])).toEqual([413, 'big']);
-  });
+  it.for([0, 70_000, 2 ** 20, 5e6])(
+    'receives the error response when Glance rejects an upload after %i bytes and closes the connection',
+    async (bytes) => {
+      const blocks = Array.from<Buffer>({ length: 1000 }).fill(Buffer.alloc(2 ** 18));
+      expect(await upload(blocks, ['X-Refuse-After', String(bytes)])).toEqual([413, 'big']);
+    },
+  );
 
-  it('is not reachable for an upload if nothing listens', async () => {
+  it('fails an upload with GATEWAY_GLANCE_UNREACHABLE if the connection is refused', async () => {
     await expect(upload([Buffer.alloc(1)], [], 1)).rejects.toMatchObject({
       code: 'GATEWAY_GLANCE_UNREACHABLE',
       message: expect.stringContaining('refused') as string,
@@ -128,14 +140,14 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
   });
 });
 
-describe('the URL of Glance', () => {
+describe('Glance URL validation', () => {
   it.each([
     ['glance:9292', 'http'],
     ['no url', 'not valid'],
     ['ftp://glance', 'http'],
     ['http://user:secret@glance', 'user name'],
     ['http://glance/?a=b', 'query'],
-  ])('is refused where it is %s', (url, why) => {
+  ])('rejects the invalid Glance URL %s', (url, why) => {
     let error: unknown;
     try {
       createUpstream({ clock: systemClock }, { url });
@@ -147,7 +159,7 @@ describe('the URL of Glance', () => {
     expect(String(error)).not.toContain('secret');
   });
 
-  it('is refused where its authorities cannot be read', () => {
+  it('rejects an HTTPS URL if the CA file cannot be read', () => {
     const options = { url: 'https://glance', caFile: '/nowhere/ca.pem' };
     expect(() => createUpstream({ clock: systemClock }, options)).toThrow(
       expect.objectContaining({ code: 'GATEWAY_BAD_ADDRESS' }),

@@ -40,8 +40,8 @@ async function overwrite(destination: string): Promise<void> {
   await file.publish();
 }
 
-describe('a stored image', () => {
-  test('is a sparse file, bit for bit the same', async () => {
+describe('writeCachedImage', () => {
+  test('writes a sparse file that is identical to the image', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const destination = join(directory, 'image');
@@ -51,7 +51,7 @@ describe('a stored image', () => {
     expect(await readdir(directory)).toEqual(['image']);
   });
 
-  test('may be empty', async () => {
+  test('writes an empty image', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, Buffer.alloc(0));
     await writeCachedImage(node, manifest, join(directory, 'image'));
@@ -59,8 +59,8 @@ describe('a stored image', () => {
   });
 });
 
-describe('chunks in the cache that are not what they should be', () => {
-  test('are an error that names them, and are absent afterwards', async () => {
+describe('writeCachedImage with corrupt or missing data', () => {
+  test('reports a corrupt chunk and marks it as absent', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
     const node = createTestNode();
@@ -71,14 +71,14 @@ describe('chunks in the cache that are not what they should be', () => {
     expect(await readdir(directory)).toEqual([]);
   });
 
-  test('are looked for in vain if the pack itself is unknown', async () => {
+  test('fails with IMAGE_UNKNOWN_LAYOUT if the cache does not know a pack', async () => {
     const { manifest } = await ingestBytes(createTestNode(), image);
     await expect(writeCachedImage(createTestNode(), manifest, join(directory, 'image'))).rejects.toMatchObject({
       code: 'IMAGE_UNKNOWN_LAYOUT',
     });
   });
 
-  test('cannot be asked for by a manifest that does not fit its packs', async () => {
+  test('rejects a manifest that does not match its packs', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, Buffer.concat([diskImage(2, 1), noise(512, 4)]));
     const [pack] = manifest.packs;
@@ -91,8 +91,8 @@ describe('chunks in the cache that are not what they should be', () => {
   });
 });
 
-describe('a destination', () => {
-  test('that exists is left alone unless it may be overwritten', async () => {
+describe('destination files', () => {
+  test('preserves an existing file unless overwriting is allowed', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const destination = join(directory, 'image');
@@ -105,7 +105,7 @@ describe('a destination', () => {
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 
-  test('whose owner no new file can get is refused', async () => {
+  test('refuses to replace a file whose owner and mode cannot be preserved', async () => {
     const destination = join(directory, 'image');
     await writeFile(destination, 'old');
     await using anyFile = await open(destination);
@@ -116,7 +116,7 @@ describe('a destination', () => {
     expect(await readdir(directory)).toEqual(['image']);
   });
 
-  test('stays as it was after an abort during the last sync', async () => {
+  test('leaves the existing file unchanged when aborted during the final sync', async () => {
     const destination = join(directory, 'image');
     await writeFile(destination, 'old');
     await using anyFile = await open(destination);
@@ -136,7 +136,7 @@ describe('a destination', () => {
     expect(await readdir(directory)).toEqual(['image']);
   });
 
-  test('that appears while the image is written is left alone too', async () => {
+  test('does not overwrite a file that is created while the image is being written', async () => {
     const destination = join(directory, 'image');
     const file = await createPartFile(createTestNode(), destination, {
       fileBytes: 1,
@@ -158,7 +158,7 @@ describe('a destination', () => {
       'not a directory',
       async (at: string) => (await rm(join(at, '..'), { recursive: true }), writeFile(join(at, '..'), '')),
     ],
-  ] as const)('that is %s is refused, and the error says so', async ([, systemCode, advice, prepare]) => {
+  ] as const)('rejects a destination %s, and reports the reason', async ([, systemCode, advice, prepare]) => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const destination = join(directory, 'sub', 'image');
@@ -171,7 +171,7 @@ describe('a destination', () => {
     });
   });
 
-  test('where nobody may write is refused, and the error says so', async () => {
+  test('rejects a destination that is not writable, and reports the system error code', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     await expect(writeCachedImage(node, manifest, '/sys/image')).rejects.toMatchObject({
@@ -180,14 +180,14 @@ describe('a destination', () => {
     });
   });
 
-  test('that is a device or a pipe is refused', async () => {
+  test('rejects a destination that is not a regular file', async () => {
     await expect(overwrite('/dev/full')).rejects.toMatchObject({
       code: 'IMAGE_DESTINATION_UNUSABLE',
       message: expect.stringContaining('not a regular file'),
     });
   });
 
-  test('without room left is IMAGE_NO_SPACE', () => {
+  test('maps ENOSPC and EDQUOT to IMAGE_NO_SPACE', () => {
     for (const code of ['ENOSPC', 'EDQUOT']) {
       const cause = Object.assign(new Error('write'), { code });
       expect(destinationFailure('/images/noble', 'writing', cause)).toMatchObject({
@@ -199,7 +199,7 @@ describe('a destination', () => {
     }
   });
 
-  test('gets its directory cleared of what killed runs for it left behind, and of nothing else', async () => {
+  test('removes only the temporary files that killed processes left for the same destination', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const others = ['.other.quarry-0123456789ab.part', '.image.part', '.image.quarry-notes'];
@@ -208,7 +208,7 @@ describe('a destination', () => {
     expect((await readdir(directory)).toSorted()).toEqual([...others, 'image'].toSorted());
   });
 
-  test('keeps the part file of another process that is still running', async () => {
+  test('keeps the temporary file of another process that is still running', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const others = [`.image.quarry-${process.ppid}-0123456789ab.part`];
@@ -217,7 +217,7 @@ describe('a destination', () => {
     expect((await readdir(directory)).toSorted()).toEqual([...others, 'image']);
   });
 
-  test('that is replaced keeps its mode, and leaves its other names alone', async () => {
+  test("preserves a replaced file's mode, and leaves its other hard links unchanged", async () => {
     const at = (name: string): string => join(directory, name);
     for (const name of ['moded', 'linked']) await writeFile(at(name), 'old');
     await chmod(at('moded'), 0o640);
@@ -230,7 +230,7 @@ describe('a destination', () => {
     expect(await readdir(directory)).toHaveLength(3);
   });
 
-  test('with too little room is refused before anything is written', async () => {
+  test('reports insufficient free space before writing anything', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     expect(dataBytesOf(manifest)).toBe(8 * CHUNK);
@@ -241,7 +241,7 @@ describe('a destination', () => {
     });
   });
 
-  test('may be written by two at once: one wins, the other is told', async () => {
+  test('fails one of two concurrent writes to the same destination with IMAGE_DESTINATION_EXISTS', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const destination = join(directory, 'image');
@@ -255,7 +255,7 @@ describe('a destination', () => {
     expect(await readdir(directory)).toEqual(['image']);
   });
 
-  test('may have the longest name that there is', async () => {
+  test('supports a destination name of the maximum length', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const name = 'n'.repeat(255);

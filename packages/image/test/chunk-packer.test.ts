@@ -40,8 +40,8 @@ function slowToAnswer(cache: PackCache, gate: () => Promise<void>): PackCache {
   };
 }
 
-describe('a chunk packer', () => {
-  test('caches a chunk once although its pack was finished between question and answer', async () => {
+describe('ChunkPacker', () => {
+  test('stores a chunk only once when its pack is finished while a lookup is in flight', async () => {
     const cache = createMemoryPackCache();
     let questions = 0;
     const untilFinished = async (): Promise<void> => {
@@ -63,7 +63,7 @@ describe('a chunk packer', () => {
     expect(builder.places.slice(4096)).toEqual([`${pack} 7`, `${pack} 8`]);
   });
 
-  test('goes on from pack to pack, and finds again what lies in each of them', async () => {
+  test('fills several packs in turn, and deduplicates against chunks in each of them', async () => {
     const cache = createMemoryPackCache();
     const packer = new ChunkPacker({ cache, compute }, options);
     const numbers = [...Array.from({ length: 9000 }, (_, i) => i), 3, 5000, 8999, 4095, 4096];
@@ -79,7 +79,7 @@ describe('a chunk packer', () => {
     expect(new Set(places.slice(0, 9000)).size).toBe(9000);
   });
 
-  test('says when the bytes of a batch are no longer needed, also of one that has nothing new', async () => {
+  test("signals when a batch's buffers can be reused, even if the batch has no new chunks", async () => {
     const packer = new ChunkPacker({ cache: createMemoryPackCache(), compute }, options);
     const written: string[] = [];
     for (const [name, number] of [

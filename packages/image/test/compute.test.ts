@@ -22,8 +22,8 @@ function shared(bytes: Uint8Array): Uint8Array {
 
 const zeros = new Uint8Array(32);
 
-describe.for([0, 1, 2])('work on bytes with %i threads', (threads) => {
-  test('gives every chunk its digest in order, and none to zeros, wherever the chunks lie', async () => {
+describe.for([0, 1, 2])('Compute with %i worker threads', (threads) => {
+  test("returns each chunk's digest in order, and a zero digest for all-zero chunks, for any buffer layout", async () => {
     const compute = await anyCompute(threads);
     const anyLengths = fc.array(fc.integer({ min: 1, max: 3000 }), { maxLength: 12 });
     await fc.assert(
@@ -43,7 +43,7 @@ describe.for([0, 1, 2])('work on bytes with %i threads', (threads) => {
   });
 });
 
-describe('a thread for hashing', () => {
+describe('worker thread startup', () => {
   const mebibyte = new Uint8Array(2 ** 20);
   /** Hashes the given amount of data at the given rate, and resolves to whether a worker thread was started. */
   async function isBegunAfter(mebibytes: number, perSecond: number): Promise<boolean> {
@@ -65,7 +65,10 @@ describe('a thread for hashing', () => {
     }
   }
 
-  test('is begun when much is hashed at once', async () => expect(await isBegunAfter(64, 1000)).toBe(true));
-  test('is not begun for a small image', async () => expect(await isBegunAfter(31, 1000)).toBe(false));
-  test('is not begun over a slow link', async () => expect(await isBegunAfter(500, 12)).toBe(false));
+  test('starts a worker thread when a lot of data is hashed quickly', async () =>
+    expect(await isBegunAfter(64, 1000)).toBe(true));
+  test('does not start a worker thread for a small image', async () =>
+    expect(await isBegunAfter(31, 1000)).toBe(false));
+  test('does not start a worker thread when data arrives slowly', async () =>
+    expect(await isBegunAfter(500, 12)).toBe(false));
 });

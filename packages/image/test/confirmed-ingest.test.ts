@@ -31,8 +31,8 @@ function ingest(
   return ingestImage(node, source, { isDurable: false, ...options });
 }
 
-describe('an ingest that has to be confirmed', () => {
-  test('publishes size and hash of a stream of unknown length when that is confirmed, and not before', async () => {
+describe('ingest with confirmation', () => {
+  test('publishes the size and hash of a stream of unknown length only after confirmation', async () => {
     const node = createTestNode();
     const { record, manifest } = await ingest(node, streamOf(image, [100_000]), {
       confirm: async () => expect(await node.catalog.findRecords(imageRef('snapshot'))).toEqual([]),
@@ -43,7 +43,7 @@ describe('an ingest that has to be confirmed', () => {
     expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
-  test('does not sign a stated hash with the cluster key unless it computes one', async () => {
+  test('refuses to sign an origin-reported hash with the cluster key without computing the hash', async () => {
     const node = createTestNode();
     const seeder = { ...node, signer: { ...node.signer, authority: node.signer } };
     const statedHash = async () => ({ algorithm: 'sha256', value: '00'.repeat(32) }) as const;
@@ -51,7 +51,7 @@ describe('an ingest that has to be confirmed', () => {
     await expect(ingestImage(seeder, source)).rejects.toThrow(TypeError);
   });
 
-  test('leaves what was there before and nothing else when it is refused', async () => {
+  test("restores the node's previous state when confirmation is rejected", async () => {
     const node = createTestNode();
     await ingestBytes(node, image);
     const before = await holdings(node);
@@ -61,7 +61,7 @@ describe('an ingest that has to be confirmed', () => {
     expect(await holdings(node)).toEqual(before);
   });
 
-  test('keeps, when it is refused, what it shares with an image that another ingest has made of the same packs', async () => {
+  test('keeps packs that a concurrently ingested image also uses when confirmation is rejected', async () => {
     const node = createTestNode();
     const refused = new Error('no');
     const confirm = async (): Promise<void> => {
@@ -80,7 +80,7 @@ describe('an ingest that has to be confirmed', () => {
     ['its signer fails', false],
     ['it is told to stop', true],
   ])(
-    'with a finished pack: when %s nothing new remains only if that is asked for (%s)',
+    "removes an ingest's finished packs when %s only if discardOnFailure is set (%s)",
     async ([how, discardOnFailure]) => {
       const node = createTestNode();
       const before = await holdings(node);
@@ -98,7 +98,7 @@ describe('an ingest that has to be confirmed', () => {
     },
   );
 
-  test('keeps the packs that it shares with an image which is removed while it waits', async () => {
+  test('keeps packs shared with an image that is removed while the ingest awaits confirmation', async () => {
     const node = createTestNode();
     await ingestBytes(node, image);
     const snapshot = Buffer.concat([image, noise(4 * CHUNK, 3)]);
@@ -110,7 +110,7 @@ describe('an ingest that has to be confirmed', () => {
   });
 
   test.for(['before it begins', 'in the middle', 'because it is too large'])(
-    'ends its source when it fails %s',
+    'closes the source when the ingest fails %s',
     async (when) => {
       const node = createTestNode();
       const controller = new AbortController();
@@ -136,8 +136,8 @@ describe('an ingest that has to be confirmed', () => {
   );
 });
 
-describe('removing an image', () => {
-  test('takes its records, its manifest and the packs that no other image uses', async () => {
+describe('removeImage', () => {
+  test("removes the image's records, its manifest and the packs that no other image uses", async () => {
     const node = createTestNode();
     await ingestBytes(node, image);
     const base = await holdings(node);
@@ -152,7 +152,7 @@ describe('removing an image', () => {
     expect(await removeImage(node, ref)).toEqual({ records: 0, packs: [], bytes: 0, pinnedPacks: [] });
   });
 
-  test('leaves what another name of the same image needs, and what is pinned', async () => {
+  test('keeps packs that are pinned or that the same image uses under another name', async () => {
     const node = createTestNode();
     await ingestBytes(node, image);
     const { manifest } = await ingestBytes(node, image, { ref: imageRef('the same') });
@@ -166,7 +166,7 @@ describe('removing an image', () => {
     expect(node.cache.usage().packs).toBe(1);
   });
 
-  test('keeps the version that is not meant', async () => {
+  test('keeps versions of the image that the predicate does not select', async () => {
     const [node, other] = [createTestNode(), createTestNode()];
     await ingestBytes(node, image);
     const { manifest, record } = await ingestBytes(

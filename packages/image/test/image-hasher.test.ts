@@ -9,9 +9,9 @@ import { anyRef, createTestNode } from './support/test-node.ts';
 
 const MIB = 1024 * 1024;
 
-describe('the whole-image hash', () => {
+describe('ImageHasher', () => {
   test.for(['sha512', 'sha384', 'sha256', 'blake2b512'] as const)(
-    '%s is that of all bytes in order, zeros too',
+    'computes the %s hash of all data in order, including runs of zeros',
     async (algorithm) => {
       const hasher = createImageHasher(algorithm);
       const [a, b] = [noise(3_000_000, 1), noise(10, 2)];
@@ -27,18 +27,21 @@ describe('the whole-image hash', () => {
     },
   );
 
-  test.for([0, 1, 8 * MIB, 8 * MIB + 1])('of %d bytes is right, be they hashed here or on a thread', async (length) => {
-    const bytes = noise(length, 3);
-    const hasher = createImageHasher('sha256');
-    await hasher.update(bytes);
-    expect(await hasher.finish()).toEqual({
-      algorithm: 'sha256',
-      value: createHash('sha256').update(bytes).digest('hex'),
-    });
-    await hasher.discard();
-  });
+  test.for([0, 1, 8 * MIB, 8 * MIB + 1])(
+    'computes the correct hash of %d bytes, whether on the calling thread or a worker',
+    async (length) => {
+      const bytes = noise(length, 3);
+      const hasher = createImageHasher('sha256');
+      await hasher.update(bytes);
+      expect(await hasher.finish()).toEqual({
+        algorithm: 'sha256',
+        value: createHash('sha256').update(bytes).digest('hex'),
+      });
+      await hasher.discard();
+    },
+  );
 
-  test('of an ingest is right if its source reuses shared memory as soon as it gets it back', async () => {
+  test('computes the correct hash during an ingest whose source immediately reuses returned shared buffers', async () => {
     const image = diskImage(40 * 16, 5);
     const pool = createBufferAllocator({ bufferBytes: MIB, isShared: true }).openPool();
     async function* read(): AsyncGenerator<Uint8Array> {
@@ -53,7 +56,7 @@ describe('the whole-image hash', () => {
     expect(record.hash?.value).toBe(createHash('sha512').update(image).digest('hex'));
   });
 
-  test('is not waited for in vain when its thread fails or is ended', async () => {
+  test('rejects instead of hanging when the thread fails or the hasher is discarded', async () => {
     const failing = createImageHasher('no such hash' as ImageHash['algorithm']);
     await expect(failing.finish()).rejects.toThrow();
     const ended = createImageHasher('sha512');
@@ -62,7 +65,7 @@ describe('the whole-image hash', () => {
     await expect(ended.finish()).rejects.toThrow('stopped');
   });
 
-  test('of any number of large images needs two threads, and none waits for images that stall', async () => {
+  test('hashes many large images with at most two threads, without being blocked by stalled images', async () => {
     let started = 0;
     const count = (): void => void (started += 1);
     process.on('worker', count);

@@ -24,8 +24,8 @@ const anySplit = fc.tuple(
   fc.nat(200_000),
 );
 
-describe('an ingested image', () => {
-  test('comes out as it went in, whatever it is made of and however its stream is split', async () => {
+describe('ingestImage', () => {
+  test('round-trips any image, regardless of how its stream is split into buffers', async () => {
     await fc.assert(
       fc.asyncProperty(anyImage, anySplit, async (image, lengths) => {
         const node = createTestNode();
@@ -38,7 +38,7 @@ describe('an ingested image', () => {
     );
   });
 
-  test('has the same packs and manifest however its stream is split, also on top of packs that share its chunks', async () => {
+  test('produces the same packs and manifest regardless of how the stream is split, even when existing packs share chunks', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(anyImage, { minLength: 1, maxLength: 3 }),
@@ -58,7 +58,7 @@ describe('an ingested image', () => {
     );
   });
 
-  test('is the latest version, even if the clock was ahead when the version before was published', async () => {
+  test('supersedes the previous version even if that was published with a clock that ran ahead', async () => {
     const node = createTestNode();
     const ahead = createTestNode();
     await ahead.clock.advance(2 * 86_400_000);
@@ -67,7 +67,7 @@ describe('an ingested image', () => {
     expect(await node.catalog.findRecords(anyRef)).toEqual([record]);
   });
 
-  test('does not need the buffers that it has given back', async () => {
+  test('does not use buffers after returning them to the pool', async () => {
     await fc.assert(
       fc.asyncProperty(anyImage, fc.constantFrom(100_000, 600_000, 1 << 20), async (image, bufferBytes) => {
         const node = createTestNode();
@@ -89,7 +89,7 @@ describe('an ingested image', () => {
     );
   });
 
-  test('makes no new pack and the same manifest the second time', async () => {
+  test('creates no new packs and the same manifest when an image is ingested again', async () => {
     await fc.assert(
       fc.asyncProperty(anyImage, async (image) => {
         const node = createTestNode();
@@ -109,7 +109,7 @@ describe('an ingested image', () => {
     ['all zeros', Buffer.alloc(20 * CHUNK + 5), 0],
     ['one whole chunk', diskImage(1, 1), 1],
     ['whole chunks and a short one', Buffer.concat([diskImage(3, 1), noise(512, 5)]), 4],
-  ] as const)('may be %s', async ([, image, chunks]) => {
+  ] as const)('ingests an image that is %s', async ([, image, chunks]) => {
     const node = createTestNode();
     const { manifest, report } = await ingestBytes(node, image);
     expect(report.chunks).toBe(chunks);
@@ -117,7 +117,7 @@ describe('an ingested image', () => {
     expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
-  test('shares what it has in common with an earlier one, in long runs', async () => {
+  test('deduplicates against an earlier image, using long extents', async () => {
     const node = createTestNode();
     const base = diskImage(40, 1);
     await ingestBytes(node, base, { ref: imageRef('base') });
@@ -127,7 +127,7 @@ describe('an ingested image', () => {
     expect([...extentsOf(manifest)].map(({ length }) => length / CHUNK)).toEqual([20, 2, 20]);
   });
 
-  test('follows a pack from chunk to chunk where its chunks lie in several', async () => {
+  test('prefers consecutive chunks from one pack when a chunk exists in several packs', async () => {
     const node = createTestNode();
     const [head, a, b, c] = [diskImage(1, 1), noise(CHUNK, 2), noise(CHUNK, 3), noise(CHUNK, 4)] as const;
     // `b` is cached on its own first. A pack that contains a, b and c in sequence must still yield a single extent.
@@ -144,7 +144,7 @@ describe('an ingested image', () => {
     expect([...extentsOf(manifest)].map(({ length }) => length / CHUNK)).toEqual([1, 3]);
   });
 
-  test('of a project uses public chunks, never those of another project', async () => {
+  test("deduplicates a private image against public chunks, but never against another project's", async () => {
     const node = createTestNode();
     const [shared, secret] = [diskImage(4, 1), noise(4 * CHUNK, 2)];
     const source = { imageBytes: undefined, bytes: streamOf(Buffer.concat([shared])) };
@@ -160,7 +160,7 @@ describe('an ingested image', () => {
     expect((await ingestFor('b')).report).toMatchObject({ knownBytes: 4 * CHUNK, newBytes: 4 * CHUNK });
   });
 
-  test('of a project makes the same private packs on the same node each time, and others on another', async () => {
+  test('creates the same private packs each time on one node, and different packs on another node', async () => {
     const [node, other] = [createTestNode(), createTestNode()];
     const image = diskImage(6, 1);
     const ingestOn = (on: TestNode): ReturnType<typeof ingestImage> =>
@@ -176,7 +176,7 @@ describe('an ingested image', () => {
     expect((await ingestOn(other)).manifest.packs).not.toEqual(manifest.packs);
   });
 
-  test('does not count chunks as known that are not here', async () => {
+  test('does not deduplicate against chunks that are known but absent', async () => {
     const node = createTestNode();
     const image = diskImage(8, 1);
     const other = createTestNode();
@@ -191,7 +191,7 @@ describe('an ingested image', () => {
     expect((await readImage(node, again.manifest)).equals(image)).toBe(true);
   });
 
-  test('is published with a record that its publisher has signed', async () => {
+  test('publishes the image with a record signed by its publisher', async () => {
     const node = createTestNode();
     const image = diskImage(4, 1);
     const { record, manifest } = await ingestBytes(node, image, { hash: 'sha512' });
@@ -203,7 +203,7 @@ describe('an ingested image', () => {
     expect(await node.catalog.findManifest(manifest.id)).toEqual(manifest);
   });
 
-  test('tells how far it is', async () => {
+  test('reports progress after each batch', async () => {
     const node = createTestNode();
     const image = diskImage(160, 1);
     const seen: number[] = [];
@@ -216,7 +216,7 @@ describe('an ingested image', () => {
   });
 });
 
-describe('an ingest with several threads', () => {
+describe('ingestImage with worker threads', () => {
   /**
    * Several packs' worth of zeros, repeated data and long runs, delivered in shared-memory blocks as an origin would.
    */
@@ -241,7 +241,7 @@ describe('an ingest with several threads', () => {
     return result;
   }
 
-  test('makes the same packs and manifest as with none', async () => {
+  test('produces the same packs and manifest with and without worker threads', async () => {
     const alone = createCompute({ maxThreads: 0 });
     const expected = [await ingestWith(alone, image), await ingestWith(alone, bytes)];
     for (const maxThreads of [1, 2]) {
@@ -255,7 +255,7 @@ describe('an ingest with several threads', () => {
     }
   });
 
-  test('fails when a thread dies, and publishes nothing', async () => {
+  test('fails and publishes nothing when a worker thread dies', async () => {
     const node = createTestNode();
     const threads = createCompute({ maxThreads: 1 });
     await threads.warmUp();
@@ -279,7 +279,7 @@ describe('an ingest with several threads', () => {
   });
 });
 
-describe('an ingest that cannot succeed', () => {
+describe('ingestImage failures', () => {
   const image = diskImage(40, 1);
   const source = { ref: anyRef, dedupScope: publicScope };
 
@@ -304,7 +304,7 @@ describe('an ingest that cannot succeed', () => {
       { bytes: streamOf(image), expectedHash: { algorithm: 'sha256' as const, value: '00'.repeat(32) } },
     ],
     ['a size beyond the format', 'IMAGE_TOO_LARGE', { bytes: streamOf(image), imageBytes: limits.maxImageBytes + 1 }],
-  ] as const)('because of %s says %s and publishes nothing', async ([, code, given]) => {
+  ] as const)('rejects %s with %s and publishes nothing', async ([, code, given]) => {
     const node = createTestNode();
     const { cache, staged } = countingStages(node.cache);
     await expect(ingestImage({ ...node, cache }, { ...source, ...given })).rejects.toMatchObject({
@@ -315,7 +315,7 @@ describe('an ingest that cannot succeed', () => {
   });
 
   test.for(['stagePack', 'append', 'finish', 'sync'] as const)(
-    'because the disk is full at %s says IMAGE_NO_SPACE',
+    'fails with IMAGE_NO_SPACE when the disk fills up during %s',
     async (step) => {
       const node = createTestNode();
       const full = new CodedError('CACHE_DISK_FULL', 'no space left', { canRetry: true });
@@ -329,7 +329,7 @@ describe('an ingest that cannot succeed', () => {
     },
   );
 
-  test('because it was aborted rejects with the reason, even while the source hangs', async () => {
+  test('rejects with the abort reason even while the source is hanging', async () => {
     const node = createTestNode();
     const { cache, staged } = countingStages(node.cache);
     const controller = new AbortController();
@@ -343,7 +343,7 @@ describe('an ingest that cannot succeed', () => {
     await expectNothingPublished(node, staged);
   });
 
-  test('because two hashes are asked for is a mistake of the caller', async () => {
+  test('throws a TypeError if two different hash algorithms are requested', async () => {
     const expectedHash = { algorithm: 'sha256' as const, value: '00'.repeat(32) };
     const given = { ...source, bytes: streamOf(image), expectedHash, hash: 'sha512' as const };
     await expect(ingestImage(createTestNode(), given)).rejects.toThrow(TypeError);

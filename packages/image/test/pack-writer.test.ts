@@ -14,8 +14,8 @@ function chunk(number: number): { readonly key: string; readonly bytes: Buffer; 
   return { key: `${number}`, bytes, digest: digestOf(bytes) };
 }
 
-describe('a pack writer', () => {
-  test('fills packs one after another, in the order in which chunks are added', async () => {
+describe('PackWriter', () => {
+  test('fills packs sequentially, in the order in which chunks are added', async () => {
     const cache = createMemoryPackCache();
     const held: PackId[] = [];
     const writer = new PackWriter({ cache, compute }, { ...options, onPack: (pack) => held.push(pack) });
@@ -39,7 +39,7 @@ describe('a pack writer', () => {
     }
   });
 
-  test.each([1, 4095, 4096, 4097])('caches all of %i chunks', async (count) => {
+  test.each([1, 4095, 4096, 4097])('caches every chunk when %i are added', async (count) => {
     const cache = createMemoryPackCache();
     const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < count; number += 1) {
@@ -50,7 +50,7 @@ describe('a pack writer', () => {
     expect(cache.usage().presentBytes).toBe(count * 8);
   });
 
-  test('knows a chunk until it is told that the cache does', async () => {
+  test('finds a chunk until forget is called for its pack', async () => {
     const cache = createMemoryPackCache();
     const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) {
@@ -67,7 +67,7 @@ describe('a pack writer', () => {
     expect(writer.find('7')).toBeUndefined();
   });
 
-  test('tells when what was added is written, in order', async () => {
+  test('runs whenWritten callbacks in order once the added data has been written', async () => {
     const writer = new PackWriter({ cache: createMemoryPackCache(), compute }, { ...options, onPack: () => {} });
     const written: string[] = [];
     writer.whenWritten(() => written.push('nothing'));
@@ -82,7 +82,7 @@ describe('a pack writer', () => {
     expect(written).toEqual(['nothing', '1', '2', '3']);
   });
 
-  test('leaves finished packs and drops the one that is not full when it is discarded', async () => {
+  test('keeps finished packs and drops the unfinished one when discarded', async () => {
     const cache = createMemoryPackCache();
     const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack + 5; number += 1) {
@@ -94,7 +94,7 @@ describe('a pack writer', () => {
     expect(cache.usage()).toMatchObject({ packs: 1, presentBytes: 8 * limits.maxChunksPerPack });
   });
 
-  test('with nothing added makes no pack', async () => {
+  test('creates no pack if no chunks were added', async () => {
     const cache = createMemoryPackCache();
     const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     expect(await writer.finish()).toEqual([]);

@@ -5,7 +5,7 @@ import { PlacementLog } from '../src/ingest/placement-log.ts';
 
 const packs = ['a', 'b'].map((digit) => packId(digit.repeat(64)));
 
-test('the log makes the same manifest as single chunks, and keeps only one entry for each extent', () => {
+test('PlacementLog yields the same manifest as adding chunks individually, with one entry per extent', () => {
   const length = fc.integer({ min: cdc64k.minBytes, max: cdc64k.maxBytes });
   const run = fc.record({ number: fc.nat(packs.length), first: fc.nat(3), lengths: fc.array(length) });
   const property = fc.property(fc.array(run), (runs) => {

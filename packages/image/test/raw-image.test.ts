@@ -11,10 +11,10 @@ function keyOf(bytes: Uint8Array): ImageKey {
   return { ref: anyRef, imageBytes: bytes.length, hash: { algorithm: 'sha512', value } };
 }
 
-describe('the ingest of a raw image', () => {
+describe('raw image ingest', () => {
   const ref = rawImageRef(anyRef);
 
-  it('signs the size and the hash of the image, and cuts any raw form every 64 KiB', async () => {
+  it("signs the original image's size and hash, and always uses fixed 64 KiB chunks", async () => {
     const [rawImageOf, raw] = [keyOf(randomBytes(1000)), randomBytes(200_001)];
     const source = { ref, rawImageOf, dedupScope: publicScope, bytes: streamOf(raw) };
     const { record, manifest } = await ingestImage(createTestNode(), source);
@@ -22,17 +22,20 @@ describe('the ingest of a raw image', () => {
     expect(manifest).toMatchObject({ imageBytes: raw.length, hash: undefined, chunker: { name: 'fixed-64k' } });
   });
 
-  it.each([publicScope, dedupScope('project:a')])('caches nothing for a raw image of the domain %s', async (owner) => {
-    const raw = randomBytes(3 * 65_536);
-    raw.writeUInt16BE(0x55aa, 510);
-    const [node, rawImageOf] = [createTestNode(), keyOf(raw)];
-    const image = await ingestImage(node, { ...rawImageOf, hash: 'sha512', dedupScope: owner, bytes: streamOf(raw) });
-    const rawImage = await ingestImage(node, { ref, rawImageOf, dedupScope: owner, bytes: streamOf(raw) });
-    expect(rawImage.manifest.packs).toEqual(image.manifest.packs);
-    expect(rawImage.manifest.secrets).toEqual(image.manifest.secrets);
-  });
+  it.each([publicScope, dedupScope('project:a')])(
+    'reuses the packs of an identical original image in dedup scope %s',
+    async (owner) => {
+      const raw = randomBytes(3 * 65_536);
+      raw.writeUInt16BE(0x55aa, 510);
+      const [node, rawImageOf] = [createTestNode(), keyOf(raw)];
+      const image = await ingestImage(node, { ...rawImageOf, hash: 'sha512', dedupScope: owner, bytes: streamOf(raw) });
+      const rawImage = await ingestImage(node, { ref, rawImageOf, dedupScope: owner, bytes: streamOf(raw) });
+      expect(rawImage.manifest.packs).toEqual(image.manifest.packs);
+      expect(rawImage.manifest.secrets).toEqual(image.manifest.secrets);
+    },
+  );
 
-  it('refuses to publish it under the name of the image', async () => {
+  it("refuses to publish a raw image under the original image's reference", async () => {
     const raw = randomBytes(512);
     const source = { ref: anyRef, rawImageOf: keyOf(raw), dedupScope: publicScope, bytes: streamOf(raw) };
     await expect(ingestImage(createTestNode(), source)).rejects.toThrow(TypeError);

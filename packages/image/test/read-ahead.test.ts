@@ -5,13 +5,13 @@ import { gatherBlocks, readAhead } from '../src/ingest/source-blocks.ts';
 import { noise } from './support/any-image.ts';
 import { collect, streamOf } from './support/streams.ts';
 
-describe('reading ahead', () => {
-  test('passes everything on in order', async () => {
+describe('readAhead', () => {
+  test('yields all data in order', async () => {
     const bytes = noise(100_000, 1);
     expect((await collect(readAhead(streamOf(bytes, [1000, 1, 30_000]), { maxBytes: 5000 }))).equals(bytes)).toBe(true);
   });
 
-  test('reads while its reader is busy, and stops at its limit', async () => {
+  test('reads ahead while the consumer is busy, and stops at the limit', async () => {
     let read = 0;
     async function* source(): AsyncGenerator<Uint8Array> {
       for (; read < 100; ) {
@@ -26,7 +26,7 @@ describe('reading ahead', () => {
     await ahead.return();
   });
 
-  test('gives what was read before an error, and then the error', async () => {
+  test('yields the data read before an error, and then throws the error', async () => {
     async function* source(): AsyncGenerator<Uint8Array> {
       yield Buffer.from('a');
       yield Buffer.from('b');
@@ -40,7 +40,7 @@ describe('reading ahead', () => {
     expect(seen).toEqual(['a', 'b']);
   });
 
-  test('ends its source when it is left early', async () => {
+  test('closes the source when the consumer stops early', async () => {
     const isEnded = Promise.withResolvers<string>();
     async function* source(): AsyncGenerator<Uint8Array> {
       try {
@@ -53,7 +53,7 @@ describe('reading ahead', () => {
     expect(await isEnded.promise).toBe('ended');
   });
 
-  test('ends at once when it is aborted, though its source hangs', async () => {
+  test('rejects immediately when aborted, even if the source hangs', async () => {
     const controller = new AbortController();
     async function* source(): AsyncGenerator<Uint8Array> {
       yield await new Promise<never>(() => setImmediate(() => controller.abort('stop')));
@@ -62,8 +62,8 @@ describe('reading ahead', () => {
   });
 });
 
-describe('gathering blocks', () => {
-  test('keeps the bytes, and makes no empty block', async () => {
+describe('gatherBlocks', () => {
+  test('preserves the data and never yields an empty block', async () => {
     const anyLengths = fc.array(fc.integer({ min: 1, max: 900 }), { minLength: 1, maxLength: 8 });
     await fc.assert(
       fc.asyncProperty(anyLengths, fc.nat(20_000), async (lengths, total) => {
@@ -75,12 +75,12 @@ describe('gathering blocks', () => {
     );
   });
 
-  test('makes whole blocks of small buffers', async () => {
+  test('coalesces small buffers into full blocks', async () => {
     const blocks = await blocksOf(streamOf(noise(1000, 3), [1, 63, 17]));
     expect(blocks.map(({ length }) => length)).toEqual([128, 128, 128, 128, 128, 128, 128, 104]);
   });
 
-  test('takes a large buffer as it is', async () => {
+  test('passes a large buffer through without copying', async () => {
     const buffer = new Uint8Array(100);
     const blocks = await blocksOf(singly(buffer));
     expect(blocks).toHaveLength(1);

@@ -10,7 +10,7 @@ const CHUNKS = 40;
 const { id } = samplePack({ seed: 1, chunkCount: 1 }).descriptor;
 const anyRuns = fc.array(fc.tuple(fc.nat(CHUNKS - 1), fc.integer({ min: 1, max: CHUNKS })), { maxLength: 4 });
 
-test('absent chunks, and chunks outside of other ranges, are found for any runs', () => {
+test('findAbsentRanges and withoutChunksOf match a per-chunk selection for arbitrary runs', () => {
   const property = fc.property(anyRuns, anyRuns, anyRuns, anyRuns, (extents, presentRuns, wanted, others) => {
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (const [first, count] of [[0, CHUNKS], ...extents] as const) {

@@ -10,7 +10,7 @@ import { anyRef, createTestNode } from './support/test-node.ts';
 
 const MIB = 2 ** 20;
 
-test('a disk of terabytes that is nearly all hole is read in part only', () => {
+test('reads only a small part of a 1 TiB disk that is almost entirely a hole', () => {
   const tib = 2 ** 40;
   const { ranges, skipped } = planSparse(tib, [{ offset: MIB, length: tib - 2 * MIB }]);
   expect(ranges.reduce((sum, { length }) => sum + length, 0)).toBeLessThan(20 * MIB);
@@ -23,7 +23,7 @@ test.each([
   ['cut by content', 1234],
   ['cut evenly', 0],
 ])(
-  'an image %s has the same manifest whether its holes were read or not',
+  'produces the same manifest with %s chunking whether holes are read or skipped',
   async (_, oddBytes) => {
     const holes: ZeroRun[] = [];
     const parts: Uint8Array[] = [];

@@ -14,7 +14,7 @@ function choose(interfaces: Record<string, string[]>, proven: string[] = []): st
 const lo = ['127.0.0.1', '::1'];
 const many = (count: number): string[] => Array.from({ length: count }, (_, i) => `10.99.${i >> 8}.${i & 255}`);
 
-test('addresses of virtual interfaces, and then of loopback, count only if there is nothing else', () => {
+test('falls back to virtual interfaces, and then to loopback, only if there is no better address', () => {
   const virtual = { docker0: ['172.17.0.1'], 'br-0123456789ab': ['172.18.0.1'], virbr0: ['192.168.122.1'] };
   const real = { 'br-mgmt': ['10.0.0.7', '169.254.3.4'], 'bond0.12': ['fe80::7', '2001:db8::7'] };
   expect(choose({ lo, ...virtual, ...real })).toEqual(['10.0.0.7', '2001:db8::7']);
@@ -22,7 +22,7 @@ test('addresses of virtual interfaces, and then of loopback, count only if there
   expect(choose({ lo }, ['::1'])).toEqual(lo);
 });
 
-test('an interface with many addresses hides neither another interface nor an IP version', () => {
+test('does not let an interface with many addresses crowd out other interfaces or IP versions', () => {
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 500 }), (count) => {
       const chosen = choose({ lo, vips: many(count), eth0: ['10.0.0.7', '10.0.0.8', 'fd00::7'] });
@@ -31,7 +31,7 @@ test('an interface with many addresses hides neither another interface nor an IP
   );
 });
 
-test('many interfaces hide neither an IP version nor the other address of an interface that works', () => {
+test('does not let many interfaces crowd out an IP version or the second address of a working interface', () => {
   const eth0 = ['10.0.0.7', 'fd00::7'];
   const vlans = (more: (i: number) => string[]) =>
     Object.fromEntries(many(40).map((host, i) => [`vlan${i}`, [host, ...more(i)]]));
@@ -39,7 +39,7 @@ test('many interfaces hide neither an IP version nor the other address of an int
   expect(choose({ lo, ...vlans((i) => [`fd01::${i}`]), eth0 }, ['10.0.0.7']).slice(0, 2)).toEqual(eth0);
 });
 
-test('an address that is known to work comes first, whatever its interface is', () => {
+test('ranks an address that is known to work first, regardless of its interface', () => {
   fc.assert(
     fc.property(fc.nat(299), fc.constantFrom('eth', 'virbr'), (at, name) => {
       const interfaces = Object.fromEntries(many(300).map((host, i) => [`${name}${i}`, [host]]));

@@ -9,8 +9,8 @@ import { connected, disconnected, startNode } from './nodes.ts';
 
 const peer = 'somebody' as PeerId;
 
-describe('a bootstrap address', () => {
-  test('is dialled until somebody is there, and again when they are lost', async () => {
+describe('bootstrap addresses', () => {
+  test('dials a bootstrap address until a peer responds, and again after each disconnect', async () => {
     const identity = await createIdentity(systemRandom);
     const first = await startNode({}, { identity });
     const listen = [first.addresses()[0]?.replace(/\/p2p\/.*/, '') ?? ''];
@@ -24,7 +24,7 @@ describe('a bootstrap address', () => {
     }
   });
 
-  test('may be the node itself, which it then leaves alone', async () => {
+  test('skips bootstrap addresses that belong to the node itself', async () => {
     const identity = await createIdentity(systemRandom);
     const other = await startNode();
     const probe = await startNode();
@@ -43,7 +43,7 @@ describe('a bootstrap address', () => {
   });
 });
 
-describe('dialling on', () => {
+describe('keepDialing', () => {
   const run = (dial: (clock: VirtualClock) => Promise<PeerId | undefined>) => {
     const clock = createVirtualClock();
     const unreachable = new Map<string, SwarmError>();
@@ -75,7 +75,7 @@ describe('dialling on', () => {
     };
   };
 
-  test('waits longer after each failure, up to its maximum, never twice the same', async () => {
+  test('redials with jittered exponential backoff up to the maximum delay', async () => {
     const atMs: number[] = [];
     const { clock, stop } = run(async (time) => {
       atMs.push(time.now());
@@ -93,7 +93,7 @@ describe('dialling on', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('begins anew with short pauses once it was connected', async () => {
+  test('resets the redial backoff after a successful connection', async () => {
     let dials = 0;
     const { clock, lose, stop } = run(async () => {
       dials += 1;
@@ -110,7 +110,7 @@ describe('dialling on', () => {
     await stop();
   });
 
-  test('waits longer after each connection that the peer closes at once, and reports that it refuses', async () => {
+  test('backs off and reports SWARM_REFUSED when the peer closes each connection immediately', async () => {
     let dials = 0;
     const { clock, lose, stop, unreachable } = run(async () => {
       dials += 1;
@@ -125,7 +125,7 @@ describe('dialling on', () => {
     await stop();
   });
 
-  test('ends when it finds that the address is its own', async () => {
+  test("stops redialing when the address turns out to be the node's own", async () => {
     const { clock } = run(async () => undefined);
     await clock.advance(1);
     expect(clock.pending).toBe(0);

@@ -52,26 +52,26 @@ async function connectHostile() {
 test.for([
   { pieceBytes: 1, writes: 20_000 },
   { pieceBytes: 2 ** 20, writes: 128 },
-])('an endless frame in pieces of $pieceBytes bytes ends the connection', async ({ pieceBytes, writes }) => {
+])('closes a connection that sends an endless frame in $pieceBytes-byte fragments', async ({ pieceBytes, writes }) => {
   const host = await connectHostile();
   const start = header(DATA, 0, UNKNOWN_STREAM, 2 ** 32 - 1);
   const bytesOf = (write: number) => host.encrypt(write === 0 ? start : Buffer.alloc(pieceBytes));
   expect(await host.isClosedWithin(writes, bytesOf)).toBe(true);
 });
 
-test('a message of Noise that comes byte by byte ends the connection', async () => {
+test('closes a connection that sends a Noise message one byte at a time', async () => {
   const host = await connectHostile();
   const message = host.encrypt(Buffer.alloc(60_000));
   expect(await host.isClosedWithin(50_000, (write) => message.subarray(write, write + 1))).toBe(true);
 });
 
-test('whole frames of any number do not', async () => {
+test('keeps a connection open regardless of how many complete frames it sends', async () => {
   const host = await connectHostile();
   const frame = Buffer.concat([header(DATA, 0, UNKNOWN_STREAM, 1), Buffer.alloc(1)]);
   expect(await host.isClosedWithin(10_000, () => host.encrypt(frame))).toBe(false);
 });
 
-test('a host that reads no answers loses its connection', async () => {
+test('closes the connection of a peer that never reads its responses', async () => {
   const host = await connectHostile();
   const pings = Array.from({ length: 400 }, (_, id) => header(PING, SYN, 0, id));
   // The padding keeps each read below the limit on writes per read.
@@ -79,7 +79,7 @@ test('a host that reads no answers loses its connection', async () => {
   expect(await host.isClosedWithin(2500, () => host.encrypt(batch))).toBe(true);
 });
 
-test('a host keeps only its newest connections', async () => {
+test("keeps only a peer's newest connections when it exceeds the connection limit", async () => {
   const node = await startNode();
   const { libp2p } = await startRawNode();
   const ids: string[] = [];

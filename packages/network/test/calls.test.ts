@@ -20,14 +20,14 @@ function handleSlowly(node: Libp2pNetwork, ...names: string[]) {
   return calls;
 }
 
-describe.for(['a peer', 'the host itself'])('a call to %s', (target) => {
+describe.for(['a peer', 'the host itself'])('calls to %s', (target) => {
   const start = async (...args: Parameters<typeof startPair>) => {
     if (target === 'a peer') return await startPair(...args);
     const node = await startNode(...args);
     return [node, node] as const;
   };
 
-  test('of any size is answered by the handler, which knows the caller', async () => {
+  test("delivers requests of any size to the handler, along with the caller's peer ID", async () => {
     const [one, other] = await start();
     const callers = new Set<string>();
     other.handle('echo', { maxRequestBytes: 3e6 }, (request) => (callers.add(request.peer), echo(request)));
@@ -38,7 +38,7 @@ describe.for(['a peer', 'the host itself'])('a call to %s', (target) => {
     expect([...callers]).toEqual([one.peerId]);
   });
 
-  test('fails with the code of its problem, and the next one is answered', async () => {
+  test('reports each kind of call failure with its own error code, and still serves the next call', async () => {
     const [one, other] = await start();
     const call = (name: string, size = 1) => one.call(other.peerId, name, new Uint8Array(size), SMALL);
     other.handle('echo', SMALL, echo);
@@ -57,26 +57,29 @@ describe.for(['a peer', 'the host itself'])('a call to %s', (target) => {
     expect(() => other.handle('echo', SMALL, echo)).toThrow(TypeError);
   });
 
-  test.for(['is cancelled', 'stalls', 'is closed'])('that %s rejects, and the handler hears of it', async (how) => {
-    const clock = createVirtualClock();
-    const [one, other] = await start({}, { clock });
-    const calls = handleSlowly(other, 'slow');
-    const cancel = new AbortController();
-    const result = one
-      .call(other.peerId, 'slow', bytes(''), { ...SMALL, signal: cancel.signal })
-      .catch((e: unknown) => e);
-    await until(() => calls.length === 1);
-    await clock.advance(9999);
-    expect(calls[0]?.signal.aborted).toBe(false);
-    if (how === 'is cancelled') cancel.abort({ code: 'SWARM_MINE' });
-    else await (how === 'stalls' ? clock.advance(1) : one.close());
-    expect(await result).toMatchObject(code({ stalls: 'STALLED', 'is closed': 'CLOSED' }[how] ?? 'MINE'));
-    await untilAborted(calls[0]?.signal as AbortSignal);
-  });
+  test.for(['is cancelled', 'stalls', 'is closed'])(
+    "rejects a call that %s, and aborts the handler's signal",
+    async (how) => {
+      const clock = createVirtualClock();
+      const [one, other] = await start({}, { clock });
+      const calls = handleSlowly(other, 'slow');
+      const cancel = new AbortController();
+      const result = one
+        .call(other.peerId, 'slow', bytes(''), { ...SMALL, signal: cancel.signal })
+        .catch((e: unknown) => e);
+      await until(() => calls.length === 1);
+      await clock.advance(9999);
+      expect(calls[0]?.signal.aborted).toBe(false);
+      if (how === 'is cancelled') cancel.abort({ code: 'SWARM_MINE' });
+      else await (how === 'stalls' ? clock.advance(1) : one.close());
+      expect(await result).toMatchObject(code({ stalls: 'STALLED', 'is closed': 'CLOSED' }[how] ?? 'MINE'));
+      await untilAborted(calls[0]?.signal as AbortSignal);
+    },
+  );
 });
 
-describe('a call', () => {
-  test('goes both ways on one connection, and does not dial', async () => {
+describe('call lifecycle', () => {
+  test('sends calls in both directions over one connection, and never dials for a call', async () => {
     const [one, other] = await startPair();
     one.handle('echo', SMALL, echo);
     expect(text(await other.call(one.peerId, 'echo', bytes('hi'), SMALL))).toBe('hi');
@@ -86,7 +89,7 @@ describe('a call', () => {
       await expect(other.call(peer, 'echo', bytes(''), SMALL)).rejects.toMatchObject(code('UNREACHABLE'));
   });
 
-  test('fails when the peer closes, and all calls fail after the own close', async () => {
+  test('fails a pending call when the peer shuts down, and rejects all operations after a local close', async () => {
     const [one, other] = await startPair();
     const calls = handleSlowly(other, 'slow');
     const result = one.call(other.peerId, 'slow', bytes(''), SMALL).catch((error: unknown) => error);
@@ -106,7 +109,7 @@ describe('a call', () => {
       await expect(after()).rejects.toMatchObject(code('CLOSED'));
   });
 
-  test('leaves no stream and no timer behind, so more calls than streams can be made', async () => {
+  test("releases each call's stream and timer, so the number of calls can exceed the stream limit", async () => {
     const clock = createVirtualClock();
     const [one, other] = await startPair({}, { clock });
     other.handle('echo', SMALL, echo);
@@ -118,8 +121,8 @@ describe('a call', () => {
   });
 });
 
-describe('the calls of one peer', () => {
-  test('are served a few at once, also if it cancels them, while other peers are served', async () => {
+describe('per-peer call limits', () => {
+  test("limits a peer's concurrent calls, including canceled ones, while still serving other peers", async () => {
     const [one, other] = await startPair({ maxServedPerPeer: 2 });
     const calls = handleSlowly(other, 'a', 'b', 'c');
     const cancel = new AbortController();
@@ -140,7 +143,7 @@ describe('the calls of one peer', () => {
     await Promise.all([first, ...rest]);
   });
 
-  test('are slowed down in a flood, and those of other peers are not', async () => {
+  test('throttles a peer that floods calls without delaying other peers', async () => {
     const clock = createVirtualClock();
     const [one, other] = await startPair({ servedPerSecond: 2 }, { clock });
     let served = 0;
@@ -157,7 +160,7 @@ describe('the calls of one peer', () => {
     await Promise.all(flood);
   });
 
-  test('are not faster on a new connection', async () => {
+  test("does not reset a peer's call rate limit when it reconnects", async () => {
     const clock = createVirtualClock();
     const [one, other] = await startPair({ servedPerSecond: 2 }, { clock });
     const servedAtMs: number[] = [];

@@ -16,7 +16,7 @@ test.for([
   { name: 'the one that started later', first: [2000, 'node'], second: [1000, 'node'], yields: [true, false] },
   { name: 'the node', first: [1000, 'node'], second: [2000, 'seeder'], yields: [true, false] },
   { name: 'one of two that started together', first: [1000, 'seeder'], second: [1000, 'seeder'], yields: undefined },
-] as const)('of two hosts with one identity, $name gives way', async ({ first, second, yields }) => {
+] as const)('resolves a duplicate identity by disconnecting $name', async ({ first, second, yields }) => {
   const identity = await createIdentity(systemRandom);
   const witness = await startNode({}, { clock: createVirtualClock() });
   const hosts = [await startHost(identity, first[0], first[1]), await startHost(identity, second[0], second[1])];
@@ -26,7 +26,7 @@ test.for([
   expect(yields ? answers : answers.toSorted((a, b) => Number(a) - Number(b))).toEqual(yields ?? [false, true]);
 });
 
-test('of many clones only the oldest stays connected', async () => {
+test('keeps only the oldest of several hosts with the same identity connected', async () => {
   const identity = await createIdentity(systemRandom);
   const witness = await startNode({}, { clock: createVirtualClock() });
   const hosts = await Promise.all([3, 1, 5, 2, 4].map((atMs) => startHost(identity, atMs)));
@@ -36,7 +36,7 @@ test('of many clones only the oldest stays connected', async () => {
   expect(yielded()).toEqual([true, false, true, true, true]);
 });
 
-test('a comparison that has timed out is repeated', async () => {
+test('repeats a clone check that timed out', async () => {
   const identity = await createIdentity(systemRandom);
   const clock = createVirtualClock();
   const witness = await startNode({}, { clock });
@@ -63,7 +63,7 @@ async function openCheck(hostile: Libp2pNetwork, victim: Libp2pNetwork) {
   return check;
 }
 
-test('a hostile host cannot prove a clone with the messages of the host itself, or of its earlier run', async () => {
+test("does not report a clone when a malicious peer reflects the host's messages or replays those of a previous run", async () => {
   const identity = await createIdentity(systemRandom);
   const hostile = await startNode({}, { clock: createVirtualClock() });
   const before = await startHost(identity, 1000);

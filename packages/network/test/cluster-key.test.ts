@@ -23,18 +23,18 @@ const temporary = async (): Promise<string> => {
 
 afterAll(() => Promise.all(made.map((directory) => rm(directory, { recursive: true }))));
 
-describe('a cluster key', () => {
-  test('is one line of text; the same line gives the same key, white space around it does not matter', () => {
+describe('cluster key', () => {
+  test('encodes a cluster key as one line, and ignores surrounding whitespace when parsing it', () => {
     expect(good).toMatch(/^quarry-cluster-key-v1:[A-Za-z0-9_-]{43}$/);
     expect(parseClusterKey(`\n ${good}\r\n`).publicKey).toEqual(parseClusterKey(good).publicKey);
   });
 
-  test('differs from every other in its fingerprint', () => {
+  test('gives different cluster keys different fingerprints', () => {
     const keys = Array.from({ length: 50 }, () => parseClusterKey(generateClusterKey(systemRandom)));
     expect(new Set(keys.map(({ publicKey }) => fingerprintOf(publicKey))).size).toBe(50);
   });
 
-  test('does not print itself', () => {
+  test('does not expose the cluster key when serialized to JSON', () => {
     expect(JSON.stringify(parseClusterKey(good))).not.toContain(good.slice(PREFIX.length));
   });
 
@@ -49,7 +49,7 @@ describe('a cluster key', () => {
     ['129 bytes', encoded(systemRandom.bytes(129))],
     ['one byte 32 times', encoded(new Uint8Array(32).fill(7))],
     ['a word repeated', encoded(Buffer.from('password'.repeat(4)))],
-  ] as const)('is not %s, and the message does not quote it', ([, text]) => {
+  ] as const)('rejects %s as a cluster key without quoting the input in the error', ([, text]) => {
     let error: unknown;
     try {
       parseClusterKey(text);
@@ -61,8 +61,8 @@ describe('a cluster key', () => {
   });
 });
 
-describe('a cluster key file', () => {
-  test('is readable by its owner only and gives back the key that was saved', async () => {
+describe('cluster key file', () => {
+  test('saves the cluster key with owner-only permissions and loads it back', async () => {
     const path = join(await temporary(), 'deep', 'cluster.key');
     await saveClusterKey(path, good);
     expect((await stat(path)).mode & 0o777).toBe(0o600);
@@ -70,7 +70,7 @@ describe('a cluster key file', () => {
     expect(await readdir(join(path, '..'))).toEqual(['cluster.key']);
   });
 
-  test('is never overwritten', async () => {
+  test('never overwrites an existing cluster key file', async () => {
     const path = join(await temporary(), 'cluster.key');
     await saveClusterKey(path, good);
     const again = saveClusterKey(path, generateClusterKey(systemRandom));
@@ -78,7 +78,7 @@ describe('a cluster key file', () => {
     expect(await readFile(path, 'utf8')).toBe(`${good}\n`);
   });
 
-  test('that is malformed or open to others gives an error that names it', async () => {
+  test('rejects a malformed, world-readable or oversized cluster key file with a helpful error', async () => {
     const folder = await temporary();
     expect(await loadClusterKey(join(folder, 'missing'))).toBeUndefined();
     const malformed = join(folder, 'malformed');

@@ -11,8 +11,8 @@ import { connected, disconnected, roundTrip, startNode, startPair, until } from 
 const LIMITS = { maxMessageBytes: 10, maxQueuedBytes: 10 };
 const bareAddress = (node: Libp2pNetwork): string => node.addresses()[0]?.replace(/\/p2p\/.*/, '') ?? '';
 
-describe('a dial', () => {
-  test('reaches a restarted peer at once, however often it has failed', async () => {
+describe('dialing', () => {
+  test('reaches a restarted peer immediately, even after many failed dials', async () => {
     const identity = await createIdentity(systemRandom);
     const [node, first] = [await startNode({}, { clock: createVirtualClock() }), await startNode({}, { identity })];
     const listen = [bareAddress(first)];
@@ -26,7 +26,7 @@ describe('a dial', () => {
     expect([node.peers(), node.hostOf(identity.peerId)]).toEqual([[identity.peerId], '127.0.0.1']);
   });
 
-  test.for(['was cancelled', 'has timed out'])('works right after one that %s', async (how) => {
+  test.for(['was cancelled', 'has timed out'])('dials successfully right after a dial that %s', async (how) => {
     const sockets: Socket[] = [];
     const silent = createServer((socket) => sockets.push(socket.on('error', () => {}))).listen(0, '127.0.0.1');
     onTestFinished(() => void [silent.close(), ...sockets.map((socket) => socket.destroy())]);
@@ -46,7 +46,7 @@ describe('a dial', () => {
     expect(node.peers()).toEqual([other.peerId]);
   });
 
-  test('uses the address that works, and those of the bootstrap list', async () => {
+  test("dials whichever address works, including the peer's bootstrap addresses", async () => {
     const other = await startNode();
     const node = await startNode();
     await node.dial(other.peerId, ['/ip4/127.0.0.1/tcp/1', bareAddress(other)]);
@@ -58,7 +58,7 @@ describe('a dial', () => {
     await expect(node.dial(booted.peerId, [])).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
   });
 
-  test('passes addresses that are closed or lead to another host, and resolves a name', async () => {
+  test('skips addresses that are closed or belong to another host, and resolves hostnames', async () => {
     const [node, other, wrong] = [await startNode({ dialTimeoutMs: 600_000 }), await startNode(), await startNode()];
     const named = bareAddress(other).replace('/ip4/127.0.0.1', '/dns/localhost');
     await node.dial(other.peerId, ['/ip6/::1/tcp/1', bareAddress(node), bareAddress(wrong), named]);
@@ -66,7 +66,7 @@ describe('a dial', () => {
   });
 });
 
-test('the names that a hostile host lists cause one lookup at a time, and do not delay a bootstrap name', async () => {
+test("resolves a malicious peer's hostnames one at a time, without delaying bootstrap hostnames", async () => {
   const hanging = Promise.withResolvers<[]>();
   const requested: string[] = [];
   const lookup = async (name: string) =>
@@ -88,7 +88,7 @@ test('the names that a hostile host lists cause one lookup at a time, and do not
   expect(requested).toHaveLength(1);
 });
 
-test('a bootstrap peer counts as unreachable only if none of its addresses works', async () => {
+test('reports a bootstrap peer as unreachable only if all of its addresses fail', async () => {
   const [other, gone] = [await startNode(), await createIdentity(systemRandom)];
   const closed = (peer: string): string[] => [1, 2].map((port) => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`);
   const node = await startNode({ bootstrap: [...closed(other.peerId), ...other.addresses(), ...closed(gone.peerId)] });
@@ -97,7 +97,7 @@ test('a bootstrap peer counts as unreachable only if none of its addresses works
   expect([...node.unreachable().keys()]).toEqual(closed(gone.peerId).slice(0, 1));
 });
 
-test('a bootstrap peer that was away for long is connected within three seconds', async () => {
+test('reconnects to a bootstrap peer within three seconds after a long outage', async () => {
   const identity = await createIdentity(systemRandom);
   const first = await startNode({}, { identity });
   const listen = [bareAddress(first)];
@@ -115,8 +115,8 @@ test('a bootstrap peer that was away for long is connected within three seconds'
   await until(() => node.unreachable().size === 0);
 });
 
-describe('a connection', () => {
-  test('is closed by its dialler a minute after its last stream', async () => {
+describe('idle connections', () => {
+  test('closes an outbound connection one minute after its last stream', async () => {
     const clock = createVirtualClock();
     const [one, other] = await startPair({}, { clock });
     await clock.advance(50_000);
@@ -127,7 +127,7 @@ describe('a connection', () => {
     expect(one.peers()).toEqual([]);
   });
 
-  test('stays while it has a stream of either side, or leads to a bootstrap peer', async () => {
+  test('keeps connections that have a stream opened by either side or that lead to a bootstrap peer', async () => {
     const clock = createVirtualClock();
     const [seeder, tracker, reader] = [await startNode({}, { clock }), await startNode(), await startNode()];
     const node = await startNode({ bootstrap: seeder.addresses() }, { clock });

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { createFrameDecoder, frames } from '../src/frames.ts';
 import { pattern } from './nodes.ts';
 
-test('frames arrive whole and in order, however the stream is cut', () => {
+test('decodes complete frames in order, regardless of how the stream is split', () => {
   const lengths = fc.array(fc.oneof(fc.nat(300), fc.constantFrom(0, 127, 128, 16_383, 16_384)), { maxLength: 6 });
   fc.assert(
     fc.property(lengths, fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1 }), (sizes, cuts) => {
@@ -20,7 +20,7 @@ test('frames arrive whole and in order, however the stream is cut', () => {
   );
 });
 
-test('a length without an end is refused', () => {
+test('rejects an unterminated length prefix', () => {
   const decode = createFrameDecoder({ onLength() {}, onFrame() {} });
   expect(() => decode(new Uint8Array(5).fill(0x80))).toThrow(expect.objectContaining({ code: 'SWARM_BAD_MESSAGE' }));
 });

@@ -31,7 +31,7 @@ function setUp() {
 const begun = (handshakes: readonly { readonly state: string }[]): number =>
   handshakes.filter(({ state }) => state === 'begun').length;
 
-test('a flood gets a limited rate, and delays a host by a few turns, with any addresses and keys', async () => {
+test('rate-limits a handshake flood from any addresses and keys, and delays a cluster host only briefly', async () => {
   const floods = fc.record({
     addressCount: fc.constantFrom(1, 2, 16, 17, 5000),
     perStep: fc.integer({ min: 20, max: 300 }),
@@ -56,7 +56,7 @@ test('a flood gets a limited rate, and delays a host by a few turns, with any ad
   await fc.assert(holds, { numRuns: propertyRuns(20) });
 });
 
-test('a flood from one address delays a new host by a few turns', async () => {
+test('delays a new host only briefly during a handshake flood from one address', async () => {
   const { clock, connect } = setUp();
   for (const _ of range(2000)) connect('stranger');
   const joining = connect('new');
@@ -65,17 +65,20 @@ test('a flood from one address delays a new host by a few turns', async () => {
   expect(joining.state).toBe('begun');
 });
 
-test.for(['new', 'known'])('1,000 %s hosts are not limited, also beside a flood from one address', async (kind) => {
-  const { clock, queue, connect } = setUp();
-  const members = range(1000).map((at) => memberAt(`peer-${at}`, `host-${at}`));
-  if (kind === 'known') queue.setHosts(hostsByAddress([...members, memberAt('hostile', 'evil')]));
-  for (const _ of range(2000)) connect('evil');
-  const hosts = range(1000).map((at) => connect(`host-${at}`, `peer-${at}`));
-  await clock.advance(1000);
-  expect(begun(hosts)).toBe(1000);
-});
+test.for(['new', 'known'])(
+  'does not throttle the handshakes of 1,000 %s hosts, even during a flood from one address',
+  async (kind) => {
+    const { clock, queue, connect } = setUp();
+    const members = range(1000).map((at) => memberAt(`peer-${at}`, `host-${at}`));
+    if (kind === 'known') queue.setHosts(hostsByAddress([...members, memberAt('hostile', 'evil')]));
+    for (const _ of range(2000)) connect('evil');
+    const hosts = range(1000).map((at) => connect(`host-${at}`, `peer-${at}`));
+    await clock.advance(1000);
+    expect(begun(hosts)).toBe(1000);
+  },
+);
 
-test('a host keeps its turns at an address of its data port, and at one from which it has connected', async () => {
+test("treats a host's data addresses and previous source addresses as known during a flood", async () => {
   const { clock, queue, connect } = setUp();
   connect('nat', 'behind-nat');
   await clock.advance(1);
@@ -84,7 +87,7 @@ test('a host keeps its turns at an address of its data port, and at one from whi
   expect(begun([connect('fd00::7', 'honest'), connect('nat', 'behind-nat')])).toBe(2);
 });
 
-test('closed connections take no turn, and those that wait at the end are dropped', () => {
+test('does not charge closed connections to the rate limit, and drops queued handshakes on close', () => {
   const { queue, connect } = setUp();
   for (const _ of range(500)) connect('stranger', undefined, false);
   const open = range(129).map(() => connect('stranger'));

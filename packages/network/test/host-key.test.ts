@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { encodeHostKey, loadHostKey } from '../src/credentials.ts';
 import { newCredentials } from './nodes.ts';
 
-test('the key file of a node gives its credentials back, or is reported as damaged', async () => {
+test('loads credentials from a host key file, and reports a modified or truncated file as corrupt', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-host-key-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const path = join(directory, 'host.key');

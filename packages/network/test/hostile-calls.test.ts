@@ -11,7 +11,7 @@ const request = (size: number): Uint8Array => frames(callHeader.encode({ name: '
 const answer = (size: number): Uint8Array => frames(answerHeader.encode({ status: 'answered' }), new Uint8Array(size));
 const HUGE_LENGTH = Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0x7f);
 
-describe('a caller', () => {
+describe('malicious caller', () => {
   async function start(options: Partial<NetworkOptions> = {}, answerBytes = 1) {
     const clock = createVirtualClock();
     const [node, raw] = [await startNode(options, { clock }), await startRawNode()];
@@ -31,7 +31,7 @@ describe('a caller', () => {
     return { clock, node, served, open, send };
   }
 
-  test('that sends no valid call is reset, and reaches no handler', async () => {
+  test('resets the stream of an invalid call without invoking a handler', async () => {
     const { served, open } = await start();
     for (const invalid of [
       HUGE_LENGTH,
@@ -44,14 +44,14 @@ describe('a caller', () => {
     expect(served).toEqual([]);
   });
 
-  test('that announces a request over the limit is refused before it sends it', async () => {
+  test('refuses an oversized request based on its declared length, before the body is sent', async () => {
     const { open } = await start();
     const stream = await open(Buffer.concat([frames(callHeader.encode({ name: 'test' })), HUGE_LENGTH]));
     const { value } = await stream[Symbol.asyncIterator]().next();
     expect([...value.subarray()]).toEqual([...frames(answerHeader.encode({ status: 'refused' }), bytes(''))]);
   });
 
-  test('that sends a byte now and then is reset after ten seconds', async () => {
+  test('resets the stream after ten seconds if the request trickles in byte by byte', async () => {
     const { clock, open, send } = await start();
     const stream = await open(request(1000).subarray(0, 20));
     for (let second = 1; second < 10; second += 1) {
@@ -62,7 +62,7 @@ describe('a caller', () => {
     await ended(stream);
   });
 
-  test('that does not read its answer is reset, and its next call is served', async () => {
+  test('resets the stream of a caller that does not read the response, then serves its next call', async () => {
     const { clock, node, served, open } = await start({ maxServedPerPeer: 1 }, 20e6);
     const stream = await open(request(1).subarray(0, -1));
     stream.pause();
@@ -76,7 +76,7 @@ describe('a caller', () => {
     expect(node.traffic().sentBytes).toBeLessThan(10e6);
   });
 
-  test('that fills the memory for requests loses its own, and others are served', async () => {
+  test('cancels the requests of a caller that exhausts the request memory, and still serves other peers', async () => {
     const { node, open } = await start({ maxRequestMemoryBytes: 350_000 });
     const streams: Stream[] = [];
     for (let i = 0; i < 6; i += 1) streams.push(await open(request(100_000).subarray(0, 20)));
@@ -89,7 +89,7 @@ describe('a caller', () => {
   });
 });
 
-describe('a called peer', () => {
+describe('malicious responder', () => {
   async function start() {
     const clock = createVirtualClock();
     const [node, raw] = [await startNode({}, { clock }), await startRawNode()];
@@ -106,7 +106,7 @@ describe('a called peer', () => {
     ['SWARM_BAD_MESSAGE', frames(bytes('\x0f'))],
     ['SWARM_TOO_LARGE', Buffer.concat([answer(0).subarray(0, -1), HUGE_LENGTH])],
     ['SWARM_UNREACHABLE', answer(10).subarray(0, -1)],
-  ] as const)('that sends an invalid or incomplete answer causes %s', async ([code, sent]) => {
+  ] as const)('fails a call with %s if the response is invalid or incomplete', async ([code, sent]) => {
     const { stream, result } = await start();
     stream.send(sent);
     await stream.close();
@@ -114,7 +114,7 @@ describe('a called peer', () => {
     await ended(stream);
   });
 
-  test('may answer slowly, but stalls ten seconds after its last byte', async () => {
+  test('tolerates a slow response, but fails with SWARM_STALLED ten seconds after the last byte', async () => {
     const { clock, node, stream, result } = await start();
     for (const [i, byte] of answer(10).subarray(0, 5).entries()) {
       await clock.advance(9999);

@@ -18,8 +18,8 @@ const newPath = async (): Promise<string> => join(await newDirectory(), 'state',
 
 afterAll(() => Promise.all(made.map((directory) => rm(directory, { recursive: true }))));
 
-describe('an identity', () => {
-  test('signs what its public key verifies, and its name is made of that key', async () => {
+describe('identity', () => {
+  test('creates signatures that the public key verifies, and derives the peer ID from that key', async () => {
     const identity = await createIdentity(systemRandom);
     const message = Buffer.from('a statement');
     const key = createPublicKey({
@@ -32,19 +32,22 @@ describe('an identity', () => {
     expect(parsePeerId(identity.peerId)).toBe(identity.peerId);
   });
 
-  test('is the same for the same chance, and another for another', async () => {
+  test('derives the same identity from the same random seed, and a different one from another seed', async () => {
     const [one, same, other] = await Promise.all([1, 1, 2].map((seed) => createIdentity(createSeededRandom(seed))));
     expect(same?.peerId).toBe(one?.peerId);
     expect(other?.peerId).not.toBe(one?.peerId);
   });
 
-  test.for(['', 'hello', '12D3KooW', 'QmNnooDu7bfjPFoTZYxMNLWUQJyrVwtbZg5gBMjTezGAJN'])('is not called %j', (text) => {
-    expect(() => parsePeerId(text)).toThrow(expect.objectContaining({ code: 'SWARM_BAD_ADDRESS' }));
-  });
+  test.for(['', 'hello', '12D3KooW', 'QmNnooDu7bfjPFoTZYxMNLWUQJyrVwtbZg5gBMjTezGAJN'])(
+    'rejects %j as a peer ID',
+    (text) => {
+      expect(() => parsePeerId(text)).toThrow(expect.objectContaining({ code: 'SWARM_BAD_ADDRESS' }));
+    },
+  );
 });
 
-describe('an identity file', () => {
-  test('is made once, for its owner only, and read from then on', async () => {
+describe('identity file', () => {
+  test('creates the identity file once with owner-only permissions, then reuses it', async () => {
     const path = await newPath();
     const made = await loadIdentity(path, systemRandom);
     expect((await stat(path)).mode & 0o777).toBe(0o600);
@@ -54,7 +57,7 @@ describe('an identity file', () => {
     expect(await readFile(path)).toEqual(Buffer.from(privateKeyToProtobuf(made.privateKey)));
   });
 
-  test('is the same for all who start at once', async () => {
+  test('returns the same identity to concurrent callers that race to create the file', async () => {
     const path = await newPath();
     const all = await Promise.all(Array.from({ length: 8 }, () => loadIdentity(path, systemRandom)));
     expect(new Set(all.map(({ peerId }) => peerId)).size).toBe(1);
@@ -78,20 +81,23 @@ describe('an identity file', () => {
       async (path: string) => await writeFile(path, privateKeyToProtobuf(await generateKeyPair('secp256k1'))),
     ],
     ['can be read by others', async (path: string) => await chmod(path, 0o644)],
-  ] as const)('that %s is refused with its path and what to do, and left as it is', async ([, damage]) => {
-    const path = await newPath();
-    await loadIdentity(path, systemRandom);
-    await damage(path);
-    const before = await readFile(path);
-    await expect(loadIdentity(path, systemRandom)).rejects.toMatchObject({
-      code: 'SWARM_BAD_IDENTITY',
-      message: expect.stringMatching(/Restore it from a backup|chmod 600/),
-      details: { path },
-    });
-    expect(await readFile(path)).toEqual(before);
-  });
+  ] as const)(
+    'rejects an identity file that %s, reports its path and a fix, and leaves it unchanged',
+    async ([, damage]) => {
+      const path = await newPath();
+      await loadIdentity(path, systemRandom);
+      await damage(path);
+      const before = await readFile(path);
+      await expect(loadIdentity(path, systemRandom)).rejects.toMatchObject({
+        code: 'SWARM_BAD_IDENTITY',
+        message: expect.stringMatching(/Restore it from a backup|chmod 600/),
+        details: { path },
+      });
+      expect(await readFile(path)).toEqual(before);
+    },
+  );
 
-  test('that cannot be made gives an error that names it', async () => {
+  test('fails with SWARM_BAD_IDENTITY if the identity file cannot be created', async () => {
     const path = join(await newPath(), 'identity.key');
     const file = join(await newDirectory(), 'file');
     await writeFile(file, '');

@@ -44,13 +44,16 @@ async function flood(peer: string, connectionCount: number) {
   return { share: workMs / clock.now(), received: connections.map(({ received }) => received) };
 }
 
-test.for([1, 2, 40])('a node with %i connections gets a quarter of the time, and loses no byte', async (count) => {
-  const { share, received } = await flood('node', count);
-  expect(share).toBeGreaterThan(0.2);
-  expect(share).toBeLessThan(0.32); // includes the initial one-second burst
-  for (const bytes of received) expect(bytes).toEqual([0, ...bytes.slice(1).map((_, at) => at + 1)]);
-});
+test.for([1, 2, 40])(
+  'limits a node with %i connections to a quarter of the CPU time without losing data',
+  async (count) => {
+    const { share, received } = await flood('node', count);
+    expect(share).toBeGreaterThan(0.2);
+    expect(share).toBeLessThan(0.32); // includes the initial one-second burst
+    for (const bytes of received) expect(bytes).toEqual([0, ...bytes.slice(1).map((_, at) => at + 1)]);
+  },
+);
 
-test('a seeder is not limited', async () => {
+test("does not limit the CPU time spent on a seeder's input", async () => {
   expect((await flood('seeder', 1)).share).toBeGreaterThan(0.8);
 });

@@ -51,7 +51,7 @@ const redeem = (address: string, ticket: Uint8Array) =>
     timeoutMs: 60_000,
   });
 
-test('the ticket of a node gets a certificate for its identity, and not the cluster key, until it expires', async () => {
+test('exchanges a node ticket for a certificate, but not the cluster key, until the ticket expires', async () => {
   const { address, cluster, clock, issue } = await startSeeder();
   const ticket = await issue();
   await clock.advance(999);
@@ -63,12 +63,12 @@ test('the ticket of a node gets a certificate for its identity, and not the clus
   await expect(redeem(address, ticket)).rejects.toThrow('the join token has expired');
 });
 
-test('the ticket of a seeder gets the cluster key', async () => {
+test('exchanges a seeder ticket for the cluster key', async () => {
   const { address, cluster, issue } = await startSeeder();
   expect((await redeem(address, await issue('seeder'))).clusterKey).toBe(cluster.clusterKey.reveal());
 });
 
-test('a revoked ticket stays revoked when the seeder issues new ones', async () => {
+test('keeps a revoked ticket invalid after the seeder issues new tickets', async () => {
   const { address, revoke, issue, verdictOf } = await startSeeder();
   const old = await issue();
   await revoke();
@@ -76,7 +76,7 @@ test('a revoked ticket stays revoked when the seeder issues new ones', async () 
   expect([await verdictOf(await issue()), await verdictOf(old)]).toEqual(['accepted', 'revoked']);
 });
 
-test('a ticket ends with a ban, and with a new cluster key', async () => {
+test('invalidates tickets when a ban is added or the cluster key changes', async () => {
   const { cluster, issue, verdictOf } = await startSeeder();
   for (const change of [() => cluster.bans.push(Uint8Array.of(1)), () => (cluster.clusterKey = newClusterKey())]) {
     const ticket = await issue();
@@ -86,7 +86,7 @@ test('a ticket ends with a ban, and with a new cluster key', async () => {
   }
 });
 
-test('a ticket with any other byte or length gets nothing, so no host can prolong it or change its role', async () => {
+test('rejects a ticket with any modified byte or length, so its expiry and role cannot be changed', async () => {
   const { verdictOf, issue } = await startSeeder();
   const ticket = Uint8Array.from(await issue());
   for (const [at, byte] of ticket.entries())
@@ -94,7 +94,7 @@ test('a ticket with any other byte or length gets nothing, so no host can prolon
       expect(await verdictOf(forged)).toBe('revoked');
 });
 
-test('another host at the address of the seeder does not see the ticket', async () => {
+test("does not reveal the ticket to a different host at the seeder's address", async () => {
   const [seeder, other] = [await startSeeder(), await startSeeder()];
   const address = other.address.replace(other.network.peerId, seeder.network.peerId);
   await expect(redeem(address, await seeder.issue())).rejects.toMatchObject({ code: 'SWARM_BAD_ADDRESS' });
@@ -128,7 +128,7 @@ async function dialAsStranger(address: string, before: Uint8Array): Promise<void
 /** An empty Noise message is two zero bytes. */
 const emptyMessages = (count: number): Uint8Array => new Uint8Array(2 * count);
 
-test('the handshake for joining gives changed code no connection', async () => {
+test('does not give a modified client a connection through the join handshake', async () => {
   const { address, network, seen } = await startSeeder();
   const connected: string[] = [];
   network.listen({ peerConnected: (peer) => void connected.push(peer) });
@@ -136,7 +136,7 @@ test('the handshake for joining gives changed code no connection', async () => {
   expect({ requested: seen.length, connected }).toEqual({ requested: 1, connected: [] });
 });
 
-test('the seeder stops listening to a stranger that sends more than a host needs to join', async () => {
+test('disconnects an unauthenticated peer that sends more data than joining requires', async () => {
   const { address, seen } = await startSeeder();
   await expect(dialAsStranger(address, emptyMessages(2000))).rejects.toThrow();
   expect(seen).toEqual([]);

@@ -9,19 +9,19 @@ const { peerId: seeder } = await createIdentity(systemRandom);
 const ticket = Uint8Array.from(systemRandom.bytes(ticketBytes));
 const addressOf = (host: string): string => `${host}/tcp/4747/p2p/${seeder}`;
 
-test('a join token holds the ticket, the seeder and its addresses', () => {
+test("round-trips the ticket, the seeder's peer ID and its addresses through a join token", () => {
   const addresses = ['/ip4/192.0.2.5', '/ip6/2001:db8::5', '/dns4/seeder.example.net'].map(addressOf);
   const token = encodeJoinToken({ ticket, seeder, addresses });
   expect(token).toMatch(/^qjoin1_[\w-]+$/);
   expect(parseJoinToken(` ${token}\n`)).toEqual({ ticket, seeder, addresses });
 });
 
-test('it holds loopback addresses if the seeder has no others', () => {
+test('keeps loopback addresses in a join token if the seeder has no others', () => {
   const addresses = [addressOf('/ip4/127.0.0.1')];
   expect(parseJoinToken(encodeJoinToken({ ticket, seeder, addresses })).addresses).toEqual(addresses);
 });
 
-test('a token with a wrong or missing character is refused, and the message does not contain it', () => {
+test('rejects a join token with a wrong or missing character, without quoting it in the error', () => {
   const token = encodeJoinToken({ ticket, seeder, addresses: [addressOf('/ip4/192.0.2.5')] });
   const position = fc.integer({ min: 'qjoin1_'.length, max: token.length - 2 });
   fc.assert(

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { createLimitedConnections } from '../src/limited-connections.ts';
 
-test('an address that opens too many connections loses its own', () => {
+test('drops connections of the owner that has the most when the limit is exceeded', () => {
   const connections = createLimitedConnections<string>({ max: 4, drops: 'oldest' });
   expect(connections.add('member', 'host')).toBeUndefined();
   expect(['a', 'b', 'c', 'd', 'e'].map((name) => connections.add(name, 'stranger'))).toEqual([
@@ -18,7 +18,7 @@ test('an address that opens too many connections loses its own', () => {
   expect(connections.add('f', 'stranger')).toBeUndefined();
 });
 
-test('a connection that is in use is not replaced by one of an address with as many', () => {
+test('drops the new connection rather than an established one when their owners have equally many', () => {
   const connections = createLimitedConnections<string>({ max: 3, drops: 'newest' });
   for (const name of ['a', 'b']) connections.add(name, 'attacker');
   connections.add('one', 'one host');

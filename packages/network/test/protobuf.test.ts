@@ -63,15 +63,15 @@ function convert<A, B>(from: FieldType<A>, value: A, to: FieldType<B>): B {
   return pb.message<{ b: B }>('B', { b: [1, to] }).decode(bytes).b;
 }
 
-describe('a message', () => {
-  test('is the same after encoding and decoding', () =>
+describe('protobuf messages', () => {
+  test('round-trips any message through encode and decode', () =>
     fc.assert(
       fc.property(anyOuter, (value) => {
         expect(comparable(outer.decode(outer.encode(value)))).toEqual(comparable(value));
       }),
     ));
 
-  test('means the same to another implementation of protobuf, in both directions', () =>
+  test('interoperates with another protobuf implementation in both directions', () =>
     fc.assert(
       fc.property(anyOuter, (value) => {
         const theirs = oracle.encode(oracle.fromObject(value)).finish();
@@ -81,13 +81,13 @@ describe('a message', () => {
       }),
     ));
 
-  test('without fields has the default values', () => {
+  test('decodes absent fields as defaults, and omits defaults when encoding', () => {
     const defaults = { size: 0, data: [], flag: false, inner: { name: '', count: 0 }, items: [], names: [] };
     expect(comparable(outer.decode(new Uint8Array(0)))).toEqual(defaults);
     expect(inner.encode({ name: '', count: 0 })).toHaveLength(0);
   });
 
-  test('of a later version is read without the unknown fields', () => {
+  test('skips unknown fields in a message from a newer version', () => {
     const unknown = protobuf.Writer.create();
     unknown.uint32(9 << 3).uint64(2 ** 60);
     unknown.uint32((10 << 3) | 1).double(1.5);
@@ -98,7 +98,7 @@ describe('a message', () => {
     expect(inner.decode(Buffer.concat([extra, inner.encode(value), extra]))).toEqual(value);
   });
 
-  test('that is damaged in any way is refused with SWARM_BAD_MESSAGE, or is within its limits', () => {
+  test('either rejects a corrupt message with SWARM_BAD_MESSAGE or decodes it within the field limits', () => {
     const damaged = fc
       .tuple(anyOuter, fc.array(fc.tuple(fc.nat(), fc.nat(255))), fc.nat(20))
       .map(([value, changes, cut]) => {
@@ -122,12 +122,12 @@ describe('a message', () => {
   });
 
   test.for([[0x08], [0x10], [0x10, 0x80], [0x0a], [0x0a, 0x02, 0x61], [0x80], [0x1b], [0x19, 1], [0x12, 0], [0x08, 0]])(
-    'that is cut off or has a wrong wire type is refused: %j',
+    'rejects a message that is truncated or has the wrong wire type: %j',
     (bytes) => expect(() => inner.decode(Uint8Array.from(bytes))).toThrow(/Inner is not valid/),
   );
 });
 
-describe('a field', () => {
+describe('protobuf fields', () => {
   const anyBytes = pb.bytes(1000);
 
   test.for<readonly [string, (size: number) => unknown]>([
@@ -137,7 +137,7 @@ describe('a field', () => {
     ['count', (size) => convert(pb.repeated(pb.text(1), 9), Array(size).fill(''), pb.repeated(pb.text(1), 4))],
     ['small number', (size) => convert(pb.smallNumbers(9, 9), [0, size], pb.smallNumbers(4, 9))],
     ['count of small numbers', (size) => convert(anyBytes, new Uint8Array(size), pb.smallNumbers(4, 4))],
-  ])('is accepted up to its limit on the %s', ([, send]) => {
+  ])('accepts a field up to its limit and rejects it above: %s', ([, send]) => {
     expect(() => send(4)).not.toThrow();
     expect(() => send(5)).toThrow(/is not valid/);
   });
@@ -150,16 +150,16 @@ describe('a field', () => {
     ['a peer id that is a path', () => convert(pb.peerId, '../x' as PeerId, pb.peerId)],
     ['a short id', () => convert(anyBytes, new Uint8Array(31), pb.id())],
     ['a number of 64 bits', () => outer.decode(protobuf.Writer.create().uint32(8).int64(-1).finish())],
-  ])('with %s is refused', ([, send]) => expect(send).toThrow(/is not valid/));
+  ])('rejects a field with %s', ([, send]) => expect(send).toThrow(/is not valid/));
 
-  test('of a special type keeps its meaning', () => {
+  test('round-trips limit, ID and enum fields, and decodes an unknown enum value as the first name', () => {
     expect([Infinity, 0.2, 1, 7.6].map((value) => convert(pb.limit, value, pb.limit))).toEqual([Infinity, 1, 1, 8]);
     expect(convert(pb.id(), 'ab'.repeat(32), pb.id())).toBe('ab'.repeat(32));
     const [later, earlier] = [pb.oneOf(['a', 'b', 'c']), pb.oneOf(['a', 'b'])];
     expect([convert(later, 'b', earlier), convert(later, 'c', earlier)]).toEqual(['b', 'a']);
   });
 
-  test('without a limit sends any number as the nearest valid one', () => {
+  test('encodes an out-of-range or fractional number as the nearest valid integer', () => {
     const sent = [Number.NaN, -Infinity, -1, 0.4, 2.5, 1e300, Infinity];
     const largest = Number.MAX_SAFE_INTEGER;
     expect(sent.map((value) => convert(pb.uint(), value, pb.uint()))).toEqual([0, 0, 0, 0, 3, largest, largest]);

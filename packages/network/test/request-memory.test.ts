@@ -4,7 +4,7 @@ import { createRequestMemory } from '../src/request-memory.ts';
 
 const [attacker, member] = ['attacker', 'member'] as [PeerId, PeerId];
 
-test('the peer with the most memory loses its oldest requests', () => {
+test('cancels the oldest requests of the peer that uses the most request memory', () => {
   const memory = createRequestMemory({ maxBytes: 100 });
   const cancelled: string[] = [];
   const reserve = (peer: PeerId, bytes: number, name: string): (() => void) =>
@@ -21,7 +21,7 @@ test('the peer with the most memory loses its oldest requests', () => {
   expect(cancelled).toEqual(['first', 'second']);
 });
 
-test('a request that has ended takes no memory', () => {
+test('releases the memory of a finished request', () => {
   const memory = createRequestMemory({ maxBytes: 100 });
   const cancel = (): never => expect.unreachable('nothing is cancelled');
   for (let i = 0; i < 10; i += 1) memory.reserve(member, 90, cancel)();

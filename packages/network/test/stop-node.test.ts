@@ -12,7 +12,7 @@ const SCRIPT = `
   console.log('the next step runs');
 `;
 
-test('the process goes on with its shutdown if libp2p does not stop', async () => {
+test('continues shutting down if libp2p hangs while stopping', async () => {
   const args = ['--conditions=source', '--input-type=module', '--eval', SCRIPT];
   const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: import.meta.dirname });
   expect(stdout).toBe('the next step runs\n');

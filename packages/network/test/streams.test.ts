@@ -15,7 +15,7 @@ function record(stream: MessageStream) {
   return seen;
 }
 
-describe('a stream of messages', () => {
+describe('message streams', () => {
   async function open() {
     const [one, other] = await startPair();
     const accepted = Promise.withResolvers<MessageStream>();
@@ -28,7 +28,7 @@ describe('a stream of messages', () => {
     };
   }
 
-  test('carries messages of any size in order, in both directions', async () => {
+  test('delivers messages of any size in order, in both directions', async () => {
     const { local, remote } = await open();
     remote.listen({ onMessage: (message) => remote.send(message), onClose() {} });
     const seen = record(local);
@@ -40,7 +40,7 @@ describe('a stream of messages', () => {
     expect(seen.messages.filter((message, i) => Buffer.compare(message, sent[i] as Uint8Array) !== 0)).toEqual([]);
   });
 
-  test('delivers what was sent before its end, also to a late listener, and reports the end once', async () => {
+  test('delivers messages sent before a close, even to a late listener, and reports the close once', async () => {
     const { one, other, local, remote } = await open();
     const localSeen = record(local);
     local.send(bytes('first'));
@@ -54,7 +54,7 @@ describe('a stream of messages', () => {
     expect([remoteSeen.messages.map(text), remoteSeen.closes, localSeen.closes]).toEqual([['first', 'last'], 1, 1]);
   });
 
-  test('delivers a long last message', async () => {
+  test('delivers a large message sent just before the stream closes', async () => {
     const { local, remote } = await open();
     const seen = record(remote);
     local.send(pattern(1e6));
@@ -63,7 +63,7 @@ describe('a stream of messages', () => {
     expect(seen.messages.map(({ length }) => length)).toEqual([1e6]);
   });
 
-  test('that the handler answers and closes at once brings that answer, any number of times', async () => {
+  test('reliably delivers the response of a handler that closes the stream immediately', async () => {
     const [one, other] = await startPair();
     other.handleMessages(PROTOCOL, LIMITS, (_peer, stream) => {
       stream.send(bytes('go away'));
@@ -77,7 +77,7 @@ describe('a stream of messages', () => {
   });
 
   test.for(['a message is too long', 'the connection ends', 'a network closes'])(
-    'ends on both sides when %s',
+    'closes a message stream on both sides when %s',
     async (how) => {
       const { one, other, local, remote } = await open();
       const seen = [record(local), record(remote)];
@@ -89,7 +89,7 @@ describe('a stream of messages', () => {
     },
   );
 
-  test('is closed if the peer does not read', async () => {
+  test('closes a message stream if the peer does not read', async () => {
     const [node, raw] = [await startNode(), await startRawNode()];
     await raw.libp2p.handle(PROTOCOL, (stream) => stream.pause());
     const peer = await node.dialAddress(String(raw.libp2p.getMultiaddrs()[0]));
@@ -102,7 +102,7 @@ describe('a stream of messages', () => {
     expect(node.traffic().sentBytes).toBeLessThan(3e6);
   });
 
-  test('whose peer does not read does not delay the close of the network', async () => {
+  test("does not let a peer that is not reading delay the network's shutdown", async () => {
     const clock = createVirtualClock();
     const [node, raw] = [await startNode({}, { clock }), await startRawNode()];
     await raw.libp2p.handle(PROTOCOL, (stream) => stream.pause());
@@ -116,7 +116,7 @@ describe('a stream of messages', () => {
     expect([isClosed, seen.closes, node.peers()]).toEqual([true, 1, []]);
   });
 
-  test('is closed if too many messages wait for a listener, even empty ones', async () => {
+  test('closes a message stream if too many messages are buffered before listen(), even empty ones', async () => {
     const [node, raw] = [await startNode(), await startRawNode()];
     node.handleMessages(PROTOCOL, LIMITS, () => {});
     const stream = await raw.open(node, PROTOCOL);
@@ -124,12 +124,12 @@ describe('a stream of messages', () => {
     await until(() => stream.status === 'reset');
   });
 
-  test('is refused by a peer without a handler', async () => {
+  test('fails with SWARM_REFUSED if the peer has no handler for the protocol', async () => {
     const [one, other] = await startPair();
     await expect(one.openMessages(other.peerId, PROTOCOL, LIMITS)).rejects.toMatchObject({ code: 'SWARM_REFUSED' });
   });
 
-  test('shows a peer as incompatible while it keeps refusing, but not one that is only starting', async () => {
+  test('reports a peer as incompatible while it keeps rejecting a protocol, but not during its startup', async () => {
     const clock = createVirtualClock();
     const [one, other] = await startPair({}, { clock });
     const open = () => one.openMessages(other.peerId, PROTOCOL, LIMITS);
@@ -145,7 +145,7 @@ describe('a stream of messages', () => {
   });
 });
 
-describe('a stream of bytes', () => {
+describe('byte streams', () => {
   async function open() {
     const [one, other] = await startPair();
     const accepted = Promise.withResolvers<Duplex>();
@@ -153,7 +153,7 @@ describe('a stream of bytes', () => {
     return { one, other, local: await one.openBytes(other.peerId, PROTOCOL), remote: await accepted.promise };
   }
 
-  test('carries all bytes in both directions, and each direction ends by itself', async () => {
+  test('transfers all bytes in both directions, and closes each direction independently', async () => {
     const { local, remote } = await open();
     const closed = Promise.all([once(local, 'close'), once(remote, 'close')]);
     remote.pipe(remote);
@@ -163,7 +163,7 @@ describe('a stream of bytes', () => {
     await closed;
   });
 
-  test('lets the writer wait for the reader, and use its buffer again', async () => {
+  test('applies backpressure to the writing side, and lets it reuse its buffer', async () => {
     const { one, other, local, remote } = await open();
     const block = new Uint8Array(100_000);
     const writing = (async () => {
@@ -178,7 +178,7 @@ describe('a stream of bytes', () => {
     expect(received.equals(Buffer.concat(blocks))).toBe(true);
   });
 
-  test('keeps what the peer wrote before both sides ended, until it is read', async () => {
+  test('keeps unread data available after both sides have closed the stream', async () => {
     const { one, other, local, remote } = await open();
     local.end();
     remote.resume().end(pattern(200_000));
@@ -187,10 +187,13 @@ describe('a stream of bytes', () => {
     expect(await buffer(local)).toHaveLength(200_000);
   });
 
-  test.for(['the peer destroys it', 'the connection ends'])('fails, and does not just end, when %s', async (how) => {
-    const { one, other, local, remote } = await open();
-    if (how === 'the connection ends') other.hangUp(one.peerId);
-    else remote.destroy();
-    await expect(buffer(local)).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
-  });
+  test.for(['the peer destroys it', 'the connection ends'])(
+    'fails a byte stream with an error instead of a clean EOF when %s',
+    async (how) => {
+      const { one, other, local, remote } = await open();
+      if (how === 'the connection ends') other.hangUp(one.peerId);
+      else remote.destroy();
+      await expect(buffer(local)).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
+    },
+  );
 });

@@ -46,8 +46,8 @@ function address(node: Libp2pNetwork): string {
   return node.addresses()[0] ?? '';
 }
 
-describe('nodes of one cluster', () => {
-  test('connect and answer each other', async () => {
+describe('nodes in the same cluster', () => {
+  test('connects two nodes of the same cluster and exchanges a call', async () => {
     const [one, other] = await startPair();
     other.handle('test', { maxRequestBytes: 10 }, async () => bytes('yes'));
     expect(text(await one.call(other.peerId, 'test', bytes('?'), { maxBytes: 10 }))).toBe('yes');
@@ -55,7 +55,7 @@ describe('nodes of one cluster', () => {
     expect(other.peers()).toEqual([one.peerId]);
   });
 
-  test('learn the role of each other from the certificates', async () => {
+  test("learns each peer's role from its certificate", async () => {
     const [node, seeder] = [await startNode(), await startNode({}, { role: 'seeder' })];
     expect(node.certificateOf(seeder.peerId)).toBeUndefined();
     await node.dial(seeder.peerId, seeder.addresses());
@@ -65,38 +65,43 @@ describe('nodes of one cluster', () => {
     ]);
   });
 
-  test('connect by an address that does not say who is there', async () => {
+  test('connects to an address that has no peer ID', async () => {
     const [one, other] = [await startNode(), await startNode()];
     const bare = address(other).replace(/\/p2p\/.*/, '');
     expect(await one.dialAddress(bare)).toBe(other.peerId);
   });
 });
 
-describe('a node of another cluster', () => {
-  test.for(['by peer', 'by address'] as const)('can neither dial nor be dialled (%s), and is told why', async (how) => {
-    const [one, foreign] = [await startNode(), await startNode({}, { clusterKey: newClusterKey() })];
-    const dial = (from: Libp2pNetwork, to: Libp2pNetwork): Promise<unknown> =>
-      how === 'by peer' ? from.dial(to.peerId, to.addresses()) : from.dialAddress(address(to).replace(/\/p2p\/.*/, ''));
-    for (const [from, to] of [
-      [one, foreign],
-      [foreign, one],
-    ] as const) {
-      const attempts = (): number => to.strangers()[0]?.attempts ?? 0;
-      const before = attempts();
-      await expect(dial(from, to)).rejects.toMatchObject({ code: 'SWARM_OTHER_CLUSTER', canRetry: false });
-      await until(() => attempts() === before + 1);
-      expect(to.strangers()).toMatchObject([{ host: '127.0.0.1' }]);
-      expect([from.peers(), to.peers()]).toEqual([[], []]);
-    }
-  });
+describe('node from another cluster', () => {
+  test.for(['by peer', 'by address'] as const)(
+    'rejects dials (%s) to and from another cluster with SWARM_OTHER_CLUSTER',
+    async (how) => {
+      const [one, foreign] = [await startNode(), await startNode({}, { clusterKey: newClusterKey() })];
+      const dial = (from: Libp2pNetwork, to: Libp2pNetwork): Promise<unknown> =>
+        how === 'by peer'
+          ? from.dial(to.peerId, to.addresses())
+          : from.dialAddress(address(to).replace(/\/p2p\/.*/, ''));
+      for (const [from, to] of [
+        [one, foreign],
+        [foreign, one],
+      ] as const) {
+        const attempts = (): number => to.strangers()[0]?.attempts ?? 0;
+        const before = attempts();
+        await expect(dial(from, to)).rejects.toMatchObject({ code: 'SWARM_OTHER_CLUSTER', canRetry: false });
+        await until(() => attempts() === before + 1);
+        expect(to.strangers()).toMatchObject([{ host: '127.0.0.1' }]);
+        expect([from.peers(), to.peers()]).toEqual([[], []]);
+      }
+    },
+  );
 });
 
-describe('a stranger without any key', () => {
+describe('peer without a certificate', () => {
   test.for([
     ['no prologue', undefined],
     ['an empty prologue', new Uint8Array(0)],
     ['a guessed prologue', new Uint8Array(32).fill(1)],
-  ] as const)('with %s cannot connect, and cannot be connected to', async ([, prologueBytes]) => {
+  ] as const)('rejects connections to and from a peer with no certificate and %s', async ([, prologueBytes]) => {
     const node = await startNode();
     const stranger = await startStranger(prologueBytes);
     node.handle('test', { maxRequestBytes: 10 }, async () => bytes('secret'));
@@ -109,7 +114,7 @@ describe('a stranger without any key', () => {
     expect(node.traffic()).toMatchObject({ receivedBytes: 0, sentBytes: 0 });
   });
 
-  test('is offered no way around the handshake', async () => {
+  test('offers an unauthenticated peer no protocol that bypasses the handshake', async () => {
     const node = await startNode();
     const port = Number(/tcp\/(\d+)/.exec(address(node))?.[1]);
     const line = (protocol: string): Buffer =>
@@ -154,8 +159,8 @@ describe('a stranger without any key', () => {
   });
 });
 
-describe('a peer', () => {
-  test('that is not at the address where it was said to be is not taken for another', async () => {
+describe('peer connections', () => {
+  test('rejects an address at which a different peer responds than expected', async () => {
     const [one, other] = [await startNode(), await startNode()];
     const absent = await createIdentity(systemRandom);
     const there = address(other).replace(other.peerId, absent.peerId);
@@ -164,7 +169,7 @@ describe('a peer', () => {
     expect(one.peers()).toEqual([]);
   });
 
-  test('that is hung up on may come back', async () => {
+  test('allows a peer to reconnect after hangUp()', async () => {
     const [one, other] = await startPair();
     const gone = [disconnected(one, other.peerId), disconnected(other, one.peerId)];
     other.hangUp(one.peerId);
@@ -174,7 +179,7 @@ describe('a peer', () => {
   });
 });
 
-test('a stranger that opens many connections and says nothing keeps no member out', async () => {
+test('admits a cluster member while an unauthenticated client holds many idle connections', async () => {
   const node = await startNode();
   const port = Number(/tcp\/(\d+)/.exec(address(node))?.[1]);
   const silent = Array.from({ length: 400 }, () => connect(port, '127.0.0.1').on('error', () => {}));
@@ -185,15 +190,18 @@ test('a stranger that opens many connections and says nothing keeps no member ou
   expect(member.peers()).toEqual([node.peerId]);
 });
 
-test.for([600, 20_000])('a stranger that offers %i protocols gets few answers', async (count) => {
-  const node = await startNode();
-  const socket = connect(Number(/tcp\/(\d+)/.exec(address(node))?.[1]), '127.0.0.1').on('error', () => {});
-  socket.resume().write('\u0002a\n'.repeat(count));
-  await new Promise((resolve) => socket.once('close', resolve));
-  expect(socket.bytesRead).toBeLessThan(100);
-});
+test.for([600, 20_000])(
+  'sends few responses to an unauthenticated client that proposes %i protocols',
+  async (count) => {
+    const node = await startNode();
+    const socket = connect(Number(/tcp\/(\d+)/.exec(address(node))?.[1]), '127.0.0.1').on('error', () => {});
+    socket.resume().write('\u0002a\n'.repeat(count));
+    await new Promise((resolve) => socket.once('close', resolve));
+    expect(socket.bytesRead).toBeLessThan(100);
+  },
+);
 
-test('a peer that offers protocols without end on a stream loses its connection', async () => {
+test('disconnects a peer that proposes protocols endlessly on a stream', async () => {
   const [node, { libp2p }] = [await startNode(), await startRawNode()];
   const connection = await libp2p.dial(multiaddr(address(node)));
   await connected(node, libp2p.peerId.toString() as PeerId);
@@ -205,7 +213,7 @@ test('a peer that offers protocols without end on a stream loses its connection'
   expect(connection.status).not.toBe('open');
 });
 
-test('a node that has enough connections keeps them', async () => {
+test('keeps existing connections and rejects new ones at the connection limit', async () => {
   const node = await startNode({ maxConnections: 1 });
   const [first, second] = [await startNode(), await startNode()];
   await first.dial(node.peerId, node.addresses());
@@ -215,7 +223,7 @@ test('a node that has enough connections keeps them', async () => {
   expect([node.peers(), first.peers()]).toEqual([[first.peerId], [node.peerId]]);
 });
 
-describe('a compromised node', () => {
+describe('compromised node', () => {
   const forgeries: Readonly<Record<string, (own: Credentials) => Promise<Credentials>>> = {
     'a new identity with its own certificate': async (own) => ({
       ...own,
@@ -230,7 +238,7 @@ describe('a compromised node', () => {
       cluster,
     }),
   };
-  test.for(Object.entries(forgeries))('cannot connect or be connected to with %s', async ([, forge]) => {
+  test.for(Object.entries(forgeries))('rejects connections to and from a node that presents %s', async ([, forge]) => {
     const node = await startNode();
     const hostile = await startRawNode(await forge(await newCredentials()));
     await expect(hostile.open(node, '/quarry/call/1')).rejects.toThrow();
@@ -239,7 +247,7 @@ describe('a compromised node', () => {
     expect(node.peers()).toEqual([]);
   });
 
-  test('cannot change any byte of its certificate', async () => {
+  test('rejects a certificate with any modified byte or length', async () => {
     const { certificate, cluster } = await newCredentials();
     const { encoded } = certificate;
     expect(openCertificate(encoded, cluster)).toEqual(certificate);
@@ -250,7 +258,7 @@ describe('a compromised node', () => {
 });
 
 test.for(['seeder', 'node'] as const)(
-  'only a seeder may answer for another one at a bootstrap address: %s',
+  'accepts a different peer at a bootstrap address only if it is a seeder: %s',
   async (role) => {
     const [node, other] = [await startNode(), await startNode({}, { role })];
     const lost = await createIdentity(systemRandom);
@@ -259,8 +267,8 @@ test.for(['seeder', 'node'] as const)(
   },
 );
 
-describe('a banned peer', () => {
-  test('is cut off at once, and can neither come back nor be dialled', async () => {
+describe('banned peers', () => {
+  test('disconnects a banned peer immediately, and neither accepts nor dials it again', async () => {
     const [host, liar] = await startPair();
     const gone = [disconnected(host, liar.peerId), disconnected(liar, host.peerId)];
     host.ban(liar.peerId, 'sent a bad chunk');
@@ -279,7 +287,7 @@ describe('a banned peer', () => {
     expect(host.peers()).toEqual([]);
   });
 
-  test('stays banned in the next run, when it is handed in again', async () => {
+  test('enforces bans from a previous run that are passed in the options', async () => {
     const liar = await startNode();
     const host = await startNode({ banned: [liar.peerId] });
     await liar.dial(host.peerId, host.addresses()).catch(() => undefined);
@@ -287,7 +295,7 @@ describe('a banned peer', () => {
     expect(host.peers()).toEqual([]);
   });
 
-  test('may connect again after it is unbanned', async () => {
+  test('allows connections to a peer again after it is unbanned', async () => {
     const [host, liar] = await startPair();
     host.ban(liar.peerId, 'sent a bad chunk');
     host.unban(liar.peerId);
@@ -295,7 +303,7 @@ describe('a banned peer', () => {
     expect(host.peers()).toEqual([liar.peerId]);
   });
 
-  test('is also one that is no longer admitted', async () => {
+  test('disconnects a peer that is no longer admitted, as if it were banned', async () => {
     let isAdmitted = true;
     const [node, other] = [await startNode({}, { admits: () => isAdmitted }), await startNode()];
     node.handle('test', { maxRequestBytes: 10 }, async () => bytes('secret'));
@@ -306,7 +314,7 @@ describe('a banned peer', () => {
     await disconnected(node, other.peerId);
   });
 
-  test('does not stop others', async () => {
+  test('still accepts other peers after banning one', async () => {
     const [host, liar] = await startPair();
     host.ban(liar.peerId, 'sent a bad chunk');
     const other = await startNode();
@@ -316,13 +324,13 @@ describe('a banned peer', () => {
 });
 
 describe('addresses', () => {
-  test('that are announced take the place of those listened on', async () => {
+  test('reports the announce addresses instead of the listen addresses', async () => {
     const node = await startNode({ announce: ['/ip4/192.0.2.7/tcp/4801'] });
     expect(node.addresses()).toEqual([`/ip4/192.0.2.7/tcp/4801/p2p/${node.peerId}`]);
   });
 
   test.for(['', 'host:4801', '/ip4/1.2.3.4', '/ip4/300.1.1.1/tcp/1', '/ip4/1.2.3.4/tcp/1/p2p/nobody'])(
-    'like %j are refused',
+    'rejects the invalid address %j',
     async (bad) => {
       const node = await startNode();
       await expect(node.dialAddress(bad)).rejects.toMatchObject({ code: 'SWARM_BAD_ADDRESS' });
@@ -331,7 +339,7 @@ describe('addresses', () => {
     },
   );
 
-  test('that are taken are named, and nothing is left open', async () => {
+  test('reports the address when a listen address is already in use', async () => {
     const node = await startNode();
     const taken = address(node).replace(/\/p2p\/.*/, '');
     await expect(startNode({ listen: [taken] })).rejects.toMatchObject({
@@ -340,7 +348,7 @@ describe('addresses', () => {
     });
   });
 
-  test('where nobody is give up in time', async () => {
+  test('fails with a retryable SWARM_UNREACHABLE when nothing listens at the address', async () => {
     const node = await startNode();
     await expect(node.dialAddress('/ip4/127.0.0.1/tcp/1')).rejects.toMatchObject({
       code: 'SWARM_UNREACHABLE',
@@ -349,6 +357,6 @@ describe('addresses', () => {
   });
 });
 
-test('options that do not exist are refused', async () => {
+test('rejects unknown network options', async () => {
   await expect(startNode({ maxConnection: 5 } as object)).rejects.toThrow(/unknown network options: maxConnection/);
 });

@@ -60,26 +60,26 @@ async function awaitTick(): Promise<void> {
   await systemClock.sleep(25);
 }
 
-test.skipIf(!existsSync('/dev/shm'))('a file on tmpfs is read each time', async () => {
+test.skipIf(!existsSync('/dev/shm'))('scans a base file on tmpfs every time', async () => {
   const { read } = start({ parent: '/dev/shm' });
   expect([await read(), await read()]).toEqual([BYTES, BYTES]);
 });
 
-describeIf(missingForCtime, 'on a disk', () => {
-  test('an unchanged file is read once a week, and after an I/O error', () => expectPasses(start()));
+describeIf(missingForCtime, 'base file digests on a disk file system', () => {
+  test('rescans an unchanged base file only after a week or an I/O error', () => expectPasses(start()));
 
-  test.for([1900, -5000])('a file with the age %i ms is read each time', async (ageMs) => {
+  test.for([1900, -5000])('scans a base file every time if its ctime is only %i ms old', async (ageMs) => {
     const { read } = start({ ageMs });
     expect([await read(), await read()]).toEqual([BYTES, BYTES]);
   });
 
-  test('calls that overlap share one pass', async () => {
+  test('shares one scan among concurrent reads of a base file', async () => {
     const { path, state, baseDigests } = start();
     await Promise.all([1, 2, 3].map(() => baseDigests.read(path, { signal })));
     expect(state.readBytes).toBe(BYTES);
   });
 
-  test('whole clusters of a known file are not read again, and other ranges are', async () => {
+  test('reuses remembered digests for whole clusters, and reads any other range from the file', async () => {
     const { path, state, baseDigests, read } = start();
     await read();
     const fd = openSync(path, 'r');
@@ -136,15 +136,17 @@ function testChanges(parent: () => string, touchedBytes: number, changes = CHANG
     execSync(command, { cwd: directory, stdio: 'pipe' });
     expect([await read(), await read()]).toEqual([readBytes, 0]);
   };
-  describeWith(['qemu-utils'], 'a base file', () => {
-    test.for(changes)('has the right digests after %s', ([, command, before]) => expectAfter(command, BYTES, before));
-    test('needs no pass after the write and rebase of an overlay', () =>
+  describeWith(['qemu-utils'], 'base file change detection', () => {
+    test.for(changes)('returns the current digests of a base file after %s', ([, command, before]) =>
+      expectAfter(command, BYTES, before),
+    );
+    test('does not rescan a base file after an overlay on it is written and rebased', () =>
       expectAfter(`${OVERLAY} && qemu-img rebase -F raw -b base disk`, 0));
-    test(`needs ${touchedBytes} bytes after Nova's touch and libvirt's chown`, () =>
+    test(`rereads ${touchedBytes} bytes of a base file after Nova's touch and libvirt's chown`, () =>
       expectAfter('touch base && chown "$(id -u)" base', touchedBytes));
   });
 
-  test('a write through an older mapping is noticed', async () => {
+  test('detects a write to a base file through a memory mapping created before the scan', async () => {
     const PROT_READ_WRITE = 3;
     const MAP_SHARED = 1;
     const { path, read } = start({ parent: parent() });
@@ -163,9 +165,9 @@ function testChanges(parent: () => string, touchedBytes: number, changes = CHANG
   });
 }
 
-describeIf(missingForCtime, 'changes without clones', () => testChanges(tmpdir, BYTES));
+describeIf(missingForCtime, 'base file digests without reflink clones', () => testChanges(tmpdir, BYTES));
 
-describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'on XFS', () => {
+describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'base file digests on XFS', () => {
   let root: string;
   let disk: Awaited<ReturnType<typeof mountPrivately>>;
   beforeAll(async () => {
@@ -179,10 +181,10 @@ describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'o
 
   testChanges(() => disk.path, 0, [...CHANGES, ['a clone of its own block', 'xfs_io -c "reflink base 0 8k 4k" base']]);
 
-  test('a young file is read once a week, and after an I/O error', () =>
+  test('rescans even a newly written base file only after a week or an I/O error', () =>
     expectPasses(start({ parent: disk.path, ageMs: 0 })));
 
-  test('a pass in advance is paced, spares the next one, and is renewed after half a week', async () => {
+  test('throttles a scan in advance, reuses it for the next read, and renews it after half a week', async () => {
     const { path, state, baseDigests, read } = start({ parent: disk.path });
     let pacedBytes = 0;
     const pacedAt = async (nowMs: number): Promise<number> => {
@@ -195,7 +197,7 @@ describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'o
     expect(await read()).toBe(0);
   });
 
-  test('only a file that is as new as its download counts as compared', async () => {
+  test('skips the scan of a downloaded base file only if the file was created during that download', async () => {
     const readAfterLearning = async (beganWallMs: number): Promise<number> => {
       const { path, baseDigests, read } = start({ parent: disk.path });
       await baseDigests.learn(path, beganWallMs, () => start().baseDigests.read(path, { signal }));
@@ -204,7 +206,7 @@ describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'o
     expect([await readAfterLearning(Date.now()), await readAfterLearning(Date.now() + 600_000)]).toEqual([0, BYTES]);
   });
 
-  test('the clone of a deleted base file ends', async () => {
+  test('closes the clone of a base file that was deleted', async () => {
     const { directory, path, timers, read } = start({ parent: disk.path });
     await read();
     const countOpen = (): number =>

@@ -63,7 +63,7 @@ beforeEach(async () => {
 });
 afterEach(() => writer.close().then(() => host.remove()));
 
-test('the doctor names what keeps a host from whole or lazy base files', async () => {
+test('quarry doctor reports why a host does not support whole or lazy base files', async () => {
   const check = async (isLazy: boolean, changes = {}, preparesDisks = false): Promise<string> => {
     const settings = { isLazy, preparesDisks, baseDirectory: host.nova.baseDirectory };
     const findings = await checkBaseFiles(open(changes), settings, {});
@@ -76,7 +76,7 @@ test('the doctor names what keeps a host from whole or lazy base files', async (
   expect(await check(true, { usesRsync: true })).toMatch(/rsync.*\n.*quarry-fuse.service does not run/);
 });
 
-test('the daemon can change no name outside of its directory, and not the mount point', async () => {
+test('rejects file operations on the FUSE mount point and outside _base/quarry', async () => {
   await fs.writeFile(join(own, '../other.file'), 'of Nova');
   await fs.symlink('../other.file', join(own, 'planted.raw'));
   await expect(writer.changeName({ action: 'link', name: 'planted.raw', newName: 'b.raw' })).rejects.toThrow('ELOOP');
@@ -91,7 +91,7 @@ test('the daemon can change no name outside of its directory, and not the mount 
   expect(await fs.readdir(host.nova.instancesPath, { recursive: true })).toEqual(before);
 });
 
-describeIf(process.getuid?.() === 0 ? [] : ['root'], 'while the daemon gets its rights back', () => {
+describeIf(process.getuid?.() === 0 ? [] : ['root'], "restoring the daemon's access to _base/quarry", () => {
   const NOVA = 65_533;
   const DAEMON = 65_534;
   beforeEach(async () => {
@@ -99,14 +99,14 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'while the daemon gets its 
       await fs.chown(directory, NOVA, NOVA);
   });
 
-  test('its directory gets the mode that it had before a chmod', async () => {
+  test('restores the mode of _base/quarry after a chmod', async () => {
     const { mode } = await fs.stat(own);
     await fs.chmod(own, 0o500);
     await createLinkService(await connectTo(writer), silentLogger).restoreAccess?.(options);
     expect((await fs.stat(own)).mode).toBe(mode);
   });
 
-  test('a file that becomes a base file is readable for QEMU', async () => {
+  test('keeps a new base file readable for QEMU while access is being restored concurrently', async () => {
     const modes = new Set<string>();
     let isDone = false;
     const linkFiles = async (): Promise<void> => {
@@ -126,7 +126,7 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'while the daemon gets its 
   });
 });
 
-describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () => {
+describeWith(['qemu-utils', 'python3'], 'a lazy file link that backs a stopped instance', () => {
   beforeEach(async () => {
     await writer.addBase({ image, ...file, name: lazyName, isLazy: true });
     await host.spawn();
@@ -135,7 +135,7 @@ describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () 
     await write(`${lazyName}.state`, Buffer.from(JSON.stringify({ record: '', manifest: '', owners: [[image, 0]] })));
   });
 
-  test('goes when its file has lost its state, and not before', async () => {
+  test('removes the link only after its lazy file has lost its state', async () => {
     await writer.removeDeadLinks();
     expect(await namesInBase()).toEqual([basename(base)]);
     await fs.rm(join(own, `${lazyName}.state`));
@@ -144,7 +144,7 @@ describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () 
     expect(await namesInBase()).toEqual([]);
   });
 
-  test('is abandoned only if Nova can fetch the image, and the instance still gets the complete file', async () => {
+  test('abandons a link in use only if Nova can download the image, and still installs the complete file later', async () => {
     const links = createLinkService(await connectTo(writer), silentLogger);
     const link = { label: image, name: lazyName, directory: own };
     const abandon = (isReplaceable: boolean) => links.abandonLink?.({ ...link, isReplaceable }, options);
@@ -174,8 +174,8 @@ function planWithoutNode(request: string) {
   });
 }
 
-describeWith(['qemu-utils', 'python3'], 'a base file', () => {
-  test('is placed only while Nova holds its lock, and is raw only for the request of Nova', async () => {
+describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
+  test("places a base file only while Nova holds the lock, and reports it as placed only to Nova's request", async () => {
     await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
     expect(await writer.lookAtBase(download)).toMatchObject({ stage: 'unlocked' });
     await lock();
@@ -195,18 +195,21 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
     expect([await namesInBase(), (await fs.readFile(base)).equals(raw)]).toEqual([[basename(base)], true]);
   });
 
-  test.for([false, true])('is gone before the next download if Nova was killed (lazy: %s)', async (isLazy) => {
-    const unlock = await lock();
-    await place(isLazy ? { isLazy, name: lazyName } : {});
-    await writer.close();
-    await unlock();
-    await lock();
-    writer = open();
-    expect((await writer.lookAtBase({ image, request: 'req-next' })).obstacle).toContain('earlier attempt');
-    expect(await namesInBase()).toEqual([]);
-  });
+  test.for([false, true])(
+    'deletes a placed base file before the next download if Nova was killed (lazy: %s)',
+    async (isLazy) => {
+      const unlock = await lock();
+      await place(isLazy ? { isLazy, name: lazyName } : {});
+      await writer.close();
+      await unlock();
+      await lock();
+      writer = open();
+      expect((await writer.lookAtBase({ image, request: 'req-next' })).obstacle).toContain('earlier attempt');
+      expect(await namesInBase()).toEqual([]);
+    },
+  );
 
-  test('is not made from a file that the daemon must not name', async () => {
+  test('rejects symlinks, directories, non-raw files, and bad sizes, modes or names as base files', async () => {
     await lock();
     const linked = 'cd'.repeat(32);
     for (const name of ['link', `lazy/${linked}`]) await fs.symlink(join(own, file.name), join(own, name));
@@ -220,7 +223,7 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
     expect((await fs.lstat(join(own, 'tree'))).isDirectory()).toBe(true);
   });
 
-  test('is read-only while it has the name of the download, which Nova would empty', async () => {
+  test("keeps a base file read-only while it has the download's name, so that Nova cannot truncate it", async () => {
     await lock();
     await place();
     expect((await fs.stat(part)).mode & 0o777).toBe(0o444);
@@ -229,15 +232,18 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
     expect((await fs.stat(base)).mode & 0o777).toBe(0o644);
   });
 
-  test.for(['kernel', 'disk'])('is not planned for a ramdisk, which follows the kernel: after %s', async (name) => {
-    const directory = join(host.nova.instancesPath, randomUUID());
-    await Promise.all([lock(), fs.mkdir(directory)]);
-    await fs.writeFile(join(directory, 'kernel'), 'a kernel');
-    await fs.writeFile(join(directory, 'disk.info'), JSON.stringify({ [join(directory, name)]: 'raw' }));
-    expect(await writer.lookAtBase(download)).toMatchObject({ mayBeKernel: name === 'kernel' });
-  });
+  test.for(['kernel', 'disk'])(
+    'suspects a ramdisk download only if disk.info lists no root disk (listed: %s)',
+    async (name) => {
+      const directory = join(host.nova.instancesPath, randomUUID());
+      await Promise.all([lock(), fs.mkdir(directory)]);
+      await fs.writeFile(join(directory, 'kernel'), 'a kernel');
+      await fs.writeFile(join(directory, 'disk.info'), JSON.stringify({ [join(directory, name)]: 'raw' }));
+      expect(await writer.lookAtBase(download)).toMatchObject({ mayBeKernel: name === 'kernel' });
+    },
+  );
 
-  test('is added for a disk only if Nova neither has it nor fetches it', async () => {
+  test('adds a base file for a disk only if Nova neither has it nor is downloading it', async () => {
     const add = (): Promise<boolean> => write(file.name).then(() => writer.addBase({ image, ...file, isLazy: false }));
     const unlock = await lock();
     expect([await writer.lookAtBaseImage({ image }), await add(), await namesInBase()]).toEqual([
@@ -253,7 +259,7 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
     await lock(); // the disk writer has released the lock
   });
 
-  test('that is a link goes only if that is allowed, and no disk and no action of Nova can need it', async () => {
+  test('removes a lazy file link only on request, and only if no disk or Nova action can need it', async () => {
     const check = (mayRemove = true, name = lazyName) => writer.checkLink({ image, lazyName: name, mayRemove });
     expect(await check()).toBe('missing');
     await writer.addBase({ image, ...file, name: lazyName, isLazy: true });
@@ -277,7 +283,7 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
     expect([await check(), await namesInBase()]).toEqual(['removed', []]);
   });
 
-  test('replaces its link only after Nova has renamed that, and replaces nothing else', async () => {
+  test('replaces a link with the complete file only after Nova has renamed the link, and replaces nothing else', async () => {
     const replace = (name = lazyName): Promise<boolean> => writer.replaceLink({ image, lazyName: name, ...file });
     await lock();
     expect(await replace()).toBe(false);

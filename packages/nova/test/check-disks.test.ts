@@ -24,11 +24,11 @@ const statusOf = (changes: Partial<WriterStatus> = {}) => ({
   checkApi: async () => {},
 });
 
-test('the doctor finds a host that can prepare disks', async () => {
+test('quarry doctor reports that a healthy host can prepare disks', async () => {
   expect(await checkDisks({ writer: statusOf(), nova }, {})).toMatchObject([{ check: 'unshelve', level: 'ok' }]);
 });
 
-test('the doctor warns if the writer has a problem or does not run, and says how to start it', async () => {
+test('quarry doctor warns if the disk writer has a problem or is not running, and explains how to start it', async () => {
   const silent = createWriterClient({ socketPath: `${host.nova.instancesPath}/none` });
   for (const writer of [
     silent,
@@ -40,17 +40,20 @@ test('the doctor warns if the writer has a problem or does not run, and says how
   expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-writer.socket') });
 });
 
-test.for([true, false])('a host that cannot have base files gets its reason once, and no warning', async (isLazy) => {
-  const config = { ...host.nova, imagesType: 'rbd', locksFiles: false };
-  const lazyProblems = [{ message: 'quarry-fuse.service does not run', advice: 'Start it.' }];
-  const writer = statusOf({ problems: await findProblems(config), lazyProblems });
-  expect([
-    ...(await checkBaseFiles(writer, { ...host.nova, preparesDisks: true, isLazy }, {})),
-    ...(await checkDisks({ writer, nova }, {})),
-  ]).toMatchObject([{ level: 'ok', message: expect.stringContaining('images_type is rbd') }]);
-});
+test.for([true, false])(
+  'quarry doctor gives the reason once, without a warning, if a host can never use base files',
+  async (isLazy) => {
+    const config = { ...host.nova, imagesType: 'rbd', locksFiles: false };
+    const lazyProblems = [{ message: 'quarry-fuse.service does not run', advice: 'Start it.' }];
+    const writer = statusOf({ problems: await findProblems(config), lazyProblems });
+    expect([
+      ...(await checkBaseFiles(writer, { ...host.nova, preparesDisks: true, isLazy }, {})),
+      ...(await checkDisks({ writer, nova }, {})),
+    ]).toMatchObject([{ level: 'ok', message: expect.stringContaining('images_type is rbd') }]);
+  },
+);
 
-test('the Nova API is found on the host of Glance only if it answers as Nova', async () => {
+test('discovers the Nova API on the Glance host only if the endpoint responds as Nova', async () => {
   let id = 'v2.1';
   await using server = createServer(({ url }, response) => {
     const status = url === '/compute/v2.1/' ? 200 : 404;
@@ -70,7 +73,7 @@ test.for([
   ['Keystone', 200, { version: { id: 'v3.14' } }, 'warning'],
   ['Glance', 300, { versions: [] }, 'warning'],
   ['a web server', 404, undefined, 'warning'],
-] as const)('the doctor validates the URL of %s', async ([, status, body, level]) => {
+] as const)('quarry doctor validates a nova.url that points to %s', async ([, status, body, level]) => {
   await using server = createServer((_, response) =>
     response.writeHead(status, { connection: 'close' }).end(JSON.stringify(body) ?? '<html>'),
   );

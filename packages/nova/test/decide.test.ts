@@ -41,40 +41,43 @@ test.for([
   ['a resize', { vmState: 'active', taskState: 'resize_finish' }, false, false],
   ['an instance that is shelved but not offloaded', { vmState: 'shelved', taskState: undefined }, false, undefined],
   ['an instance in a cell that is down', { vmState: undefined, taskState: undefined }, false, false],
-] as const)('only the state in Nova decides about a disk: %s', ([, changes, isPrepared, isLeftOver]) => {
-  const displayed = { ...unshelving, ...changes };
-  for (const name of ['web-shelved', 'any name'])
-    expect(findObstacle({ ...snapshot, name }, displayed, 'c1') === undefined).toBe(isPrepared);
-  expect(isStale(instance, displayed, { snapshot: snapshot.ref, instance })).toBe(isLeftOver);
-  expect(isStale(instance, displayed, { snapshot: snapshot.ref }) === true).toBe(isPrepared);
-});
+] as const)(
+  'prepares a disk or treats one as stale based only on the instance state in Nova: %s',
+  ([, changes, isPrepared, isLeftOver]) => {
+    const displayed = { ...unshelving, ...changes };
+    for (const name of ['web-shelved', 'any name'])
+      expect(findObstacle({ ...snapshot, name }, displayed, 'c1') === undefined).toBe(isPrepared);
+    expect(isStale(instance, displayed, { snapshot: snapshot.ref, instance })).toBe(isLeftOver);
+    expect(isStale(instance, displayed, { snapshot: snapshot.ref }) === true).toBe(isPrepared);
+  },
+);
 
-test('the raw image of a shelved instance becomes no base file, unlike that of another snapshot', () => {
+test('declines a base file without a disk for a shelve snapshot, but not for other snapshots', () => {
   expect(findBaseObstacle(snapshot)).toContain('shelved instance');
   expect(findBaseObstacle({ ...snapshot, name: 'backup' })).toBeUndefined();
 });
 
-test('no disk is prepared for an instance that Nova unshelves on another host', () => {
+test('does not prepare a disk for an instance that Nova is unshelving on another host', () => {
   expect(findObstacle(snapshot, unshelving, 'c2')).toContain('another host than "c2"');
   expect(findObstacle(snapshot, { ...unshelving, hostId: '' }, 'c1')).toContain('another host');
 });
 
-test('an instance that Nova does not show is left alone', () => {
+test('neither prepares a disk nor treats one as stale if Nova does not return the instance', () => {
   expect(findObstacle(snapshot, undefined, 'c1')).toContain('not unshelving');
   expect(isStale(instance, undefined, { snapshot: snapshot.ref, instance })).toBeUndefined();
 });
 
-test('no disk is prepared from a signed snapshot, or from one that is no disk', () => {
+test('does not prepare a disk from a snapshot that has a Glance signature or is not a disk image', () => {
   expect(findObstacle({ ...snapshot, isSigned: true }, unshelving, 'c1')).toContain('signature');
   expect(findObstacle({ ...snapshot, diskFormat: 'iso' }, unshelving, 'c1')).toContain('format is iso');
 });
 
-test('the flavor limits the size of a snapshot, unless it has no size', () => {
+test("limits the snapshot size to the flavor's root disk, unless that size is 0", () => {
   const limits = [20, undefined, 0].map((flavorGiB) => maxDiskBytesOf({ flavorGiB }));
   expect(limits).toEqual([20 * 2 ** 30, 2 ** 30, Number.MAX_SAFE_INTEGER]);
 });
 
-test('without the writer, an unshelve is stopped only if Nova would start an old disk', async () => {
+test('without the disk writer, refuses an unshelve only if Nova would boot a stale disk', async () => {
   const host = await createNovaHost();
   onTestFinished(() => host.remove());
   const check = (image = snapshot): Promise<undefined> => refuseStaleDisk(image, host.nova.instancesPath);

@@ -63,7 +63,7 @@ function countOpen(path: string): number {
   return links.filter((link) => existsSync(link) && readlinkSync(link) === path).length;
 }
 
-test('a disk has the header and tables of the writer, and bytes that the daemon can read', async () => {
+test("writes only the disk writer's own header and tables, plus data that the daemon can read itself", async () => {
   const { at, send } = await start();
   await Promise.all([writeFile(at('own'), own), writeFile(at('secret'), secret)]);
   execFileSync('mkfifo', [at('pipe')]);
@@ -107,7 +107,7 @@ test('a disk has the header and tables of the writer, and bytes that the daemon 
   expect(writtenCount).toBeGreaterThan(0);
 });
 
-test("a descriptor of Nova's lock file does not end the writer's lock", async () => {
+test("keeps the disk writer's lock when the daemon sends a descriptor for Nova's lock file", async () => {
   const { host, send } = await start();
   const base = host.base(snapshot);
   const isStillLocked = await withNovaLock(host.nova, base, async () => {

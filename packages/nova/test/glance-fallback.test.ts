@@ -105,29 +105,32 @@ async function start({ isConverted = false, space = {} as Partial<PreparerSpace>
 
 const ONE_COPY = { requests: 1, limitedBytes: fileBytes.length };
 
-test.for([true, false])('a disk takes one request within the limit. The cache has room: %s', async (hasSpace) => {
-  const { deps, prepare, counts } = await start({ space: hasSpace ? {} : { reserveInCache: async () => undefined } });
-  await prepare(async ({ isLazy }, { batches }) => {
-    expect(isLazy).toBe(hasSpace);
-    expect((await readBatches(batches)).equals(disk)).toBe(true);
-  });
-  expect(counts).toEqual(ONE_COPY);
-  if (!hasSpace) expect(deps.cache.usage().cachedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
-});
+test.for([true, false])(
+  'prepares a disk with a single rate-limited Glance request (cache has space: %s)',
+  async (hasSpace) => {
+    const { deps, prepare, counts } = await start({ space: hasSpace ? {} : { reserveInCache: async () => undefined } });
+    await prepare(async ({ isLazy }, { batches }) => {
+      expect(isLazy).toBe(hasSpace);
+      expect((await readBatches(batches)).equals(disk)).toBe(true);
+    });
+    expect(counts).toEqual(ONE_COPY);
+    if (!hasSpace) expect(deps.cache.usage().cachedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
+  },
+);
 
-test('the base file of a private image takes one request within the limit', async () => {
+test('builds the base file of a private image with a single rate-limited Glance request', async () => {
   const { deps, wanted, counts, readBase } = await start();
   await provideBaseFile(deps, wanted, async ({ name }) => expect(readBase(name).equals(disk)).toBe(true), { signal });
   expect(counts).toEqual(ONE_COPY);
 });
 
-test('after a failure of the writer, the cache has all that the ordinary download needs', async () => {
+test('caches everything that the ordinary download needs even if the disk writer fails', async () => {
   const { deps, prepare, counts, file } = await start();
   await expect(prepare(() => Promise.reject(new Error('refused')))).rejects.toThrow('refused');
   expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);
 });
 
-test('a read of Glance goes on to its end after its fetch has ended', async () => {
+test('finishes a read from Glance after the fetch that started it is aborted', async () => {
   const { deps, wanted, counts, file } = await start();
   const fallback = openGlanceFallback(deps, wanted, { signal });
   await using opened = openImageFile({ ...deps, swarm: fallback.swarm }, wanted.rawImage);
@@ -141,14 +144,14 @@ test('a read of Glance goes on to its end after its fetch has ended', async () =
 test.for([
   ['compressed', { isConverted: true }],
   ['no space', { space: { fitsOnDisk: async () => false } }],
-] as const)('a disk is declined before Glance is read: %s', async ([reason, conditions]) => {
+] as const)('declines a disk before reading from Glance if that cannot help: %s', async ([reason, conditions]) => {
   const { prepare, counts } = await start(conditions);
   await expect(prepare(vi.fn())).rejects.toThrow(reason);
   expect(counts.requests).toBe(0);
 });
 
 test.for([false, true])(
-  'a seeder that refills spares Glance: for a base file, or a converted disk (%s)',
+  'avoids Glance if a seeder can resupply the chunks of a base file or a converted disk (converted: %s)',
   async (isConverted) => {
     const { deps, wanted, prepare, counts, peers, complete } = await start({ isConverted });
     vi.spyOn(deps.swarm, 'awaitSignature').mockImplementation(async (_, { needsChunks }) => {
@@ -159,7 +162,7 @@ test.for([false, true])(
   },
 );
 
-test('of two snapshots that name each other as their base image, one stops waiting', async () => {
+test('avoids a deadlock between two snapshots that list each other as their base image', async () => {
   const { deps, wanted } = await start();
   vi.spyOn(deps.writer, 'lookAtBaseImage').mockResolvedValue({ kind: 'locked' });
   const baseImages = createBaseImages(deps);

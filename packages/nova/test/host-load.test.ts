@@ -17,11 +17,14 @@ async function countInTime(requests: number, workMs: number): Promise<number> {
   return (await results).filter(({ status }) => status === 'fulfilled').length;
 }
 
-test.for([1, 12, 75, 150])('none of %i requests times out on a host that needs a second for each', async (requests) => {
-  expect(await countInTime(requests, requests * 1000)).toBe(requests);
-});
+test.for([1, 12, 75, 150])(
+  'does not time out any of %i concurrent requests on a host that needs one second per request',
+  async (requests) => {
+    expect(await countInTime(requests, requests * 1000)).toBe(requests);
+  },
+);
 
-test('a step that hangs still ends, also among very many requests', async () => {
+test('still times out a hung step, even among very many concurrent requests', async () => {
   expect(await countInTime(1, 10_001)).toBe(0);
   expect(await countInTime(1000, 180_000)).toBe(0);
 });

@@ -29,8 +29,8 @@ async function stageOf(part: string): Promise<string> {
   return (await readFile(part)).equals(raw) ? 'placed' : 'wrong';
 }
 
-describeWith(['qemu-utils', 'python3'], 'a writer that is killed before any of its steps', () => {
-  test('leaves nothing wrong that Nova can read, and nothing at all once Nova has given up', async () => {
+describeWith(['qemu-utils', 'python3'], 'disk writer crash recovery', () => {
+  test('leaves no corrupt file readable by Nova when killed at any step, and cleans up once Nova gives up', async () => {
     const ends = new Set<string>();
     for (let step = 0, isKilled = true; isKilled; step += 1) {
       const host = await createNovaHost();

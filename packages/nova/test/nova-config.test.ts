@@ -17,7 +17,7 @@ async function createNova(): Promise<NovaConfig> {
   return host.nova;
 }
 
-test('the defaults are those of Nova, and fit', () => {
+test("uses Nova's defaults for unset options, and finds no problems with them", () => {
   expect(parseNovaConfig([''])).toEqual({
     host: hostname(),
     instancesPath: '/var/lib/nova/instances',
@@ -34,7 +34,7 @@ test('the defaults are those of Nova, and fit', () => {
   expect(problemsOf('')).toEqual([]);
 });
 
-test('later files win, and paths can contain state_path', () => {
+test('lets later configuration files override earlier ones, and expands state_path in paths', () => {
   const first = '# instances_path = /no\n[DEFAULT]\nstate_path=/srv/nova\ninstances_path: ${state_path}/vms\n';
   const second = '[libvirt]\nimages_type = qcow2\n[image_cache]\nsubdirectory_name = cache\n';
   expect(parseNovaConfig([first, '[libvirt]\nimages_type = rbd', second])).toMatchObject({
@@ -52,11 +52,11 @@ test.for([
   ['[DEFAULT]\nuse_cow_images = False', 'images_type is flat'],
   ['[DEFAULT]\nforce_raw_images = no', 'force_raw_images is False'],
   ['[glance]\nverify_glance_signatures = true', 'Nova verifies signatures of images'],
-] as const)('%j does not fit', ([text, problem]) => {
+] as const)('reports the Nova configuration %j as unsupported', ([text, problem]) => {
   expect(problemsOf(text)).toEqual([problem]);
 });
 
-test('a missing directory of instances is a problem, and so is a _base that leads out of it', async () => {
+test('reports a missing instances directory, and a _base that is a symlink to somewhere outside it', async () => {
   const nova = await createNova();
   expect(await findProblems(nova)).toEqual([]);
   const missing = await findProblems({ ...nova, instancesPath: join(nova.instancesPath, 'missing') });
@@ -69,10 +69,13 @@ test('a missing directory of instances is a problem, and so is a _base that lead
 test.for([
   { hoursAgo: 23, isShared: true },
   { hoursAgo: 25, isShared: false },
-])('another host that used the directory $hoursAgo hours ago forbids links: $isShared', async (other) => {
-  const nova = await createNova();
-  const times = { here: 1e9, there: 1e9 - other.hoursAgo * 3600 };
-  await writeFile(join(nova.instancesPath, 'compute_nodes'), JSON.stringify(times));
-  const problems = await findLazyProblems(followNova(nova));
-  expect(problems.some(({ message }) => message.startsWith('other hosts use'))).toBe(other.isShared);
-});
+])(
+  'rules out lazy files if another host used the directory within a day ($hoursAgo hours ago: $isShared)',
+  async (other) => {
+    const nova = await createNova();
+    const times = { here: 1e9, there: 1e9 - other.hoursAgo * 3600 };
+    await writeFile(join(nova.instancesPath, 'compute_nodes'), JSON.stringify(times));
+    const problems = await findLazyProblems(followNova(nova));
+    expect(problems.some(({ message }) => message.startsWith('other hosts use'))).toBe(other.isShared);
+  },
+);

@@ -31,7 +31,7 @@ test.for([
   ['/usr/bin/python3 /usr/bin/privsep-helper --config-file /etc/nova/nova-compute', 0],
   ['journalctl -u nova-compute', 0],
   ['', 0],
-] as const)('%j counts as %i nova-compute', async ([line, count]) => {
+] as const)('treats the command line %j as %i nova-compute process(es)', async ([line, count]) => {
   await start(line);
   expect(await findNovaProcesses(root)).toHaveLength(count);
 });
@@ -43,17 +43,20 @@ test.for([
   [42436, '0000000000000000', ALL_USERS, 0],
   [42436, '0000000000000002', ALL_USERS, 1],
   [1000, '000001ffffffffff', '0 1000 1', 0],
-] as const)('user %i with the capabilities %s for %j has %i problems', async ([uid, capabilities, users, count]) => {
-  await start('nova-compute');
-  await write('7/uid_map', `${users}\n`);
-  await write('7/status', `Name:\tnova-compute\nUid:\t${uid}\t${uid}\t${uid}\t${uid}\nCapEff:\t${capabilities}\n`);
-  const configs = (await findNovaProcesses(root)).map((process) => ({
-    ...parseNovaConfig([]),
-    unreadable: [],
-    process,
-  }));
-  expect(configs.flatMap(findConfigProblems)).toHaveLength(count);
-});
+] as const)(
+  'checks whether nova-compute ignores file modes: UID %i, capabilities %s and uid_map %j give %i problem(s)',
+  async ([uid, capabilities, users, count]) => {
+    await start('nova-compute');
+    await write('7/uid_map', `${users}\n`);
+    await write('7/status', `Name:\tnova-compute\nUid:\t${uid}\t${uid}\t${uid}\t${uid}\nCapEff:\t${capabilities}\n`);
+    const configs = (await findNovaProcesses(root)).map((process) => ({
+      ...parseNovaConfig([]),
+      unreadable: [],
+      process,
+    }));
+    expect(configs.flatMap(findConfigProblems)).toHaveLength(count);
+  },
+);
 
 test.for([
   ['', '', 'directory'],
@@ -63,7 +66,7 @@ test.for([
   ['--config-file /a.conf --config-dir=/etc/nova/nova.conf.d', '', 'directory'],
   ['--config-file /a.conf', 'HOME=/\0OS_GLANCE__API_SERVERS=environment\0', 'environment'],
 ] as const)(
-  'with the options %j and the environment %j, the value is from: %s',
+  'follows oslo.config precedence: with options %j and environment %j, the value comes from "%s"',
   async ([options, variables, value]) => {
     await start(`nova-compute ${options}`);
     await write('7/environ', variables);
@@ -81,7 +84,7 @@ test.for([
   },
 );
 
-test('a pipe in place of a file of settings is reported, and not read', async () => {
+test('reports a configuration file that is a pipe as unreadable instead of reading it', async () => {
   await start('nova-compute --config-file /pipe');
   await write('7/environ', '');
   await write('7/root/README', '');
@@ -90,7 +93,7 @@ test('a pipe in place of a file of settings is reported, and not read', async ()
   expect(found?.unreadable).toEqual([expect.stringContaining('no file of settings')]);
 });
 
-test('a host in FIPS mode has a problem', async () => {
+test('reports FIPS mode as a problem because Nova cannot use MD5', async () => {
   expect(await findHashProblems(root)).toEqual([]);
   await write('sys/crypto/fips_enabled', '0\n');
   expect(await findHashProblems(root)).toEqual([]);

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { readNovaFiles } from '../src/nova-settings.ts';
 
-test('a directory of settings that cannot be listed is reported, and a missing one is not', async () => {
+test('reports a configuration directory that cannot be listed, but not one that is missing', async () => {
   const root = await mkdtemp(join(tmpdir(), 'quarry-nova-settings-'));
   onTestFinished(() => rm(root, { recursive: true }));
   await mkdir(join(root, 'etc/nova'), { recursive: true });

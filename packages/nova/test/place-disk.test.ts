@@ -70,7 +70,7 @@ function usedDisk(baseImage: Buffer, bytes: number, seed: number): Buffer {
   return disk;
 }
 
-test('each cluster of two disks is shared, zeroed or data, as its bytes are', () => {
+test('classifies each cluster of a disk as shared, zeroed or data by comparing it with the backing file', () => {
   const anyDisk = fc.array(fc.nat(2), { maxLength: 30 });
   /** Kind 0 is an all-zero cluster. The digests of the other kinds differ only in their last byte. */
   const digestsOf = (kinds: readonly number[], runLength: number): DiskDigests => {
@@ -95,7 +95,7 @@ test('each cluster of two disks is shared, zeroed or data, as its bytes are', ()
   fc.assert(property);
 });
 
-describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
+describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
   let host: NovaHost;
   let writer: WriterProcess;
   let cache: DiskCache;
@@ -203,7 +203,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     ['that is larger than the image', 2 * MIB, 9 * MIB, 5],
   ] as const;
   test.for(sizes.flatMap((size) => [false, true].map((isLazy) => [size[0], isLazy, size] as const)))(
-    '%s is the disk that Nova makes, and only changes are fetched (lazy: %s)',
+    'builds the same disk as stock Nova and fetches only the changed blocks for %s (lazy: %s)',
     async ([, isLazy, [, imageBytes, bytes, seed]]) => {
       const baseImage = baseImageOf(imageBytes, seed);
       const disk = usedDisk(baseImage, bytes, seed);
@@ -214,7 +214,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     },
   );
 
-  test.for([false, true])('gets its base image if the host lacks that (lazy: %s)', async (isLazy) => {
+  test.for([false, true])('fetches the base image if it is missing on the host (lazy: %s)', async (isLazy) => {
     const baseImage = baseImageOf(3 * MIB + 1536, 10);
     const disk = usedDisk(baseImage, 4 * MIB, 10);
     const fetchedBytes = await prepare(disk, { baseImage, isLazy });
@@ -228,20 +228,23 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     ['a whole base file', { isLazy: false }, true],
     ['no room in the cache', { isLazy: true, hasSpace: false }, true],
     ['a base image that no seeder has signed', { isLazy: true }, false],
-  ] as const)('gets its changes before the pass over the base file, with %s', async ([, conditions, isSigned]) => {
-    const baseImage = noise(2 * MIB, 18);
-    const disk = Buffer.concat([baseImage, noise(MIB, 19)]);
-    noise(MIB, 20).copy(disk);
-    writeFileSync(host.base(baseImageId), baseImage);
-    const beforePass = async (manifest: Manifest): Promise<void> => {
-      const unknown = [{ from: isSigned ? MIB : 0, to: 2 * MIB }];
-      await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual(unknown);
-    };
-    expect(await prepare(disk, { ...conditions, ...(isSigned && { baseImage }), beforePass })).toBe(2 * MIB);
-    expectAsNova(disk);
-  });
+  ] as const)(
+    'prefetches the changed blocks before the base file scan completes, with %s',
+    async ([, conditions, isSigned]) => {
+      const baseImage = noise(2 * MIB, 18);
+      const disk = Buffer.concat([baseImage, noise(MIB, 19)]);
+      noise(MIB, 20).copy(disk);
+      writeFileSync(host.base(baseImageId), baseImage);
+      const beforePass = async (manifest: Manifest): Promise<void> => {
+        const unknown = [{ from: isSigned ? MIB : 0, to: 2 * MIB }];
+        await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual(unknown);
+      };
+      expect(await prepare(disk, { ...conditions, ...(isSigned && { baseImage }), beforePass })).toBe(2 * MIB);
+      expectAsNova(disk);
+    },
+  );
 
-  test('takes no chunk that was damaged in the cache during the pass', async () => {
+  test('does not use a cached chunk that was corrupted during the base file scan', async () => {
     const baseImage = noise(MIB, 21);
     const disk = Buffer.concat([baseImage, noise(MIB, 22)]);
     writeFileSync(host.base(baseImageId), baseImage);
@@ -255,7 +258,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     expectAsNova(disk);
   });
 
-  test("leaves no chunks in the way of Nova's own download if the host's disk is full", async () => {
+  test("deletes the new chunks if the host's disk is full, to make space for Nova's own download", async () => {
     const disk = noise(2 * MIB, 23);
     writeFileSync(host.base(baseImageId), disk.subarray(0, MIB));
     const error = new WriterError('WRITER_DISK_FULL', 'ENOSPC: no space left on device, write');
@@ -264,7 +267,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     await expect.poll(() => readdirSync(join(host.nova.baseDirectory, 'quarry'))).toEqual(['lazy']);
   });
 
-  test('takes no damaged cluster from its base image', async () => {
+  test('does not take corrupt clusters from the base file', async () => {
     const baseImage = baseImageOf(3 * MIB, 8);
     const damaged = Buffer.from(baseImage);
     for (let at = 5; at < damaged.length; at += 3 * CLUSTER) damaged.fill(~(damaged[at] ?? 0), at, at + 1);
@@ -273,7 +276,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     expectAsNova(baseImage);
   });
 
-  test('takes no damaged cluster from the complete file behind a link', async () => {
+  test('does not take corrupt clusters from the complete file behind a lazy file link', async () => {
     const baseImage = baseImageOf(3 * MIB, 14);
     const { id } = (await publish(baseImageId, baseImage)).manifest;
     const damaged = Buffer.from(baseImage).fill(7, MIB, 2 * MIB);
@@ -284,34 +287,40 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     expectAsNova(baseImage);
   });
 
-  test('has all data if its base image is gone', async () => {
+  test('builds a flat disk if the base image is no longer available', async () => {
     const disk = baseImageOf(3 * MIB + 512, 9);
     await prepare(disk, { isGone: true });
     expectAsNova(disk, '');
   });
 
-  test.for([false, true])('is right if Nova chooses another base image (none was named: %s)', async (isGone) => {
-    const baseImage = baseImageOf(3 * MIB, 11);
-    writeFileSync(host.base(baseImageId), baseImage);
-    writeFileSync(pathOf('other'), baseImageOf(4 * MIB, 12));
-    const disk = usedDisk(baseImage, 4 * MIB, 11);
-    await prepare(disk, { isGone });
-    expectAsNova(disk, pathOf('other'));
-  });
+  test.for([false, true])(
+    'keeps the disk correct if Nova rebases it onto a different base image (no base image listed: %s)',
+    async (isGone) => {
+      const baseImage = baseImageOf(3 * MIB, 11);
+      writeFileSync(host.base(baseImageId), baseImage);
+      writeFileSync(pathOf('other'), baseImageOf(4 * MIB, 12));
+      const disk = usedDisk(baseImage, 4 * MIB, 11);
+      await prepare(disk, { isGone });
+      expectAsNova(disk, pathOf('other'));
+    },
+  );
 
-  test.for(['qcow2', 'vmdk', 'vdi'])('is not made if the base image in _base is %s', async (format) => {
-    writeFileSync(pathOf('base.raw'), baseImageOf(3 * MIB, 7));
-    qemuImg('convert', '-f', 'raw', '-O', format, 'base.raw', host.base(baseImageId));
-    await expect(prepare(noise(8 * MIB, 7))).rejects.toThrow(`format ${format}`);
-    expect(existsSync(host.disk)).toBe(false);
-  });
+  test.for(['qcow2', 'vmdk', 'vdi'])(
+    'refuses to prepare a disk if the base file in _base is %s instead of raw',
+    async (format) => {
+      writeFileSync(pathOf('base.raw'), baseImageOf(3 * MIB, 7));
+      qemuImg('convert', '-f', 'raw', '-O', format, 'base.raw', host.base(baseImageId));
+      await expect(prepare(noise(8 * MIB, 7))).rejects.toThrow(`format ${format}`);
+      expect(existsSync(host.disk)).toBe(false);
+    },
+  );
 
-  test('is not made on an image that is larger than the snapshot', async () => {
+  test('refuses to prepare a disk on a base image that is larger than the snapshot', async () => {
     writeFileSync(host.base(baseImageId), noise(2 * MIB, 13));
     await expect(prepare(noise(MIB, 13))).rejects.toThrow('smaller than its base image');
   });
 
-  test.for([false, true])('does not fetch an image that is larger than the snapshot (lazy: %s)', async (isLazy) => {
+  test.for([false, true])('does not fetch a base image that is larger than the snapshot (lazy: %s)', async (isLazy) => {
     const preparing = prepare(noise(MIB, 15), { baseImage: noise(2 * MIB, 16), isLazy });
     await expect(preparing).rejects.toThrow('smaller than its base image');
     expect(readdirSync(host.nova.baseDirectory, { recursive: true })).toEqual(['quarry', 'quarry/lazy']);
@@ -321,7 +330,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   test.for([
     [MIB, 2 * MIB],
     [2 * MIB, MIB],
-  ])('has its own limit while another unshelve wants the same image: %i and %i bytes', async (limits) => {
+  ])("applies each unshelve's own size limit when two request the same base image: %i and %i bytes", async (limits) => {
     writeFileSync(host.base(baseImageId), noise(2 * MIB, 17));
     const settings = { instancesPath: host.nova.instancesPath, isLazy: false, readTimeoutMs: 1000 };
     const lazyFiles = { open: () => Promise.reject(new Error('there is no FUSE')) };

@@ -47,7 +47,7 @@ async function follow(...overrides: string[]): Promise<RunningNova> {
 const problemsOf = (running: RunningNova): string[] =>
   findConfigProblems(running.config()).map(({ message }) => message);
 
-test('a host without nova.conf has the settings of the nova-compute that runs, also after its restart', async () => {
+test('reads the settings from the running nova-compute if the host has no nova.conf, and again after Nova restarts', async () => {
   const running = await follow();
   await running.search();
   expect(problemsOf(running)).toEqual([expect.stringContaining('cannot read the configuration')]);
@@ -61,7 +61,7 @@ test('a host without nova.conf has the settings of the nova-compute that runs, a
   expect(problemsOf(running)).toEqual(['images_type is rbd']);
 });
 
-test('settings that cannot be read are a problem until they can, also with an override', async () => {
+test('reports unreadable Nova settings until they become readable, even if an override is set', async () => {
   const running = followNova(await readNovaConfig({ files: [], overrides: [`instances_path=${volume}`] }), root);
   await startNova(7, '[glance]\nverify_glance_signatures = true');
   await rm(join(root, 'proc/7/environ'));
@@ -72,7 +72,7 @@ test('settings that cannot be read are a problem until they can, also with an ov
   expect(problemsOf(running)).toEqual(['Nova verifies signatures of images']);
 });
 
-test("the operator's settings win over those of Nova", async () => {
+test("gives the operator's overrides precedence over Nova's settings", async () => {
   await startNova(7, 'host = compute-7');
   expect(await (await follow('host=other')).search()).toMatchObject({ host: 'other', otherDirectory: undefined });
 });
@@ -81,7 +81,7 @@ test.for([
   ['has another volume', '', tmpdir()],
   ['has another path', 'instances_path = /srv/instances', undefined],
   ['has another name for _base', '[image_cache]\nsubdirectory_name = cache', undefined],
-] as const)('a nova-compute that %s is a problem, unless another one fits', async ([, settings, instances]) => {
+] as const)('reports a nova-compute that %s, unless another nova-compute matches', async ([, settings, instances]) => {
   const running = await follow();
   await startNova(7, settings, { instances: instances ?? volume });
   await running.search();
@@ -91,7 +91,7 @@ test.for([
   expect(problemsOf(running)).toEqual([]);
 });
 
-test('the process of another user with the name of nova-compute is ignored', async () => {
+test('ignores a process named nova-compute that belongs to an unrelated user', async () => {
   await startNova(7, '', { uid: OWN_UID + 1000 });
   expect((await (await follow()).search()).process).toBeUndefined();
 });
@@ -118,7 +118,7 @@ test.for([
   ],
   ['libvirt lacks it', PROPAGATED, '', 'does not reach libvirt'],
   ['libvirt cannot be found', PROPAGATED, undefined, 'finds no libvirt'],
-] as const)('whether Nova and QEMU can open a lazy file, if %s', async ([, ofNova, ofLibvirt, problem]) => {
+] as const)('determines whether Nova and QEMU can open lazy files when %s', async ([, ofNova, ofLibvirt, problem]) => {
   await write('self/mountinfo', mountLine(50, '0:70', join(volume, '_base/quarry/lazy')));
   await startNova(7, '');
   await write('7/mountinfo', ofNova);
@@ -144,13 +144,16 @@ test.for([
   { label: VIRTD, selinux: '1', problem: 'SELinux' },
   { label: VIRTD, selinux: undefined, problem: 'SELinux' },
   { label: VIRTD, selinux: '0', problem: undefined },
-])('libvirt with the label $label and the mode $selinux rules out lazy files of guests: $problem', async (host) => {
-  await startNova(7, '');
-  await write('9/status', 'Name:\tlibvirtd\nUid:\t0\t0\n');
-  await write('9/attr/current', `${host.label}\n`);
-  if (host.selinux) await write('../sys/fs/selinux/enforce', host.selinux);
-  const running = await follow();
-  await running.learnFrom('7');
-  const problems = (await findLazyProblems(running, root)).filter(({ isOnlyForGuests }) => isOnlyForGuests);
-  expect(problems).toMatchObject(host.problem ? [{ message: expect.stringContaining(host.problem) }] : []);
-});
+])(
+  'detects what rules out lazy files for guests with libvirt label $label and SELinux mode $selinux: $problem',
+  async (host) => {
+    await startNova(7, '');
+    await write('9/status', 'Name:\tlibvirtd\nUid:\t0\t0\n');
+    await write('9/attr/current', `${host.label}\n`);
+    if (host.selinux) await write('../sys/fs/selinux/enforce', host.selinux);
+    const running = await follow();
+    await running.learnFrom('7');
+    const problems = (await findLazyProblems(running, root)).filter(({ isOnlyForGuests }) => isOnlyForGuests);
+    expect(problems).toMatchObject(host.problem ? [{ message: expect.stringContaining(host.problem) }] : []);
+  },
+);

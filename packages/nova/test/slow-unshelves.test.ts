@@ -51,7 +51,7 @@ test.for<[string, Partial<CauseFacts>, string, string?]>([
   ['a stopped seeder', { error: unsigned('silent') }, 'seeder-down'],
   ['a refusal of another version', { error: unsigned('new') }, 'seeder-refused', 'if-repeated'],
   ['a limit on downloads', { error: asErrorOfBaseImage(refusedBySetting('Nova has a limit')) }, 'nova-settings'],
-])('%s is named as such', ([, changes, cause, warns]) => {
+])('identifies %s as the cause of a slow unshelve', ([, changes, cause, warns]) => {
   expect(decideCause({ ...usual, ...changes })).toMatchObject({ cause, warns });
 });
 
@@ -59,7 +59,7 @@ test.for<[string, Partial<CauseFacts>]>([
   ['a rebuild', { instance: { ...instance, vmState: 'active' } }],
   ['a boot from an earlier snapshot', { instance: { ...instance, image: 'later' } }],
   ['a boot during an unshelve on another host', { ...elsewhere, ...noDisk }],
-])('%s is no slow unshelve', ([, changes]) => {
+])('does not report %s as a slow unshelve', ([, changes]) => {
   expect(decideCause({ ...usual, ...changes })).toBeUndefined();
 });
 
@@ -75,12 +75,12 @@ test.for<[string, Partial<CauseFacts>]>([
   ['has a snapshot that the seeder skips', { error: unsigned() }],
   ['deletes the base image', { error: asErrorOfBaseImage(unsigned('unknown-image')) }],
   ['has a huge disk', { error: new CodedError('IMAGE_NO_SPACE', 'no space') }],
-])('a user raises no warning, however often she %s', ([, changes]) => {
+])('raises no warning for a single user who repeatedly %s', ([, changes]) => {
   const record = ended(decideCause({ ...usual, ...changes }));
   expect(findLastingCauses([record, record, record], 0)).toEqual([]);
 });
 
-test('a cause that hits two projects warns until a disk is prepared, and for a day at most', () => {
+test('warns about a cause that affects two projects until a disk is prepared, for at most a day', () => {
   const slow = slowBecause('nova-access', 'rejected', 'if-repeated');
   const records = [ended(slow, 'a'), ended(slow, 'b'), ended(undefined)];
   const prepared = { ...ended(undefined), via: 'unshelve' } as const;
@@ -89,7 +89,7 @@ test('a cause that hits two projects warns until a disk is prepared, and for a d
   expect(findLastingCauses(records, 24 * 3_600_000)).toEqual([]);
 });
 
-test('the manual lists each cause', () => {
+test('docs/troubleshooting.md lists every cause of a slow unshelve', () => {
   const page = readFileSync(new URL('../../../docs/troubleshooting.md', import.meta.url), 'utf8');
   expect(Object.keys(FIXES).filter((cause) => !page.includes(`\`${cause}\``))).toEqual([]);
 });

@@ -31,7 +31,7 @@ async function start() {
   return { rawImage, path, verify };
 }
 
-test('a base file is wrong with any other byte, a cluster of zeros, or another size', async () => {
+test('reports a base file as corrupt if any byte differs, a cluster is zeroed, or the size differs', async () => {
   const { rawImage, path, verify } = await start();
   const { bytes } = rawImage;
   const expectWrong = async (content: Uint8Array): Promise<void> => {
@@ -45,7 +45,7 @@ test('a base file is wrong with any other byte, a cluster of zeros, or another s
   await fc.assert(fc.asyncProperty(fc.nat(bytes.length - 1), withOtherByte), { numRuns: 10 });
 });
 
-test('the file of an unknown image, and a link to another lazy file, do not count as right', async () => {
+test('reports the file of an unknown image and a link to a different lazy file as unchecked', async () => {
   const { path, verify } = await start();
   expect(await verify({ images: [] })).toEqual(['unchecked']);
   await rm(path);
@@ -53,7 +53,7 @@ test('the file of an unknown image, and a link to another lazy file, do not coun
   expect(await verify()).toEqual(['unchecked']);
 });
 
-test('a comparison reports its progress, and has no result if it is interrupted', async () => {
+test('reports progress while verifying base files, and rejects if it is interrupted', async () => {
   const { verify } = await start();
   const ending = new AbortController();
   const onProgress = (): void => ending.abort(new Error('interrupted'));

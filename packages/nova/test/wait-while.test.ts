@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { waitWhile } from '../src/writer/wait-while.ts';
 
 test.for([0, 3, 50, 700, 9000, 119_000, Infinity])(
-  'a step after %d ms is seen soon, with few polls',
+  'notices a step that completes after %d ms promptly and with few polls',
   async (stepMs) => {
     const clock = createVirtualClock();
     const beganAtMs = clock.now();

@@ -15,7 +15,7 @@ afterEach(() => host.remove());
 const watch = (): NovaUse => watchNovaUse({ wallMs: () => nowMs }, host.nova.instancesPath);
 const messagesOf = async (use: NovaUse): Promise<string[]> => (await use.check()).map(({ message }) => message);
 
-test('a base file that no client has asked for is reported, until Nova asks the gateway again', async () => {
+test('warns about a base file that bypassed the gateway, until Nova uses the gateway again', async () => {
   const use = watch();
   await host.spawn();
   use.noteDownload(snapshot);
@@ -28,7 +28,7 @@ test('a base file that no client has asked for is reported, until Nova asks the 
   expect(await messagesOf(use)).toEqual([]);
 });
 
-test('the files of Quarry, and downloads that an earlier daemon may have served, are not reported', async () => {
+test('does not warn about files that Quarry placed or downloads that an earlier daemon may have served', async () => {
   const use = watch();
   await host.spawn();
   await symlink('quarry/lazy/a', host.base(snapshot));
@@ -41,7 +41,7 @@ test('the files of Quarry, and downloads that an earlier daemon may have served,
   expect(await messagesOf(watch())).toEqual([]);
 });
 
-test('a missing directory turns the guard off, which matters as soon as Nova asks for a snapshot', async () => {
+test('warns that a missing instances directory disables the stale disk guard, once Nova requests a snapshot', async () => {
   const use = watch();
   await rm(host.nova.baseDirectory, { recursive: true });
   expect(await messagesOf(use)).toEqual([]);

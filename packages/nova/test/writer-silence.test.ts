@@ -17,13 +17,13 @@ async function listen(server: Server): Promise<string> {
   return socketPath;
 }
 
-test('a call to a frozen writer ends', async () => {
+test('times out a call to a frozen disk writer', async () => {
   const socketPath = await listen(createServer((socket) => socket.resume()));
   const placing = createWriterClient({ socketPath, silenceMs: 20 }).place(placement, { signal });
   await expect(placing).rejects.toMatchObject({ code: 'WRITER_UNREACHABLE' });
 });
 
-test('a writer that works sends heartbeats before and after the disk is built, and its answer stays readable', async () => {
+test('sends heartbeats before and after the disk is built, without corrupting the response', async () => {
   const awaitHeartbeats = async (): Promise<void> => {
     const [socket] = await connected;
     const earlierBytes = socket.bytesWritten;

@@ -100,10 +100,10 @@ async function passRebase(): Promise<void> {
   await expect.poll(() => clock.advance(600_000).then(findMarks)).toEqual([]);
 }
 
-describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => {
+describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', () => {
   beforeEach(lockSnapshot);
 
-  test('depends on what Nova is doing', async () => {
+  test('prepares a disk only while Nova is creating one and has not started its own download', async () => {
     expect(await writer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
     await expect(place()).rejects.toThrow('not creating a disk');
     await host.spawn();
@@ -116,7 +116,7 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
   });
 
-  test.for(['raw', 'flat', 'rbd', 'lvm'])('is refused with images_type %s', async (imagesType) => {
+  test.for(['raw', 'flat', 'rbd', 'lvm'])('refuses to prepare a disk if images_type is %s', async (imagesType) => {
     await open({ imagesType });
     await host.spawn();
     const obstacle = `images_type is ${imagesType}`;
@@ -126,13 +126,13 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     expect((await writer.status()).problems.map(({ message }) => message)).toEqual([obstacle]);
   });
 
-  test('is refused if Nova itself has chosen another format, whatever its configuration says', async () => {
+  test('refuses to prepare a disk if disk.info lists another format, regardless of the configuration', async () => {
     await host.spawn('raw');
     expect(await writer.lookAtDisks(download)).toMatchObject({ obstacle: 'Nova creates the disk as raw' });
     await expect(place()).rejects.toThrow('as raw');
   });
 
-  test('is refused if the directory of the instance is a link to another place', async () => {
+  test("refuses to prepare a disk if the instance's directory is a symlink to another location", async () => {
     const elsewhere = `${host.nova.instancesPath}-elsewhere`;
     await host.spawn();
     await rename(dirname(host.disk), elsewhere);
@@ -141,13 +141,13 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     await expect(place()).rejects.toThrow('is elsewhere');
   });
 
-  test('is refused if Nova has had two paths for it', async () => {
+  test('refuses to prepare a disk if disk.info lists two paths for it', async () => {
     await host.spawn();
     await writeFile(`${host.disk}.info`, JSON.stringify({ [host.disk]: 'qcow2', [`/old/${instance}/disk`]: 'qcow2' }));
     await expect(place()).rejects.toThrow('not creating a disk');
   });
 
-  test('waits for a base image that Nova is writing, unless that may wait for this download', async () => {
+  test('waits for a base image that Nova is writing, unless its download may be waiting for this one', async () => {
     const unlock = await host.lock(baseImage);
     expect(await writer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await open({ limitsDownloads: true });
@@ -158,7 +158,7 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     expect(await writer.lookAtBaseImage({ image: baseImage })).toMatchObject({ kind: 'file' });
   });
 
-  test('is not even examined for an id that is no UUID', async () => {
+  test('rejects any image or instance ID that is not a UUID', async () => {
     await host.spawn();
     const bad = { code: 'WRITER_BAD_REQUEST' };
     for (const id of ['..', '../../etc', '', `${instance}/..`, `${instance}\n`, `${instance}\0`, '%2e%2e', '_base']) {
@@ -173,10 +173,10 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
   });
 });
 
-describeWith(['qemu-utils', 'python3'], 'a disk', () => {
+describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
   beforeEach(() => host.spawn().then(lockSnapshot));
 
-  test('has the mode of other disks, and Nova finds the true snapshot in place of its download', async () => {
+  test("gives the disk the usual file mode, and replaces Nova's download with the real snapshot", async () => {
     await place();
     expect((await readFile(part)).equals(raw)).toBe(true);
     expect((await stat(host.disk)).mode & 0o777).toBe((await stat(`${host.disk}.info`)).mode & 0o644);
@@ -185,7 +185,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     expect((await writer.lookAtDisks(download)).suspects).toEqual([]);
   });
 
-  test('does not wait for other disks that stall', async () => {
+  test('places a disk without waiting for other disks that have stalled', async () => {
     const resumed = Promise.withResolvers<void>();
     const placeNumber = async (number: number, pause?: Promise<void>): Promise<void> => {
       const [image, id] = [`${snapshot.slice(0, -2)}${number}`, `${instance.slice(0, -2)}${number}`];
@@ -212,13 +212,13 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     await Promise.all(stalled);
   });
 
-  test('is not written over one that Nova has created in the meantime', async () => {
+  test('does not overwrite a disk that Nova created in the meantime', async () => {
     const onBuilt = (): Promise<void> => writeFile(host.disk, 'of Nova').then(() => host.download());
     await expect(placeWith({}, raw, onBuilt)).rejects.toThrow('EEXIST');
     expect(await readFile(host.disk, 'utf8')).toBe('of Nova');
   });
 
-  test('is refused if another download begins meanwhile, and that download is left alone', async () => {
+  test('refuses a disk if another download starts in the meantime, and leaves that download intact', async () => {
     async function* batches(): Batches {
       yield* batchesOf(raw);
       await writeFile(part, 'of Nova');
@@ -228,7 +228,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     expect(await readFile(part, 'utf8')).toBe('of Nova');
   });
 
-  test('is not there if its data ends early, and the error of the data is the one that is thrown', async () => {
+  test("leaves no disk if its data is truncated, and rejects with the data source's own error", async () => {
     const short = raw.subarray(0, 4 * 65536);
     async function* batches(): Batches {
       yield* batchesOf(short);
@@ -247,18 +247,18 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     ['more clusters than the disk has', new Uint32Array(49), 0],
     ['too much data', Uint32Array.of(0), 65537],
     ['a range that ends within a cluster', Uint32Array.of(0), 65535],
-  ] as const)('is not made from a request with %s', async ([, data, bytes]) => {
+  ] as const)('rejects a disk request with %s', async ([, data, bytes]) => {
     const placing = placeWith({ data, batches: batchesOf(raw.subarray(0, bytes)) });
     await expect(placing).rejects.toMatchObject({ code: 'WRITER_BAD_REQUEST' });
     await expectNothingLeft();
   });
 
-  test('is not placed on a base image that Nova has deleted meanwhile', async () => {
+  test('does not place a disk on a base image that Nova deleted in the meantime', async () => {
     await expect(placeWith({ baseImage })).rejects.toThrow('has deleted its base image');
     await expectNothingLeft();
   });
 
-  test('is not placed if its sync fails', async () => {
+  test('does not place a disk if syncing it fails', async () => {
     await using handle = await openFile(host.nova.instancesPath);
     using sync = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'sync');
     async function* batches(): Batches {
@@ -269,7 +269,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     await expectNothingLeft();
   });
 
-  test('is not placed if Nova does not open its download, which is then of no use to Nova', async () => {
+  test('does not place a disk if Nova never opens its download file, and leaves that file unreadable', async () => {
     const clock = createVirtualClock();
     await open({}, clock);
     let failure: unknown;
@@ -291,12 +291,12 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
       startingWith('#!/bin/sh\n#V2.0 Format\nmodprobe cloop file=$0 && mount -r -t iso9660 /dev/cloop $1\n'),
       'cloop|block.size',
     ],
-  ] as const)('is not made of a snapshot that %s', async ([, bytes, reason]) => {
+  ] as const)('refuses to prepare a disk from a snapshot that %s', async ([, bytes, reason]) => {
     await expect(placeWith({}, bytes)).rejects.toThrow(new RegExp(reason));
     await expectNothingLeft();
   });
 
-  test("names its backing file by Nova's path, and loses it although the writer has another one", async () => {
+  test("records Nova's path to the backing file, and can flatten the disk although its own path differs", async () => {
     await writeFile(`${host.disk}.info`, JSON.stringify({ [`/in/container/${instance}/disk`]: 'qcow2' }));
     await writeFile(host.base(baseImage), raw);
     await placeWith({ baseImage, data: NONE, batches: noBatches() });
@@ -308,7 +308,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
   });
 
-  test('is not placed with a base file that the daemon can still write', async () => {
+  test('refuses a base file that the daemon still has open for writing', async () => {
     const clock = createVirtualClock();
     await open({}, clock);
     const placement = await placementOf(host.nova, raw);
@@ -320,7 +320,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     await expectNothingLeft();
   });
 
-  test('stays when Nova has written to it in place, whatever happens to the snapshot', async () => {
+  test('keeps a disk that Nova has written to, even if the snapshot download then fails', async () => {
     await place();
     await writeFile(host.disk, 'QFI', { flag: 'r+' });
     await rm(part);
@@ -328,14 +328,14 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     await expect.poll(() => host.files()).toEqual([`${instance}/disk`, `${instance}/disk.info`, 'socket']);
   });
 
-  test('goes when Nova has given up, and the snapshot gets the ordinary download from then on', async () => {
+  test('deletes the disk if Nova abandons the download, and uses the ordinary download for that snapshot afterwards', async () => {
     await place();
     await rm(part);
     await expectNothingLeft();
     expect(await lookAtBase()).toMatchObject({ obstacle: expect.stringContaining('earlier attempt') });
   });
 
-  test('stays once Nova has accepted the snapshot, because Nova would start an empty one', async () => {
+  test('keeps the disk once Nova has accepted the snapshot, because Nova would otherwise boot an empty disk', async () => {
     await place();
     await rename(part, host.base(snapshot));
     await expect.poll(() => existsSync(`${host.disk}.quarry-unused`)).toBe(false);
@@ -346,7 +346,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   });
 
   test.for([false, true])(
-    'keeps the backing file that its user has named only if Nova rebases it: %s',
+    'keeps the user-specified backing file only if Nova rebases the disk (rebased: %s)',
     async (isRebased) => {
       await writeFile(host.base(baseImage), raw);
       await placeWith({ baseImage, data: NONE, batches: noBatches() });
@@ -362,7 +362,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   );
 });
 
-describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon names', () => {
+describeWith(['qemu-utils', 'python3'], 'a disk with a backing file chosen by the daemon', () => {
   beforeEach(() => Promise.all([host.spawn(), lockSnapshot(), writeFile(host.base(baseImage), raw)]));
   const expectRefusal = async (batches = noBatches()): Promise<void> => {
     await expect(placeWith({ baseImage, data: NONE, batches })).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
@@ -378,12 +378,12 @@ describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon 
     ['an unshelve without a host', { hostId: '' }],
     ['a smaller flavor', { flavorGiB: 1 / 1024 }],
     ['no such instance', undefined],
-  ] as const)('is refused if Nova shows %s', async ([, changes]) => {
+  ] as const)('refuses a disk with a backing file if Nova reports %s', async ([, changes]) => {
     showInstance = async () => changes && { ...unshelving, ...changes };
     await expectRefusal();
   });
 
-  test('is refused if the daemon delays its request until the unshelve has ended', async () => {
+  test('refuses a disk with a backing file if the daemon delays its data until the unshelve is over', async () => {
     async function* batches(): Batches {
       yield [];
       await expect.poll(() => existsSync(`${host.disk}.quarry`)).toBe(true);
@@ -396,15 +396,18 @@ describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon 
     [401, 'token'],
     [503, 'busy'],
     [500, 'other'],
-  ] as const)('is left to Nova, which gets the base file, if its API answers %i', async ([status, kind]) => {
-    showInstance = () => Promise.reject(new NovaError('NOVA_API_REFUSED', 'no answer', { details: { status } }));
-    expect(await placeWith({ baseImage, data: NONE, batches: noBatches() })).toEqual({ kind, reason: 'no answer' });
-    expect((await host.files()).filter((path) => path.startsWith(instance))).toEqual([`${instance}/disk.info`]);
-    expect((await readFile(part)).equals(raw)).toBe(true);
-  });
+  ] as const)(
+    'places only the base file and leaves the disk to Nova if the Nova API responds with %i',
+    async ([status, kind]) => {
+      showInstance = () => Promise.reject(new NovaError('NOVA_API_REFUSED', 'no answer', { details: { status } }));
+      expect(await placeWith({ baseImage, data: NONE, batches: noBatches() })).toEqual({ kind, reason: 'no answer' });
+      expect((await host.files()).filter((path) => path.startsWith(instance))).toEqual([`${instance}/disk.info`]);
+      expect((await readFile(part)).equals(raw)).toBe(true);
+    },
+  );
 });
 
-describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
+describeWith(['python3'], 'stale disks from failed unshelves', () => {
   const expectToStay = async (): Promise<void> => {
     await expect(writer.setAside(instance, {})).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
     expect(existsSync(host.disk)).toBe(true);
@@ -414,14 +417,14 @@ describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
     await writeFile(host.disk, 'old');
   });
 
-  test('is reported for other snapshots only if Nova has never started it', async () => {
+  test('suspects the disk of an unrelated instance only if Nova has never booted it', async () => {
     expect((await writer.lookAtDisks({ snapshot })).suspects).toEqual([instance]);
     await writeFile(join(dirname(host.disk), 'console.log'), '');
     expect((await writer.lookAtDisks({ snapshot })).suspects).toEqual([]);
     expect((await writer.lookAtDisks(download)).suspects).toEqual([instance]);
   });
 
-  test('keeps its data under another name, as each earlier one does', async () => {
+  test('moves each stale disk aside under a unique name and preserves its data', async () => {
     await lockSnapshot();
     await writer.setAside(instance, {});
     expect(await writer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
@@ -432,12 +435,12 @@ describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
     expect(await readFile(`${host.disk}.quarry-stale-2`, 'utf8')).toBe('newer');
   });
 
-  test('stays unless Nova waits for the snapshot, also while the writer itself has that lock', async () => {
+  test("does not move a disk aside unless Nova holds the snapshot's lock, even if the disk writer holds it", async () => {
     await expectToStay();
     await withNovaLock(host.nova, host.base(snapshot), expectToStay);
   });
 
-  test('stays if Nova has made it after an earlier download of the snapshot', async () => {
+  test('does not move aside a disk that Nova created after an earlier download of the snapshot', async () => {
     await lockSnapshot();
     const { birthtimeMs } = await stat(lockPathOf(host.nova, host.base(snapshot)));
     const makeDisk = async (): Promise<number> => {
@@ -450,7 +453,7 @@ describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
   });
 
   test.for(['active', 'stopped', 'shelved', 'error', undefined])(
-    'stays if Nova reports the state %s',
+    'does not move a disk aside if Nova reports the instance state %s',
     async (state) => {
       await lockSnapshot();
       showInstance = async () => (state === undefined ? undefined : { ...unshelving, vmState: state });
@@ -458,10 +461,13 @@ describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
     },
   );
 
-  test.for(['has changed the disk', 'has finished the download'])('stays if Nova %s meanwhile', async (what) => {
-    await lockSnapshot();
-    showInstance = () =>
-      appendFile(what.endsWith('disk') ? host.disk : host.base(snapshot), 'new').then(() => unshelving);
-    await expectToStay();
-  });
+  test.for(['has changed the disk', 'has finished the download'])(
+    'does not move a disk aside if Nova %s during the check',
+    async (what) => {
+      await lockSnapshot();
+      showInstance = () =>
+        appendFile(what.endsWith('disk') ? host.disk : host.base(snapshot), 'new').then(() => unshelving);
+      await expectToStay();
+    },
+  );
 });

@@ -42,8 +42,8 @@ async function expectCode(work: Promise<unknown>, code: string): Promise<void> {
   await expect(work).rejects.toMatchObject({ code });
 }
 
-describe('a directory of images', () => {
-  test('is listed in order, without what is hidden, nested, special, or a link to elsewhere', async () => {
+describe('directory origin', () => {
+  test('lists images in name order, excluding dotfiles, subdirectories, special files and links that leave the directory', async () => {
     await writeFile(join(scratch.path, 'secret'), 'secret');
     await writeFile(at('b.raw'), 'b');
     await writeFile(at('a.qcow2'), 'a');
@@ -76,7 +76,7 @@ describe('a directory of images', () => {
     }
   });
 
-  test('offers images with their checksums and signatures, but no documents, settings or keys', async () => {
+  test('lists images with their checksums and signatures, but not documents, configuration files or keys', async () => {
     const images = ['a.qcow2', 'gentoo-openrc.img', 'vmlinuz', 'turnkey', 'openrc.img', 'debian.12', 'a.raw.xz.asc'];
     const checksums = ['a.qcow2.sha256', 'a.qcow2.asc', 'SHA256SUMS', 'SHA256SUMS.gpg', 'md5sum.txt', 'f-CHECKSUM'];
     const keys = ['cluster.key', 'tls.pem', 'private.asc', 'secring.gpg', 'id_ed25519'];
@@ -89,7 +89,7 @@ describe('a directory of images', () => {
     expect((await origin.describe(imageRef('notes.txt'))).imageBytes).toBe(9);
   });
 
-  test('one file that cannot be read does not hide the others', async () => {
+  test('skips an unreadable file and still lists the others', async () => {
     // Root can read any file, so the test switches to another user. That user cannot enter the usual temporary
     // directory, hence /var/tmp.
     const reachable = await mkdtemp('/var/tmp/quarry-origin-');
@@ -112,7 +112,7 @@ describe('a directory of images', () => {
     expect(skipped).toMatchObject([{ name: 'b', reason: expect.stringContaining('owner and mode') }]);
   });
 
-  test('passes over names that nobody could say', async () => {
+  test('skips file names that are not valid UTF-8 or contain a line break', async () => {
     const unsayable = Buffer.concat([Buffer.from(directory), Buffer.from('/\xff\xfe', 'latin1')]);
     await writeFile(unsayable, 'x');
     await writeFile(at('line\nbreak'), 'x');
@@ -120,7 +120,7 @@ describe('a directory of images', () => {
     expect(await names()).toEqual(['fine']);
   });
 
-  test('that is not there can be retried: it may not be mounted yet', async () => {
+  test('reports a missing directory as retryable, because it might not be mounted yet', async () => {
     const absent = createDirectoryOrigin({ clock: systemClock }, { directory: at('absent') });
     await expect(absent.describe(imageRef('a'))).rejects.toMatchObject({ code: 'ORIGIN_UNAVAILABLE', canRetry: true });
     const listing = (async () => {
@@ -129,13 +129,13 @@ describe('a directory of images', () => {
     await expect(listing).rejects.toMatchObject({ code: 'ORIGIN_UNAVAILABLE', canRetry: true });
   });
 
-  test('has an image of no bytes, if it is one', async () => {
+  test('serves an empty file as a zero-byte image', async () => {
     const image = await imageOf('empty', new Uint8Array(0));
     expect(image.imageBytes).toBe(0);
     expect(await readAll(origin.open(image))).toHaveLength(0);
   });
 
-  test('a link that is turned to another image is another version', async () => {
+  test('fails with ORIGIN_CHANGED if a symbolic link is repointed to another image', async () => {
     await writeFile(at('a'), 'one');
     await writeFile(at('b'), 'two');
     await symlink('a', at('latest'));
@@ -146,8 +146,8 @@ describe('a directory of images', () => {
   });
 });
 
-describe('a file that changes while it is read', () => {
-  test('by being cut off is truncated', async () => {
+describe('files that change during a read', () => {
+  test('fails with ORIGIN_TRUNCATED if the file is truncated during a read', async () => {
     const image = await imageOf('a', Buffer.alloc(4 * MIB, 1));
     const reading = (async () => {
       for await (const _ of origin.open(image)) await truncate(at('a'), 2 * MIB);
@@ -155,7 +155,7 @@ describe('a file that changes while it is read', () => {
     await expectCode(reading, 'ORIGIN_TRUNCATED');
   });
 
-  test('by being written to in place is a changed image', async () => {
+  test('fails with ORIGIN_CHANGED if the file is modified in place during a read', async () => {
     const image = await imageOf('a', Buffer.alloc(4 * MIB, 1));
     const file = await open(at('a'), 'r+');
     const reading = (async () => {
@@ -165,7 +165,7 @@ describe('a file that changes while it is read', () => {
     await file.close();
   });
 
-  test('by growing is a changed image', async () => {
+  test('fails with ORIGIN_CHANGED if the file grows during a read', async () => {
     const image = await imageOf('a', Buffer.alloc(4 * MIB, 1));
     const reading = (async () => {
       for await (const _ of origin.open(image)) await truncate(at('a'), 5 * MIB);
@@ -173,7 +173,7 @@ describe('a file that changes while it is read', () => {
     await expectCode(reading, 'ORIGIN_CHANGED');
   });
 
-  test('by being removed is read to its end by who has it open', async () => {
+  test('finishes reading a file that is deleted while it is open', async () => {
     const image = await imageOf('a', Buffer.alloc(4 * MIB, 1));
     let received = 0;
     for await (const buffer of origin.open(image)) {
@@ -184,7 +184,7 @@ describe('a file that changes while it is read', () => {
   });
 });
 
-test('the holes of a sparse file are found, so that nobody has to read them', async () => {
+test('reports the holes in a sparse file so that readers can skip them', async () => {
   const file = await open(at('thin'), 'w');
   await file.truncate(2 ** 40);
   await file.write(Buffer.alloc(MIB, 1), 0, MIB, 0);

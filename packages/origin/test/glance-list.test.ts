@@ -39,7 +39,7 @@ async function listed(images: Image[], send: Send = (response, json) => response
 }
 
 test.for(['Rocky', 'Stein'])(
-  'has each image of %s once, in any visibility and status, hidden or not',
+  'lists each image exactly once on %s, whatever its visibility, status or hidden flag',
   async (release) => {
     const images = imagesOf(1200, (i) => ({
       visibility: ['public', 'community', 'shared', 'private'][i % 4],
@@ -52,7 +52,7 @@ test.for(['Rocky', 'Stein'])(
   },
 );
 
-test.for([1, 5, 40, 250])('continues if the last %i images of each page are deleted', async (count) => {
+test.for([1, 5, 40, 250])('continues listing if the last %i images of each page are deleted', async (count) => {
   const images = imagesOf(800);
   const ids = images.map(({ id }) => id);
   const records = await listed(images, (response, json, page) => {
@@ -62,7 +62,7 @@ test.for([1, 5, 40, 250])('continues if the last %i images of each page are dele
   expect(records.map(({ ref }) => ref)).toEqual(ids);
 });
 
-test('keeps little of huge properties and tags', async () => {
+test('retains only a bounded amount of very large properties and tags', async () => {
   const notes = Object.fromEntries(Array.from({ length: 128 }, (_, i) => [`note${i}`, 'x'.repeat(2500)]));
   const tags = [...Array.from({ length: 127 }, (_, i) => `${i}`.padEnd(255, 't')), 'golden'];
   const huge = { ...notes, tags, image_type: 'snapshot' };
@@ -79,7 +79,7 @@ test.for<[string, Send]>([
   ['is too slow for a proxy', (response) => response.writeHead(504).end()],
   ['dies', (response) => response.destroy()],
   ['is cut off', (response, json) => response.end(json.slice(0, -1))],
-])('asks for less if Glance %s with a large page, and rejects if that does not help', async ([, fail]) => {
+])('reduces the page size if Glance %s on a large page, and rejects if that does not help', async ([, fail]) => {
   const failAbove = (count: number): Send => {
     return (response, json, page) => (page.length > count ? fail(response, json, page) : response.end(json));
   };
@@ -87,7 +87,7 @@ test.for<[string, Send]>([
   await failureOf(listed(imagesOf(30), failAbove(0)));
 });
 
-test('lists and data are read if a proxy compresses them, but not if they break off', async () => {
+test('decompresses lists and image data that a proxy has compressed, and detects a truncated body', async () => {
   const zipped = (response: ServerResponse, body: string | Uint8Array, end?: number): void =>
     void response.writeHead(200, { 'content-encoding': 'gzip' }).end(gzipSync(body).subarray(0, end));
   expect(await listed(imagesOf(300), (response, json) => zipped(response, json))).toHaveLength(300);

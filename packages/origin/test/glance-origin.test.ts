@@ -21,7 +21,7 @@ import { startHttpServer, startRawServer } from './support/http-server.ts';
 import { readAll } from './support/scratch.ts';
 import { serveBytes } from './support/serve-bytes.ts';
 
-describe('what Glance answers with', () => {
+describe('Glance status codes', () => {
   test.for([
     [204, 'ORIGIN_NO_DATA', false],
     [302, 'ORIGIN_BAD_RESPONSE', false],
@@ -35,21 +35,18 @@ describe('what Glance answers with', () => {
     [500, 'ORIGIN_UNAVAILABLE', true],
     [502, 'ORIGIN_UNAVAILABLE', true],
     [503, 'ORIGIN_UNAVAILABLE', true],
-  ] as const)(
-    'status %d is %s, of a record as of data, of a part as of the whole',
-    async ([status, code, canRetry]) => {
-      const { origin, image } = await withData((_, response) =>
-        response.writeHead(status, { 'x-openstack-request-id': 'req-17' }).end(),
-      );
-      const expected = { code, canRetry, details: expect.objectContaining({ status, requestId: 'req-17' }) };
-      expect(await failureOf(readAll(origin.open(image)))).toMatchObject(expected);
-      expect(await failureOf(readAll(origin.open(image, { offset: 5, length: 10 })))).toMatchObject(expected);
-      const all = originAt(await startHttpServer((_, response) => response.writeHead(status).end('<html>')));
-      expect(await failureOf(all.origin.describe(REF))).toMatchObject({ code, canRetry });
-    },
-  );
+  ] as const)('maps status %d to %s for metadata, full and range requests', async ([status, code, canRetry]) => {
+    const { origin, image } = await withData((_, response) =>
+      response.writeHead(status, { 'x-openstack-request-id': 'req-17' }).end(),
+    );
+    const expected = { code, canRetry, details: expect.objectContaining({ status, requestId: 'req-17' }) };
+    expect(await failureOf(readAll(origin.open(image)))).toMatchObject(expected);
+    expect(await failureOf(readAll(origin.open(image, { offset: 5, length: 10 })))).toMatchObject(expected);
+    const all = originAt(await startHttpServer((_, response) => response.writeHead(status).end('<html>')));
+    expect(await failureOf(all.origin.describe(REF))).toMatchObject({ code, canRetry });
+  });
 
-  test('a redirect is not followed, and the token does not go where it leads', async () => {
+  test('does not follow a redirect or send the token to its target', async () => {
     const elsewhere = await startHttpServer((_, response) => response.end());
     onTestFinished(() => elsewhere.close());
     const { origin, image } = await withData((_, response) =>
@@ -59,7 +56,7 @@ describe('what Glance answers with', () => {
     expect(elsewhere.requests).toEqual([]);
   });
 
-  test('a range that is out of bounds by now is a changed image', async () => {
+  test('fails with ORIGIN_CHANGED if a range is now past the end of the image', async () => {
     const { origin, image } = await withData((request, response) =>
       serveBytes(request, response, BYTES.subarray(0, 100)),
     );
@@ -68,15 +65,15 @@ describe('what Glance answers with', () => {
   });
 });
 
-describe('a connection to Glance', () => {
-  test('that is refused can be retried', async () => {
+describe('Glance connections', () => {
+  test('reports a refused connection as retryable', async () => {
     const server = await startHttpServer(() => {});
     await server.close();
     const { origin } = originAt(server);
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_UNAVAILABLE', canRetry: true });
   });
 
-  test('that is reset before the answer can be retried', async () => {
+  test('reports a connection reset before the response as retryable', async () => {
     const { origin } = originAt(await startRawServer((socket) => socket.resetAndDestroy()));
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_UNAVAILABLE', canRetry: true });
   });
@@ -86,7 +83,7 @@ describe('a connection to Glance', () => {
     'HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n',
     'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nmany\r\n',
     `HTTP/1.1 200 OK\r\nX: ${'x'.repeat(100_000)}`,
-  ])('that speaks another protocol is a bad answer (%#)', async (text) => {
+  ])('fails with ORIGIN_BAD_RESPONSE if the response is not valid HTTP (%#)', async (text) => {
     const { origin } = originAt(await startRawServer((socket) => socket.write(text)));
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
@@ -94,7 +91,7 @@ describe('a connection to Glance', () => {
   test.for([
     ['reset', (response: ServerResponse): void => void response.socket?.resetAndDestroy()],
     ['closed', (response: ServerResponse): void => void response.socket?.end()],
-  ] as const)('that is %s in the middle of a body truncates it', async ([, cut]) => {
+  ] as const)('fails with ORIGIN_TRUNCATED if the connection is %s mid-body', async ([, cut]) => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(200, {
         'content-length': BYTES.length,
@@ -110,7 +107,7 @@ describe('a connection to Glance', () => {
     expect(received).toBeLessThanOrEqual(70_000);
   });
 
-  test('that ends in the middle of a part truncates it', async () => {
+  test('fails with ORIGIN_TRUNCATED if the connection closes in the middle of a range response', async () => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(206, { 'content-length': 500, 'content-range': `bytes 500-999/${BYTES.length}` });
       response.write('few', () => response.socket?.end());
@@ -121,7 +118,7 @@ describe('a connection to Glance', () => {
 
   // Two connections are allowed, because the client can open a second one while the first is still delivering its
   // response.
-  test('is used again for the next requests', async () => {
+  test('reuses connections for later requests', async () => {
     const glance = createGlanceLike();
     glance.images.set(ID, BYTES);
     const { origin, server } = originAt(await startHttpServer(glance.answer));
@@ -130,7 +127,7 @@ describe('a connection to Glance', () => {
     expect(new Set(server.requests.map(({ socket }) => socket)).size).toBeLessThanOrEqual(2);
   });
 
-  test('that is silent before the headers stalls only after a minute in the queue of a busy Glance', async () => {
+  test('allows extra time for response headers before failing with ORIGIN_STALLED, because Glance can queue requests', async () => {
     const { origin, server, clock } = originAt(await startHttpServer(() => {}));
     const describing = failureOf(origin.describe(REF));
     let isOver = false;
@@ -142,7 +139,7 @@ describe('a connection to Glance', () => {
     expect(await describing).toMatchObject({ code: 'ORIGIN_STALLED', canRetry: true });
   });
 
-  test('that is silent in the middle of a body stalls', async () => {
+  test('fails with ORIGIN_STALLED if Glance stops sending mid-body', async () => {
     const { origin, image, clock } = await withData((_, response) => {
       response.writeHead(200, { 'content-length': BYTES.length }).write(BYTES.subarray(0, 70_000));
     });
@@ -154,7 +151,7 @@ describe('a connection to Glance', () => {
     expect(await next).toMatchObject({ code: 'ORIGIN_STALLED' });
   });
 
-  test('a reader may take its time: that is no silence of the origin', async () => {
+  test('does not count time spent in a slow reader toward the idle timeout', async () => {
     const { origin, image, clock } = await withData((request, response) => serveBytes(request, response, BYTES));
     const read: Uint8Array[] = [];
     for await (const buffer of origin.open(image)) {
@@ -164,7 +161,7 @@ describe('a connection to Glance', () => {
     expect(Buffer.concat(read).equals(BYTES)).toBe(true);
   });
 
-  test('a reader that leaves does not wait behind a read that hangs', async () => {
+  test('lets a reader stop without waiting for a hung read', async () => {
     const { origin, image, server } = await withData((_, response) => {
       response.writeHead(200, { 'content-length': BYTES.length }).flushHeaders();
     });
@@ -176,7 +173,7 @@ describe('a connection to Glance', () => {
     await expect(hanging).rejects.toThrow('the reader stopped');
   });
 
-  test('closing the origin ends what hangs', async () => {
+  test('aborts a hung request when the origin is closed', async () => {
     const { origin, server } = originAt(await startHttpServer(() => {}));
     const describing = failureOf(origin.describe(REF));
     await server.requested(1);
@@ -184,7 +181,7 @@ describe('a connection to Glance', () => {
     expect(await describing).toMatchObject({ code: 'ORIGIN_CLOSED' });
   });
 
-  test('bytes after a body do not become the answer to the next request', async () => {
+  test('does not treat extra bytes after a body as the response to the next request', async () => {
     const body = JSON.stringify(glanceMetadata(ID, BYTES));
     const forged = JSON.stringify(glanceMetadata(ID, BYTES.subarray(1)));
     const head = (length: number): string => `HTTP/1.1 200 OK\r\nContent-Length: ${length}\r\n\r\n`;
@@ -196,19 +193,22 @@ describe('a connection to Glance', () => {
   });
 });
 
-describe('a body', () => {
+describe('image data validation', () => {
   test.for([
     ['shorter', 199_999],
     ['longer', 200_001],
-  ] as const)('that is declared %s than the image is a changed image, and nothing of it is given', async ([, size]) => {
-    const { origin, image } = await withData((_, response) => {
-      response.writeHead(200, { 'content-length': size }).end(Buffer.alloc(size));
-    });
-    const stream = origin.open(image)[Symbol.asyncIterator]();
-    expect(await failureOf(stream.next())).toMatchObject({ code: 'ORIGIN_CHANGED' });
-  });
+  ] as const)(
+    'fails with ORIGIN_CHANGED before yielding any data if the declared body is %s than the image',
+    async ([, size]) => {
+      const { origin, image } = await withData((_, response) => {
+        response.writeHead(200, { 'content-length': size }).end(Buffer.alloc(size));
+      });
+      const stream = origin.open(image)[Symbol.asyncIterator]();
+      expect(await failureOf(stream.next())).toMatchObject({ code: 'ORIGIN_CHANGED' });
+    },
+  );
 
-  test('without a length that ends too early is truncated', async () => {
+  test('fails with ORIGIN_TRUNCATED if a body without Content-Length is too short', async () => {
     const { origin, image } = await withData((_, response) => {
       response.write(BYTES.subarray(0, 150_000));
       response.end();
@@ -216,7 +216,7 @@ describe('a body', () => {
     expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_TRUNCATED' });
   });
 
-  test('without a length that does not end in time is a changed image', async () => {
+  test('fails with ORIGIN_CHANGED if a body without Content-Length is too long', async () => {
     const { origin, image } = await withData((_, response) => {
       response.write(BYTES);
       response.end('more');
@@ -224,14 +224,14 @@ describe('a body', () => {
     expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_CHANGED' });
   });
 
-  test('with an unknown encoding is refused', async () => {
+  test('rejects a body with an unknown content encoding', async () => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(200, { 'content-encoding': 'compress' }).end(BYTES);
     });
     expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
-  test('with the checksum of another image is a changed image', async () => {
+  test('fails with ORIGIN_CHANGED if Content-Md5 does not match the image', async () => {
     const { origin, image } = await withData((request, response) =>
       serveBytes(request, response, BYTES, { headers: { 'content-md5': '0'.repeat(32) } }),
     );
@@ -239,7 +239,7 @@ describe('a body', () => {
     expect(await failureOf(readAll(origin.open(image, { offset: 9 })))).toMatchObject({ code: 'ORIGIN_CHANGED' });
   });
 
-  test('without a checksum is that of the image if the record still says the same', async () => {
+  test('rechecks the image metadata to detect a change if the response has no checksum', async () => {
     let record = glanceMetadata(ID, BYTES);
     const server = await startHttpServer((request, response) => {
       if (request.url?.endsWith('/file')) serveBytes(request, response, BYTES);
@@ -252,7 +252,7 @@ describe('a body', () => {
     expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_CHANGED' });
   });
 
-  test('of a part that is another part than was asked for is refused', async () => {
+  test('rejects a partial response that contains a different range than the one requested', async () => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(206, { 'content-range': `bytes 0-9/${BYTES.length}` }).end(BYTES.subarray(0, 10));
     });
@@ -260,7 +260,7 @@ describe('a body', () => {
     expect(await failureOf(reading)).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
-  test('of a part of an image of another size is a changed image', async () => {
+  test('fails with ORIGIN_CHANGED if Content-Range reports a different image size', async () => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(206, { 'content-range': 'bytes 5-14/300000' }).end(BYTES.subarray(5, 15));
     });
@@ -269,7 +269,7 @@ describe('a body', () => {
   });
 });
 
-describe('a store without ranges', () => {
+describe('a Glance store without range support', () => {
   async function withoutRanges(options: Partial<GlanceOriginOptions> = {}): Promise<Subject & { image: OriginImage }> {
     const glance = createGlanceLike({ hasRanges: false });
     glance.images.set(ID, BYTES);
@@ -277,7 +277,7 @@ describe('a store without ranges', () => {
     return { ...subject, image: await subject.origin.describe(REF) };
   }
 
-  test('is found out by the first range, and not asked for one again', async () => {
+  test('detects missing range support on the first range request and does not send another', async () => {
     const { origin, server, image } = await withoutRanges();
     expect(origin.canRange(image)).toBe(true);
     const part = { offset: 100_000, length: 10 };
@@ -288,7 +288,7 @@ describe('a store without ranges', () => {
     expect(server.requests.filter(({ headers }) => headers.range !== undefined)).toHaveLength(1);
   });
 
-  test('is not read to throw away more than is allowed', async () => {
+  test('fails with ORIGIN_NO_RANGE rather than discard more than maxDiscardBytes to reach an offset', async () => {
     const { origin, server, image } = await withoutRanges({ maxDiscardBytes: 1000 });
     const far = () => readAll(origin.open(image, { offset: 1001, length: 10 }));
     expect(await failureOf(far())).toMatchObject({ code: 'ORIGIN_NO_RANGE' });
@@ -300,7 +300,7 @@ describe('a store without ranges', () => {
     );
   });
 
-  test('a Glance that ignores ranges is read from the start too', async () => {
+  test('reads from the start of the image if Glance ignores the Range header', async () => {
     const { origin, image } = await withData((request, response) =>
       serveBytes(request, response, BYTES, { hasRanges: false }),
     );
@@ -309,8 +309,8 @@ describe('a store without ranges', () => {
   });
 });
 
-describe('a token', () => {
-  test('is asked for before every request and sent as it is', async () => {
+describe('authentication tokens', () => {
+  test('obtains a token before every request and sends it unchanged', async () => {
     let count = 0;
     const glance = createGlanceLike();
     glance.images.set(ID, BYTES);
@@ -321,7 +321,7 @@ describe('a token', () => {
     expect(server.requests.map(({ headers }) => headers['x-auth-token'])).toEqual(['token-1', 'token-2']);
   });
 
-  test('is not sent where there is none', async () => {
+  test('omits the token header if there is no token', async () => {
     const glance = createGlanceLike();
     glance.images.set(ID, BYTES);
     const { origin, server } = originAt(await startHttpServer(glance.answer), { token: async () => undefined });
@@ -330,7 +330,7 @@ describe('a token', () => {
   });
 
   test.for(['', `${SECRET}\r\nx-evil: 1`, `${SECRET}\n`, `${SECRET}ü`])(
-    'that cannot be one is not sent (%j)',
+    'does not send a malformed token (%j)',
     async (token) => {
       const { origin, server } = originAt(await startHttpServer(() => {}), { token: async () => token });
       expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_UNAUTHORIZED' });
@@ -338,15 +338,15 @@ describe('a token', () => {
     },
   );
 
-  test('that cannot be had fails the call with its own error', async () => {
+  test("fails with the token provider's error if no token can be obtained", async () => {
     const reason = new Error('no such file');
     const { origin } = originAt(await startHttpServer(() => {}), { token: () => Promise.reject(reason) });
     await expect(origin.describe(REF)).rejects.toBe(reason);
   });
 });
 
-describe('a URL of Glance', () => {
-  test.for(['', '/', '/v2', '/v2/', '/image', '/image/v2/'])('may end with %j', async (path) => {
+describe('Glance URLs and requests', () => {
+  test.for(['', '/', '/v2', '/v2/', '/image', '/image/v2/'])('accepts a Glance URL that ends with %j', async (path) => {
     const server = await startHttpServer((_, response) => response.end(JSON.stringify(glanceMetadata(ID, BYTES))));
     const { origin } = originAt(server, { url: server.url + path });
     await origin.describe(REF);
@@ -360,13 +360,13 @@ describe('a URL of Glance', () => {
     'http://controller/?a=hunter2',
     '',
     'http:// hunter2',
-  ])('is refused if it cannot be one, without showing what may be a password (%s)', (url) => {
+  ])('rejects an invalid URL without revealing a possible password (%s)', (url) => {
     const create = () => createGlanceOrigin({ clock: createVirtualClock() }, { url });
     expect(create).toThrow(expect.objectContaining({ code: 'ORIGIN_BAD_URL' }));
     expect(create).not.toThrow(/hunter2/);
   });
 
-  test('is asked for nothing that is no image id', async () => {
+  test('sends no request for a reference that is not an image ID', async () => {
     const { origin, server, clock } = originAt(await startHttpServer(() => {}));
     const image = { ...(await imageLike()), ref: imageRef('../v2/images') };
     for (const work of [origin.describe(image.ref), readAll(origin.open(image))]) {
@@ -376,7 +376,7 @@ describe('a URL of Glance', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('leaves no timer behind', async () => {
+  test('leaves no timers pending after complete or abandoned reads', async () => {
     const { origin, image, clock } = await withData((request, response) => serveBytes(request, response, BYTES));
     await readAll(origin.open(image));
     for await (const _ of origin.open(image)) break;
@@ -389,7 +389,7 @@ async function imageLike(): Promise<OriginImage> {
   return await origin.describe(REF);
 }
 
-test('a Glance that is started again after its connections were closed is asked over new ones', async () => {
+test('opens a new connection after Glance has closed the existing ones', async () => {
   const glance = createGlanceLike();
   glance.images.set(ID, BYTES);
   const sockets = new Set<IncomingMessage['socket']>();

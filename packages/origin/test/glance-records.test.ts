@@ -6,7 +6,7 @@ import { glanceId, glanceMetadata } from './support/glance-like.ts';
 import { BYTES, ID, REF, SECRET, failureOf, originAt, withRecord } from './support/glance-subject.ts';
 import { startHttpServer } from './support/http-server.ts';
 
-describe('a record', () => {
+describe('Glance image metadata', () => {
   test.for([
     ['queued', 'ORIGIN_NO_DATA'],
     ['saving', 'ORIGIN_NO_DATA'],
@@ -15,7 +15,7 @@ describe('a record', () => {
     ['deactivated', 'ORIGIN_FORBIDDEN'],
     ['deleted', 'ORIGIN_GONE'],
     ['pending_delete', 'ORIGIN_GONE'],
-  ] as const)('of an image that is %s is %s', async ([status, code]) => {
+  ] as const)('rejects an image in status %s with %s', async ([status, code]) => {
     const { origin } = await withRecord({ ...glanceMetadata(ID, BYTES), status, size: null });
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code });
   });
@@ -25,7 +25,7 @@ describe('a record', () => {
     ['sha384', 96, 'sha384'],
     ['sha256', 64, 'sha256'],
     ['blake2b', 128, 'blake2b512'],
-  ] as const)('with a %s binds the content', async ([os_hash_algo, digits, algorithm]) => {
+  ] as const)('includes a %s hash in the image and its version', async ([os_hash_algo, digits, algorithm]) => {
     const { origin } = await withRecord({
       ...glanceMetadata(ID, BYTES),
       os_hash_algo,
@@ -43,7 +43,7 @@ describe('a record', () => {
     ['sha512', 'xy'.repeat(64)],
     ['constructor', 'ab'.repeat(64)],
   ])(
-    'without a hash that is one (%s) describes an image without a hash, of some version',
+    'treats an unsupported or malformed hash (%s) as missing, and derives the version from the creation time',
     async ([algorithm, value]) => {
       const record = { ...glanceMetadata(ID, BYTES), os_hash_algo: algorithm, os_hash_value: value };
       const { origin } = await withRecord(record);
@@ -54,7 +54,7 @@ describe('a record', () => {
     },
   );
 
-  test('without a name is called by its id', async () => {
+  test('uses the ID as the name of an image that has no name', async () => {
     const { origin } = await withRecord({ ...glanceMetadata(ID, BYTES), name: null });
     expect((await origin.describe(REF)).name).toBe(ID);
   });
@@ -68,7 +68,7 @@ describe('a record', () => {
     ['with less than nothing', { id: ID, status: 'active', size: -1 }],
     ['that is a list', []],
     ['that is nothing', null],
-  ] as const)('%s is a bad answer', async ([, record]) => {
+  ] as const)('rejects metadata %s', async ([, record]) => {
     const { origin } = await withRecord(record as object);
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
@@ -76,14 +76,14 @@ describe('a record', () => {
   test.for([
     ['a page for people', '<html>'],
     ['without an end', `[${'0,'.repeat(originDefaults.maxRecordBytes / 2)}0]`],
-  ] as const)('that is %s is a bad answer', async ([, body]) => {
+  ] as const)('rejects a metadata response that is %s', async ([, body]) => {
     const { origin } = originAt(await startHttpServer((_, response) => response.end(body)));
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 });
 
-describe('a list', () => {
-  test('follows its pages and passes over what is not active', async () => {
+describe('Glance image list', () => {
+  test('follows pagination markers and skips images that are not active', async () => {
     const pages: Record<string, unknown>[] = [
       { images: [glanceMetadata(glanceId(1), BYTES), glanceMetadata(glanceId(2), BYTES)], next: `/v2/images?marker=2` },
       {
@@ -105,7 +105,7 @@ describe('a list', () => {
     for (const { headers } of server.requests) expect(headers['x-auth-token']).toBe(SECRET);
   });
 
-  test('leaves out records that cannot be used, names them, and goes on', async () => {
+  test('skips and reports images with unusable metadata, and continues listing', async () => {
     const good = [1, 2].map((n) => glanceMetadata(glanceId(n), BYTES));
     const images = [
       good[0],
@@ -133,13 +133,16 @@ describe('a list', () => {
     expect(listed.map(({ image }) => image?.ref)).toEqual([glanceId(1), undefined, undefined, glanceId(2)]);
   });
 
-  test.for(['//elsewhere/', '/v2/tasks?', '/v2/images/../../x?'])('is not followed to %s', async (next) => {
-    const page = { images: [glanceMetadata(ID, BYTES)], next };
-    const { origin, server } = originAt(await startHttpServer((_, response) => response.end(JSON.stringify(page))));
-    const listing = (async () => {
-      for await (const _ of origin.list());
-    })();
-    expect(await failureOf(listing)).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
-    expect(server.requests).toHaveLength(1);
-  });
+  test.for(['//elsewhere/', '/v2/tasks?', '/v2/images/../../x?'])(
+    'does not follow a next-page link to %s',
+    async (next) => {
+      const page = { images: [glanceMetadata(ID, BYTES)], next };
+      const { origin, server } = originAt(await startHttpServer((_, response) => response.end(JSON.stringify(page))));
+      const listing = (async () => {
+        for await (const _ of origin.list());
+      })();
+      expect(await failureOf(listing)).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
+      expect(server.requests).toHaveLength(1);
+    },
+  );
 });

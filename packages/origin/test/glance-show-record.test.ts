@@ -41,18 +41,18 @@ test.for([
   [{ visibility: 'private', owner: 'a1b2' }, 'project:a1b2'],
   [{ visibility: 'shared', owner: null }, 'project:unowned'],
   [{ owner: 'a1b2' }, 'project:a1b2'],
-] as const)('an image with %j is of the domain %s', async ([record, dedupScope]) => {
+] as const)('maps an image with %j to dedup scope %s', async ([record, dedupScope]) => {
   const origin = await glance(record);
   expect((await origin.describe(REF)).dedupScope).toBe(dedupScope);
 });
 
-test('an owner that no domain can be named after is no answer of Glance', async () => {
+test('rejects an image whose owner cannot form a valid dedup scope', async () => {
   const origin = await glance({ visibility: 'private', owner: 'a b\n' });
   await expect(origin.describe(REF)).rejects.toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
 });
 
 test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(
-  'the record of an image that is %s is shown, and has an image only if that can be read',
+  'returns the metadata of an image in status %s, and includes the image only if it is readable',
   async (status) => {
     const origin = await glance({ status }, 'own-token');
     const { record, image } = await origin.showMetadata(REF);
@@ -61,7 +61,7 @@ test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(
   },
 );
 
-test('no record is shown for a hidden image, in place of another image, or for a name that is no id', async () => {
+test('rejects a metadata request for an invisible image or an invalid ID, and a response for a different image', async () => {
   const hiding = await glance({}, 'theirs');
   await expect(hiding.showMetadata(REF)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
   const origin = await glance({});

@@ -15,7 +15,7 @@ import { createGlanceOrigin } from '../src/index.ts';
 import { glanceId, glanceMetadata } from './support/glance-like.ts';
 
 const ID = glanceId(1);
-describeWith(['openssl'], 'a Glance behind TLS', () => {
+describeWith(['openssl'], 'Glance origin over TLS', () => {
   let directory: string;
   let ca: string;
   let server: https.Server;
@@ -51,7 +51,7 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
     rmSync(directory, { recursive: true });
   });
 
-  test('Glance is asked where the host or the caller trusts its certificate, and not otherwise', async () => {
+  test('connects only if the certificate is trusted by the given CA file or by the host', async () => {
     const request = async (caFile: string): Promise<unknown> => {
       const origin = createGlanceOrigin({ clock: systemClock }, { url, caFile });
       try {

@@ -31,7 +31,7 @@ function letShareHang(): void {
   onTestFinished(() => replace({ readdir, realpath }));
 }
 
-test('a directory that hangs stops no work on other files, and is read again when it answers', async () => {
+test('keeps serving other directories while one hangs, and reads that directory again once it recovers', async () => {
   const scratch = await makeScratchDirectory();
   onTestFinished(() => scratch.remove());
   const share = join(scratch.path, 'share');

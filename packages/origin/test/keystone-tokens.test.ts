@@ -36,7 +36,7 @@ afterEach(async () => {
   await keystone.close();
 });
 
-test('many who ask at once share one token, until a tenth of its time is left', async () => {
+test('shares one token between concurrent callers and renews it when a tenth of its lifetime remains', async () => {
   expect(await Promise.all([tokens.token(), tokens.token()])).toEqual(['token-1', 'token-1']);
   await clock.advance(0.89 * HOUR_MS);
   expect(await tokens.token()).toBe('token-1');
@@ -44,13 +44,13 @@ test('many who ask at once share one token, until a tenth of its time is left', 
   expect(await tokens.token()).toBe('token-2');
 });
 
-test('a refused token is replaced once, however many were refused with it', async () => {
+test('replaces a rejected token only once, however many callers report it', async () => {
   await tokens.token();
   expect(await Promise.all([tokens.token('token-1'), tokens.token('token-1')])).toEqual(['token-2', 'token-2']);
   expect(await tokens.token('token-1')).toBe('token-2');
 });
 
-test('a refused password is not tried again for a minute, and a new one at once', async () => {
+test('waits a minute before retrying a rejected password, but tries a new password immediately', async () => {
   password = 'wrong';
   for (let i = 0; i < 3; i += 1) await expect(tokens.token()).rejects.toMatchObject({ code: 'ORIGIN_UNAUTHORIZED' });
   expect(requested).toBe(1);

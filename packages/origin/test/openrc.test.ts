@@ -14,7 +14,7 @@ function byShell(script: string, name: string): string {
   });
 }
 
-describe('an openrc file', () => {
+describe('parseOpenrc', () => {
   test.each([
     ['plain', 'export OS_X=a'],
     ['single quotes', 'OS_X=\'a $b `c` # d \\ "e"\''],
@@ -51,7 +51,7 @@ describe('an openrc file', () => {
     ['branches', 'A=1\nif [ -z "$A" ]; then OS_X=a; elif test -n "$A"; then OS_X=b; else\nOS_X=c\nfi'],
     ['a here document', "OS_X=a\ncat >/dev/null <<'END'\nOS_X=b\nit's\nEND\nOS_X=${OS_X}c"],
     ['a function', 'OS_X=a\nfunction f {\n  unset OS_X\n}\ng() { :; }\nOS_X=${OS_X}b'],
-  ])('with %s has the value that a shell gives it', (_, script) => {
+  ])('evaluates a script with %s to the same value as bash', (_, script) => {
     expect(parseOpenrc(script).get('OS_X')?.value).toBe(byShell(script, 'OS_X'));
   });
 
@@ -62,7 +62,7 @@ describe('an openrc file', () => {
     ['by a variable', 'F=FILE\nsource $F', 'OS_X=b'],
     ['that names itself', 'source FILE', 'if [ -z "$OS_X" ]; then OS_X=b; source FILE; fi'],
     ['that is missing', 'OS_X=a\nsource FILE.missing 2> /dev/null', ''],
-  ])('reads another file %s, as a shell does', (_, template, sourced) => {
+  ])('matches bash for a file that is sourced %s', (_, template, sourced) => {
     const directory = mkdtempSync(join(tmpdir(), 'quarry-openrc-'));
     onTestFinished(() => rmSync(directory, { recursive: true }));
     const file = join(directory, 'other');
@@ -72,7 +72,7 @@ describe('an openrc file', () => {
     expect(variables.get('OS_X')?.value).toBe(byShell(script, 'OS_X'));
   });
 
-  test('takes the account from a file beside it, unless other users may read that password', async () => {
+  test('reads the account from a sourced file in the same directory, unless other users can read its password', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'quarry-openrc-'));
     onTestFinished(() => rmSync(directory, { recursive: true }));
     const [openrc, account] = [join(directory, 'openrc'), join(directory, 'account')];
@@ -83,7 +83,7 @@ describe('an openrc file', () => {
     await expect(readCredentials(openrc, {})).rejects.toThrow(`${account}: other users may read it`);
   });
 
-  test('may come from Windows', () => {
+  test('accepts a byte order mark and Windows line endings', () => {
     expect(parseOpenrc('\uFEFFexport OS_X=a\r\nexport OS_Y=b\r\n').get('OS_X')?.value).toBe('a');
   });
 
@@ -96,7 +96,7 @@ describe('an openrc file', () => {
     expect(parseOpenrc(script).get('OS_X')).toMatchObject({ value: undefined });
   });
 
-  test('gives no value for what a shell would have to run', () => {
+  test('leaves a value undefined if it depends on a command or an unknown variable', () => {
     const variables = parseOpenrc('\nOS_X=$(cat secret)\nOS_Y=`cat secret`\nOS_Z="$UNKNOWN"');
     expect(variables.get('OS_X')).toEqual({ value: undefined, line: 2 });
     expect(variables.get('OS_Y')).toEqual({ value: undefined, line: 3 });

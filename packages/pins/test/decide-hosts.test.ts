@@ -19,7 +19,7 @@ const members = [
   memberOf('s', 'b', 'seeder'),
 ];
 
-test('each host comes first for about the same number of images', () => {
+test('ranks each host first for roughly the same number of images', () => {
   const hosts = Array.from({ length: 10 }, (_, i) => `12D3KooW${i}`);
   const all = hosts.map((host) => memberOf(host, 'a'));
   const one = { nodes: [], zones: [], percent: 100, replicasPerZone: 1 };
@@ -28,7 +28,7 @@ test('each host comes first for about the same number of images', () => {
   for (const host of hosts) expect(firsts.filter((first) => first === host).length).toBeLessThan(80);
 });
 
-test('a prefetch goes to the named nodes, and to so many of each zone', () => {
+test('selects the listed nodes and the requested percentage of each zone for a prefetch', () => {
   const peers = (targets: Parameters<typeof chooseHosts>[1]): string[] =>
     chooseHosts(members, targets, 'image-1').chosen.map(({ peer }) => peer);
   expect(peers({ nodes: ['c1'], zones: [], percent: 100 })).toEqual(['c1']);
@@ -38,11 +38,11 @@ test('a prefetch goes to the named nodes, and to so many of each zone', () => {
   expect(peers({ nodes: [], zones: [], percent: 50 })).toHaveLength(3); // one per zone
 });
 
-test('unknown hosts and zones are reported', () => {
+test('reports unknown hosts and zones', () => {
   expect(chooseHosts(members, { nodes: ['x'], zones: ['z', 'b'], percent: 1 }, 'i').unknown).toEqual(['x', 'z']);
 });
 
-test('the choice is the same for the same members in any order', () => {
+test('selects the same hosts regardless of the order of the members', () => {
   fc.assert(
     fc.property(
       fc.shuffledSubarray(members, { minLength: members.length }),

@@ -52,7 +52,7 @@ function settle(initial: readonly Snapshot[], hosts: readonly HostCapacity[], wa
 
 const countsOf = (snapshots: readonly Snapshot[]): number[] => snapshots.map(({ copies }) => copies.length);
 
-test('from any state, the copies come to rest within the room of each host', () => {
+test("converges from any state to a placement that fits every host's capacity", () => {
   const facts = fc.record({
     project: fc.constantFrom('a', 'b', 'c'),
     bytes: fc.integer({ min: 0, max: 9 }),
@@ -89,14 +89,17 @@ test.for([
   { capacity: 3, expected: [2, 2, 2, 0] },
   { capacity: 2, expected: [2, 1, 1, 0] },
   { capacity: 1, expected: [2, 0, 0, 0] },
-])('old snapshots go first, then spare copies, and tonight’s last: room for $room', ({ capacity, expected }) => {
-  const snapshots = [HOUR_MS, 2 * DAY_MS, 3 * DAY_MS, 40 * DAY_MS].map((ageMs) =>
-    snapshotOf(`${ageMs}`, [0, 1], { ageMs }),
-  );
-  expect(countsOf(settle(snapshots, hostsOf([capacity, capacity])))).toEqual(expected);
-});
+])(
+  'evicts old snapshots first, then extra replicas, and snapshots from the last 24 hours last (capacity $capacity)',
+  ({ capacity, expected }) => {
+    const snapshots = [HOUR_MS, 2 * DAY_MS, 3 * DAY_MS, 40 * DAY_MS].map((ageMs) =>
+      snapshotOf(`${ageMs}`, [0, 1], { ageMs }),
+    );
+    expect(countsOf(settle(snapshots, hostsOf([capacity, capacity])))).toEqual(expected);
+  },
+);
 
-test('however many snapshots one project makes, and whenever, a modest one keeps two copies of tonight’s', () => {
+test("keeps two replicas of a small project's new snapshots, however many snapshots another project creates and when", () => {
   const shelves = fc.array(fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 12 })), {
     minLength: 3,
     maxLength: 40,
@@ -119,7 +122,7 @@ test('however many snapshots one project makes, and whenever, a modest one keeps
   );
 });
 
-test('the copies on a host pay once for their base image, and pins.maxBytes does not count it', () => {
+test('charges a shared base image once per host, and does not count it toward pins.maxBytes', () => {
   const basePacks = new Map([['debian' as PackId, 5]]);
   const snapshots = [1, 2, 3, 4, 5, 6].map((n) => snapshotOf(`${n}`, [0], { basePacks, ageMs: n }));
   const keptWith = (capacityBytes: number, capacityWithBasesBytes: number): number =>
@@ -134,7 +137,7 @@ test('the copies on a host pay once for their base image, and pins.maxBytes does
   expect([keptWith(10, 10), keptWith(3, 10), keptWith(4, 4)]).toEqual([5, 3, 4]);
 });
 
-test('a project cannot take the room of others with small snapshots of large base images', () => {
+test('prevents a project from crowding out others with small snapshots of large base images', () => {
   const greedy = [1, 2, 3].map((n) => snapshotOf(`${n}`, [0], { basePacks: new Map([[`${n}` as PackId, 9]]) }));
   const modest = [4, 5].map((n) => snapshotOf(`${n}`, [0], { project: 'modest', bytes: 4 }));
   expect(countsOf(settle([...greedy, ...modest], hostsOf([20])))).toEqual([1, 0, 0, 1, 1]);
@@ -149,7 +152,7 @@ function fillHosts(hosts: readonly HostCapacity[], projectOf: (n: number) => str
   );
 }
 
-test('whatever a host claims, it gets a quarter of the keys at most, and in a large group 8 in 100', () => {
+test('gives a host that overstates its capacity at most 25% of the snapshot keys, or 8% in a group of 100 hosts', () => {
   const clouds = fc.record({
     hostCount: fc.oneof(fc.constantFrom(11, 100), fc.integer({ min: 9, max: 100 })),
     honestCapacity: fc.constantFrom(0, 1, 4),
@@ -172,7 +175,7 @@ test('whatever a host claims, it gets a quarter of the keys at most, and in a la
   fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
-test('whatever its base images, a project takes at most half of the room from the recent snapshots of others', () => {
+test("lets one project take at most half of the capacity from other projects' recent snapshots, whatever its base images", () => {
   const CAPACITY = 12;
   const clouds = fc.record({
     hostCount: fc.integer({ min: 1, max: 100 }),
@@ -196,29 +199,35 @@ test('whatever its base images, a project takes at most half of the room from th
   fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
-test.for([1, 3])('a night that arrives in snapshots of size %i, one by one, stops at half of the room', (bytes) => {
-  const hosts = hostsOf(Array(11).fill(10));
-  let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n}`);
-  for (let n = 0; n < 150; n += 1) {
-    const facts = { project: 'greedy', bytes, ageMs: HOUR_MS - n };
-    snapshots = settle([...snapshots, snapshotOf(`${n}`, [(n * n) % 11], facts)], hosts);
-  }
-  const countKept = (some: readonly Snapshot[]): number => countsOf(some).filter((count) => count > 0).length;
-  expect(countKept(snapshots.slice(0, 110))).toBeGreaterThanOrEqual(55 - bytes);
-  expect(countKept(snapshots.slice(110)) * bytes).toBeGreaterThanOrEqual(50);
-});
+test.for([1, 3])(
+  'caps a project at half of the capacity when it shelves snapshots of size %i one at a time',
+  (bytes) => {
+    const hosts = hostsOf(Array(11).fill(10));
+    let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n}`);
+    for (let n = 0; n < 150; n += 1) {
+      const facts = { project: 'greedy', bytes, ageMs: HOUR_MS - n };
+      snapshots = settle([...snapshots, snapshotOf(`${n}`, [(n * n) % 11], facts)], hosts);
+    }
+    const countKept = (some: readonly Snapshot[]): number => countsOf(some).filter((count) => count > 0).length;
+    expect(countKept(snapshots.slice(0, 110))).toBeGreaterThanOrEqual(55 - bytes);
+    expect(countKept(snapshots.slice(110)) * bytes).toBeGreaterThanOrEqual(50);
+  },
+);
 
-test.for([30, 35, 40])('a night of %i snapshots keeps its first copies when other projects shelve later', (count) => {
-  const hosts = hostsOf(Array(11).fill(10));
-  let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n % 3}`);
-  for (let n = 0; n < count + 20; n += 1) {
-    const facts = { project: n < count ? 'early' : `p${n % 3}`, ageMs: HOUR_MS - n };
-    snapshots = settle([...snapshots, snapshotOf(`${n}`, [n % 11], facts)], hosts);
-  }
-  expect(countsOf(snapshots.slice(110))).not.toContain(0);
-});
+test.for([30, 35, 40])(
+  'keeps the first replicas of a mass shelve of %i snapshots when other projects shelve later',
+  (count) => {
+    const hosts = hostsOf(Array(11).fill(10));
+    let snapshots: readonly Snapshot[] = fillHosts(hosts, (n) => `p${n % 3}`);
+    for (let n = 0; n < count + 20; n += 1) {
+      const facts = { project: n < count ? 'early' : `p${n % 3}`, ageMs: HOUR_MS - n };
+      snapshots = settle([...snapshots, snapshotOf(`${n}`, [n % 11], facts)], hosts);
+    }
+    expect(countsOf(snapshots.slice(110))).not.toContain(0);
+  },
+);
 
-test('a host that claims endless room does not open the room of the others to one project', () => {
+test("does not raise a project's share of the other hosts when one host reports unlimited capacity", () => {
   const honest = hostsOf(Array(10).fill(20));
   const liar = {
     ...(honest[0] as HostCapacity),
@@ -232,7 +241,7 @@ test('a host that claims endless room does not open the room of the others to on
   expect(countsOf(kept).filter((count) => count > 0).length).toBeGreaterThanOrEqual(100);
 });
 
-test('below half of the room, the night of one project comes first', () => {
+test("prioritizes a project's snapshots from the last 24 hours while they use less than half of the capacity", () => {
   const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), isShelvedEvenly: fc.boolean() });
   const property = fc.property(clouds, ({ hostCount, isShelvedEvenly }) => {
     const hosts = hostsOf(Array(hostCount).fill(18));
@@ -247,7 +256,7 @@ test('below half of the room, the night of one project comes first', () => {
   fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
-test('a night that fits once, but not twice, has a copy of each snapshot', () => {
+test('keeps a replica of every snapshot when capacity is sufficient for one replica each but not for two', () => {
   const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), perHost: fc.integer({ min: 4, max: 7 }) });
   const property = fc.property(clouds, ({ hostCount, perHost }) => {
     const night = Array.from({ length: perHost * hostCount }, (_, n) =>
@@ -260,7 +269,7 @@ test('a night that fits once, but not twice, has a copy of each snapshot', () =>
   fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
-test('a host that is alone in its zone gets copies of few snapshots', () => {
+test('does not concentrate replicas on the only host in a zone', () => {
   const hosts = hostsOf(Array(201).fill(1000)).map((host, n) => ({ ...host, zone: n === 200 ? 'b' : 'a' }));
   const snapshots = Array.from({ length: 300 }, (_, n) => snapshotOf(`${n}`, [0]));
   const chosen = decideReplicas(snapshots, hosts, 2).flatMap(({ add }) => add);
@@ -268,7 +277,7 @@ test('a host that is alone in its zone gets copies of few snapshots', () => {
   expect(new Set(chosen).size).toBeGreaterThan(120);
 });
 
-test.for([4, 100])('3,000 snapshots on 1,000 hosts with room for %i take less than a CPU second', (capacity) => {
+test.for([4, 100])('places 3,000 snapshots on 1,000 hosts with capacity %i in less than one CPU second', (capacity) => {
   const hosts = hostsOf(Array(1000).fill(capacity)).map((host) => ({
     ...host,
     capacityWithBasesBytes: capacity + 2.5,

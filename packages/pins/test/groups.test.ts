@@ -23,7 +23,7 @@ function tap({ handlers }: World, { peer }: Host, onRecord: (image: string) => v
   });
 }
 
-test('a node sends no key to another node, and a seeder sends none to a waiting host', async () => {
+test('never sends an image key from one node to another, or from a seeder to an unapproved host', async () => {
   const world = createWorld();
   const seeder = await world.add('seeder');
   const node = await world.add('node');
@@ -37,7 +37,7 @@ test('a node sends no key to another node, and a seeder sends none to a waiting 
   expect({ states, received }).toEqual({ states: ['refused', 'refused', 'complete'], received: ['debian'] });
 });
 
-test('the pins that a host has on a seeder end with its ban or its removal', async () => {
+test("removes a host's pins from the seeder when that host is banned or removed", async () => {
   const { add, expelled, clock } = createWorld();
   const seeder = await add('seeder');
   const rawImage = await rawImageOf(web, [4]);
@@ -55,7 +55,7 @@ const step = fc.record({
   pauseMs: fc.constantFrom(0, 5000, 5000, 5000, 70_000),
 });
 
-test('a key reaches only approved hosts in the group of the host that has shelved, and the log has each', async () => {
+test("sends image keys only to approved hosts in the shelving host's group, and logs every disclosure", async () => {
   let copiedKeys = 0;
   const property = fc.asyncProperty(fc.array(step, { minLength: 15, maxLength: 25 }), async (steps) => {
     const world = createWorld();
@@ -137,7 +137,7 @@ test('a key reaches only approved hosts in the group of the host that has shelve
   expect(copiedKeys).toBeGreaterThan(0);
 });
 
-test('a private image without a known first host goes to unnamed hosts only while there is one group', async () => {
+test('requires --hosts to prefetch a private image with no known shelving host once there are several groups', async () => {
   const { add, groups } = createWorld();
   const { hostList } = await add('seeder');
   const obstacleOf = (isNamed: boolean) => findGroupObstacle({ host: 'n1', isNamed }, [], hostList);

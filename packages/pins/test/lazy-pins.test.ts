@@ -30,7 +30,7 @@ async function start() {
   return { ...world, seeder, counts, startDaemon, isKept, a: await world.add('a'), b: await world.add('b') };
 }
 
-test('a deleted raw image stays until the last lazy file is released, whatever restarts meanwhile', async () => {
+test('retains a deleted raw image across host and seeder restarts until the last lazy file is released', async () => {
   const actions = fc.constantFrom('keep', 'release', 'restart host', 'restart seeder', 'evict', 'delete');
   const steps = fc.array(fc.tuple(actions, fc.constantFrom('a', 'b'), fc.constantFrom(0, 1000)), { maxLength: 12 });
   const property = fc.asyncProperty(steps, async (sequence) => {
@@ -68,7 +68,7 @@ test('a deleted raw image stays until the last lazy file is released, whatever r
   await fc.assert(property, { numRuns: propertyRuns(40) });
 });
 
-test('the pin of a silent host runs out, but not in the first hour of a seeder, which warns of the deleted image', async () => {
+test('warns about a lazy pin of a deleted image, and expires it if not renewed, except in the first hour after a restart', async () => {
   const { seeder, a, b, clock, isKept } = await start();
   await isKept(a);
   await Promise.all([a.stop(), b.stop(), seeder.delete(rawImage)]);
@@ -83,7 +83,7 @@ test('the pin of a silent host runs out, but not in the first hour of a seeder, 
   expect([seeder.content(), seeder.state.outlived]).toEqual([{}, []]);
 });
 
-test('a host learns soon that no seeder keeps its private raw image, and reports only the loss of a kept one', async () => {
+test('detects quickly that no seeder has a private raw image, and reports a missing source only if one had pinned it', async () => {
   const { seeder, a, clock, counts, startDaemon } = await start();
   await seeder.stop();
   const pin = startDaemon(a).keep();
@@ -107,7 +107,7 @@ test('a host learns soon that no seeder keeps its private raw image, and reports
   expect([await pin.isKept(), counts.reports > 0]).toEqual([false, true]);
 });
 
-test('a raw image is not kept if the seeder evicts a chunk of it while it saves the pin', async () => {
+test('does not report a raw image as pinned if the seeder evicts a chunk while saving the pin', async () => {
   const { seeder, a, isKept } = await start();
   const pin = seeder.cache.pin.bind(seeder.cache);
   seeder.cache.pin = async (...args) => {
@@ -117,7 +117,7 @@ test('a raw image is not kept if the seeder evicts a chunk of it while it saves 
   expect(await isKept(a)).toBe(false);
 });
 
-test('a host that the seeder does not know yet learns within 2 s that its raw image is kept', async () => {
+test('confirms a lazy pin within 2 s even if the seeder does not know the host yet', async () => {
   const { a, clock, members, startDaemon } = await start();
   const member = members.get(a.peer);
   members.delete(a.peer);
@@ -127,7 +127,7 @@ test('a host that the seeder does not know yet learns within 2 s that its raw im
   expect(await answer).toBe(true);
 });
 
-test('a seeder keeps only whole raw images whose record the host has read, and a limited number for each host', async () => {
+test('accepts lazy pins only for complete raw images whose record the host has read, up to a per-host limit', async () => {
   const { seeder, a, add, isKept } = await start();
   await seeder.download(image);
   const guesses = [
@@ -146,7 +146,7 @@ test('a seeder keeps only whole raw images whose record the host has read, and a
   expect([kept, await isKept(a)]).toEqual([1024, true]);
 });
 
-test('lazy files take half of the room, and a quarter for one approved host or for all waiting ones', async () => {
+test('limits lazy pins to half of the capacity, and to a quarter for each approved host or all unapproved hosts combined', async () => {
   const rawImages = await Promise.all([0, 1, 2, 3, 4, 5, 6, 7].map((pack) => imageOf(`raw-image:${pack}`, [pack])));
   const names = ['a', 'b', 'c', 'waiting1', 'waiting2', 'waiting3'];
   const requests = fc.array(fc.tuple(fc.constantFrom(...names), fc.nat(7)), {

@@ -34,7 +34,7 @@ async function start() {
   };
 }
 
-test('a host keeps exactly the images whose pins have not ended, whatever happens meanwhile', async () => {
+test('retains exactly the images with active pins after any sequence of operations', async () => {
   const actions = fc.constantFrom('prefetch', 'shelve', 'by hand', 'remove', 'delete', 'restart', 'evict', 'wait');
   const steps = fc.array(fc.tuple(actions, fc.constantFrom(...images)), { maxLength: 14 });
   const property = fc.asyncProperty(steps, async (sequence) => {
@@ -85,7 +85,7 @@ test('a host keeps exactly the images whose pins have not ended, whatever happen
   await fc.assert(property, { numRuns: propertyRuns(30) });
 });
 
-test('the pin of a shelved snapshot counts only its private packs, and keeps those of its base image too', async () => {
+test("counts only private packs toward the size of a shelve pin, but also retains the base image's packs", async () => {
   const { seeder, node } = await start();
   expect(await seeder.request(node, { add: [wanted('shelve', mail)] })).toMatchObject([
     { wantedBytes: 2 * PACK_BYTES },
@@ -93,7 +93,7 @@ test('the pin of a shelved snapshot counts only its private packs, and keeps tho
   expect(Object.keys(node.content())).toEqual(['0', '5', '6']);
 });
 
-test('a download goes on after a failure and after a restart, without another request', async () => {
+test("resumes a pin's download after a failure and after a restart, without a new request", async () => {
   const { seeder, node, clock } = await start();
   node.state.beforeFetch = () => Promise.reject(new Error('no\nsource'));
   expect(await seeder.request(node, { add: [wanted('prefetch', web)] })).toMatchObject([
@@ -109,7 +109,7 @@ test('a download goes on after a failure and after a restart, without another re
   expect(node.has(web)).toBe(true);
 });
 
-test('an end survives a restart: the latest one of a prefetch, and the last one of a member, at most a week', async () => {
+test('persists pin expiry across restarts: the longest lifetime for a prefetch, the last one (up to a week) for a lazy pin', async () => {
   const rawImage = await rawImageOf(web, [4]);
   const lives = fc.array(fc.constantFrom(15_000, 3_000_000, 30 * DAY_MS, Infinity), { minLength: 1, maxLength: 3 });
   const property = fc.asyncProperty(lives, async (all) => {
@@ -130,7 +130,7 @@ test('an end survives a restart: the latest one of a prefetch, and the last one 
   await fc.assert(property, { numRuns: propertyRuns(20) });
 });
 
-test('a host fetches a damaged chunk of a pinned image again', async () => {
+test('refetches a corrupt chunk of a pinned image', async () => {
   const { seeder, node, clock } = await start();
   await seeder.request(node, { add: [wanted('prefetch', web)] });
   await node.cache.dropChunks(packId(4), { chunkCount: 4, bits: Uint8Array.of(2) });
@@ -138,8 +138,8 @@ test('a host fetches a damaged chunk of a pinned image again', async () => {
   expect(node.has(web)).toBe(true);
 });
 
-describe('a host refuses', () => {
-  test('what no trusted seeder has signed, a deleted image, a raw image, and new images during a drain', async () => {
+describe('pin admission', () => {
+  test('refuses images without a trusted signature, deleted images, raw images, and new images during a drain', async () => {
     const { seeder, node, tombstones } = await start();
     tombstones.add('mail');
     const forged = { record: { ...web.record, publishedAtMs: 5 } };
@@ -151,7 +151,7 @@ describe('a host refuses', () => {
     expect([node.content(), await Array.fromAsync(node.catalog.listRecords())]).toEqual([{}, []]);
   });
 
-  test('each pin of a node, which can neither see nor end the pins of others', async () => {
+  test('refuses all pin requests from another node, which can neither list nor remove existing pins', async () => {
     const { seeder, node, other, run } = await start();
     await seeder.request(node, { add: [wanted('prefetch', web), wanted('shelve', web)] });
     await node.pins().pinLocal(nameOfPin(wanted('operator', web)));
@@ -168,7 +168,7 @@ describe('a host refuses', () => {
     ).toEqual([true, true, true]);
   });
 
-  test('the requests of a node that sends too many', async () => {
+  test('rate-limits the pin requests of a node', async () => {
     const { seeder, node } = await start();
     const remove = Array.from({ length: 2048 }, () => nameOfPin(wanted('lazy', web)));
     await expect(node.request(seeder, { remove })).rejects.toMatchObject({ code: 'SWARM_REFUSED' });
@@ -176,8 +176,8 @@ describe('a host refuses', () => {
   });
 });
 
-describe('space', () => {
-  test('pins never exceed their limit, also if they come together, and shared packs count once', async () => {
+describe('pin space accounting', () => {
+  test('never exceeds the pin capacity, even with concurrent requests, and counts shared packs once', async () => {
     const property = fc.asyncProperty(fc.shuffledSubarray(images), fc.nat(6), async (chosen, maxPacks) => {
       const { seeder, node } = await start();
       node.state.maxPinnedBytes = maxPacks * PACK_BYTES;
@@ -193,7 +193,7 @@ describe('space', () => {
     await fc.assert(property, { numRuns: propertyRuns(30) });
   });
 
-  test('a full cache evicts other images first, then ends weak pins, and never those of an operator', async () => {
+  test('evicts unpinned images from a full cache first, then weak pins, and never operator pins', async () => {
     const { seeder, node, clock } = await start();
     await seeder.request(node, { add: [wanted('shelve', mail)] });
     await node.download(base);
@@ -207,7 +207,7 @@ describe('space', () => {
     expect(node.pins().list()).toMatchObject([{ owner: 'operator' }]);
   });
 
-  test('a running copy is evicted if the pins alone take too much, and its requester learns why', async () => {
+  test('cancels a running prefetch if pins alone exceed the cache limit, and reports the reason to the requester', async () => {
     const { seeder, node, run } = await start();
     node.state.beforeFetch = hang;
     await seeder.request(node, { add: [wanted('prefetch', web)] });
@@ -221,7 +221,7 @@ describe('space', () => {
 });
 
 test.for(['prefetch', 'shelve'] as const)(
-  'a pin of a snapshot that only Glance has fails, and only a prefetch makes a seeder read it: %s',
+  'fails a %s pin of a snapshot that exists only in Glance, and triggers a seeder read only for a prefetch',
   async (owner) => {
     const world = createWorld();
     const requester = await world.add('seeder');
@@ -233,7 +233,7 @@ test.for(['prefetch', 'shelve'] as const)(
   },
 );
 
-test('a weak pin on a seeder ends when the chunks of a pack are evicted, although its descriptor stays', async () => {
+test("removes a weak pin on a seeder when a pack's chunks are evicted, even though its descriptor remains", async () => {
   const world = createWorld();
   const seeder = await world.add('seeder');
   await seeder.request(seeder, { add: [wanted('prefetch', await imageOf('evicted', [4]))] });

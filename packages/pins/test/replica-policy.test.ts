@@ -17,7 +17,7 @@ test.for([
   { link: 10 * GBIT, bytesPerSecond: 1.25 * GBIT },
   { link: 100 * GBIT, bytesPerSecond: 12.5 * GBIT },
 ])(
-  'on a link of $link B/s, a copy gets $bytesPerSecond, in turns of five minutes',
+  'limits replication to $bytesPerSecond B/s on a $link B/s link, in five-minute turns',
   async ({ link, bytesPerSecond }) => {
     const { clock, run } = createWorld();
     const fill: ImageFile['fill'] = async (ranges = []) =>
@@ -33,7 +33,7 @@ test.for([
   },
 );
 
-test('a small copy ends before a large one that has begun earlier', async () => {
+test('completes a small replica before a large one that started earlier', async () => {
   const { add, run, clock } = createWorld();
   const { deps, state, has } = await add('host');
   state.beforeFetch = () => clock.sleep(1000);

@@ -43,15 +43,21 @@ async function countDeliveries(readMs: number, refusedCount = 0): Promise<number
   return count;
 }
 
-test.for([1000, 30_000, 150_000])('the store sends 1 Gbit/s on average, if a read takes %i ms', async (readMs) => {
-  const bitsPerSecond = (8 * SNAPSHOT_BYTES * (await countDeliveries(readMs))) / (HOUR_MS / 1000);
-  expect(bitsPerSecond / 1e9).toBeCloseTo(1, 1);
-});
+test.for([1000, 30_000, 150_000])(
+  'paces Glance store reads to an average of 1 Gbit/s when each read takes %i ms',
+  async (readMs) => {
+    const bitsPerSecond = (8 * SNAPSHOT_BYTES * (await countDeliveries(readMs))) / (HOUR_MS / 1000);
+    expect(bitsPerSecond / 1e9).toBeCloseTo(1, 1);
+  },
+);
 
-test.for([1, 4, 20])('%i snapshots that do not fit into the seeder do not hold up the others', async (refusedCount) => {
-  expect(await countDeliveries(30_000, refusedCount)).toBeGreaterThan(0.9 * (await countDeliveries(30_000)));
-});
+test.for([1, 4, 20])(
+  "keeps reading other snapshots when %i snapshots do not fit in the seeder's cache",
+  async (refusedCount) => {
+    expect(await countDeliveries(30_000, refusedCount)).toBeGreaterThan(0.9 * (await countDeliveries(30_000)));
+  },
+);
 
-test('snapshots that a seeder already has do not wait', async () => {
+test('does not pace snapshots that the seeder has already cached', async () => {
   expect(await countDeliveries(0)).toBe(500);
 });

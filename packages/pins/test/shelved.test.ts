@@ -83,8 +83,8 @@ async function start(zones: readonly string[]) {
   };
 }
 
-describe('the seeder', () => {
-  test('has one host in another zone copy each snapshot, or in the same zone if no other has space', async () => {
+describe('shelved snapshot replication', () => {
+  test('places the second replica in another zone, or in the same zone if no other zone has space', async () => {
     const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
     const [first, , far] = nodes;
     far.state.maxPinnedBytes = 3 * PACK_BYTES;
@@ -97,21 +97,21 @@ describe('the seeder', () => {
     expect(Object.keys(far.content())).toEqual(['0', '4', '5', '6']);
   });
 
-  test('has two other hosts copy the snapshot of a host that takes no pin', async () => {
+  test('replicates a snapshot to two other hosts if the shelving host refuses the pin', async () => {
     const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
     nodes[0].state.maxPinnedBytes = 1;
     await shelve(nodes[0], web);
     expect(hostsOf(web)).toEqual(['n2', 'n3']);
   });
 
-  test('moves a new snapshot out of the cache of a drained host', async () => {
+  test("moves a new snapshot out of a draining host's cache", async () => {
     const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
     nodes[0].state.isDraining = true;
     await shelve(nodes[0], web);
     expect([hostsOf(web), nodes[0].content()[4]]).toEqual([['n2', 'n3'], undefined]);
   });
 
-  test('gives a snapshot to no other host if one copy is wanted, also if its own host takes no pin', async () => {
+  test('does not replicate to another host when one replica is configured, even if the shelving host refuses the pin', async () => {
     const { nodes, shelve, hostsOf, settings } = await start(['a', 'b']);
     settings.copies = 1;
     nodes[0].state.maxPinnedBytes = 1;
@@ -123,7 +123,7 @@ describe('the seeder', () => {
     { state: {}, expected: ['n1', 'n3'] },
     { state: { isDraining: true }, expected: ['n2', 'n3'] },
     { state: { maxPinnedBytes: 1 }, expected: ['n2', 'n3'] },
-  ])('pins the snapshot of a host that is no member during its offer: %j', async ({ state, expected }) => {
+  ])('pins a snapshot whose host is not a cluster member at the time of its offer: %j', async ({ state, expected }) => {
     const { nodes, shelve, hostsOf, members, clock } = await start(['a', 'a', 'b']);
     const before = new Map(members);
     Object.assign(nodes[0].state, state);
@@ -134,7 +134,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(expected);
   });
 
-  test('leaves the second copy to the seeder that decides, which makes it within seconds', async () => {
+  test('leaves the second replica to the deciding seeder, which creates it within seconds', async () => {
     const { nodes, shelve, hostsOf, settings, deps, reported, clock } = await start(['a', 'b']);
     settings.isDeciding = false;
     const lifecycle = createLifecycle();
@@ -150,7 +150,7 @@ describe('the seeder', () => {
   });
 
   test.for([0, 5000, 20_000, 8 * MINUTE_MS])(
-    'moves no copy after a takeover, if a host follows %i ms later',
+    'does not move replicas after a seeder takeover when a host reconnects %i ms later',
     async (lateMs) => {
       const { nodes, shelve, hostsOf, settings, deps, reported, clock, groups, members } = await start(['a', 'a', 'b']);
       settings.isDeciding = false;
@@ -178,7 +178,7 @@ describe('the seeder', () => {
     },
   );
 
-  test('moves no copy if it learns of a snapshot between the lists of its two hosts', async () => {
+  test('does not move replicas when the seeder discovers a snapshot between the listings of its two hosts', async () => {
     const { nodes, shelve, hostsOf, deps, clock, settings, groups } = await start(['a', 'a', 'b']);
     groups.set('n3', undefined);
     await shelve(nodes[0], web);
@@ -202,7 +202,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
   });
 
-  test('after its own restart, also waits ten minutes for a host that is away', async () => {
+  test('waits ten minutes for an offline host before replacing its replica, even after a seeder restart', async () => {
     const { nodes, shelve, hostsOf, clock, restartSeeder } = await start(['a', 'b', 'a']);
     await shelve(nodes[0], web);
     await nodes[0].stop();
@@ -213,7 +213,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n2', 'n3']);
   });
 
-  test('turns to the next host within seconds if one does not answer, and to that host again when it is back', async () => {
+  test('picks another host within seconds if one is unresponsive, and uses that host again after it recovers', async () => {
     const { nodes, shelve, hostsOf, handlers, clock, settings } = await start(['a', 'b', 'a']);
     await clock.advance(5000);
     handlers.delete('n2');
@@ -227,7 +227,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n2', 'n3']);
   });
 
-  test('keeps the snapshot of a waiting host only there, and copies it within seconds of the approval', async () => {
+  test("keeps an unapproved host's snapshot only on that host, and replicates it within seconds of approval", async () => {
     const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a']);
     groups.set('n1', undefined).set('n3', 'bank');
     await shelve(nodes[0], web);
@@ -238,7 +238,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n3']);
   });
 
-  test('moves a copy after its first host out of the default group, but not out of another group', async () => {
+  test('moves replicas when the shelving host leaves the default group, but not when it leaves any other group', async () => {
     const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a', 'a']);
     await shelve(nodes[0], web);
     groups.set('n1', 'bank').set('n3', 'bank');
@@ -250,7 +250,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n3']);
   });
 
-  test('leaves a snapshot that is older than the groups in the first group of its host', async () => {
+  test('keeps a snapshot that predates host groups in the first group assigned to its shelving host', async () => {
     const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a']);
     await shelve(nodes[0], web);
     groups.set('n1', 'bank').set('n2', 'bank');
@@ -261,7 +261,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n2']);
   });
 
-  test('replaces the copy of a removed host within seconds, in the same group, also after its own restart', async () => {
+  test("replaces a removed host's replica within seconds and within the same group, even after a seeder restart", async () => {
     const { nodes, shelve, hostsOf, clock, groups, expelled, restartSeeder } = await start(['a', 'b', 'a', 'c']);
     for (const host of ['n1', 'n2', 'n3']) groups.set(host, 'bank');
     await shelve(nodes[0], web);
@@ -273,14 +273,14 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n2', 'n3']);
   });
 
-  test('pins nothing for an offer with a wrong key', async () => {
+  test('pins nothing for an offer with an invalid image key', async () => {
     const { seeder, nodes, copies, run } = await start(['a']);
     await seeder.download(web);
     await run(copies.pinOffered(nodes[0].peer, { ...(web.record as ImageKey), imageBytes: 1 }, new AbortController()));
     expect(nodes[0].pins().list()).toEqual([]);
   });
 
-  test('moves nothing for a reboot, replaces the copy of a dead host, and ends the third one when that host returns', async () => {
+  test("moves nothing during a reboot, replaces a dead host's replica, and removes the surplus one when that host returns", async () => {
     const { nodes, shelve, hostsOf, clock } = await start(['a', 'b', 'a']);
     await shelve(nodes[0], web);
     await nodes[0].stop();
@@ -294,7 +294,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toContain('n2');
   });
 
-  test('begins no copy if no compute host has the snapshot, and none if one copy is wanted', async () => {
+  test('does not replicate when one replica is configured, or when no compute host holds the snapshot', async () => {
     const { nodes, shelve, hostsOf, clock, settings } = await start(['a', 'b']);
     settings.copies = 1;
     await shelve(nodes[0], web);
@@ -304,7 +304,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual([]);
   });
 
-  test('begins no copy from a host that has evicted its own since it was last asked', async () => {
+  test('does not replicate from a host that has evicted its replica since its last listing', async () => {
     const { nodes, shelve, hostsOf, clock } = await start(['a', 'b']);
     await clock.advance(30_000);
     await shelve(nodes[0], web);
@@ -313,7 +313,7 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual([]);
   });
 
-  test('gives the room of full hosts to the newest snapshots, and the others leave their caches', async () => {
+  test('keeps the newest snapshots on full hosts, and removes the others from their caches', async () => {
     const { nodes, shelve, hostsOf } = await start(['a', 'b']);
     for (const node of nodes) node.state.maxPinnedBytes = 2 * PACK_BYTES;
     const many = await Promise.all([4, 5, 6, 7, 8].map((pack) => imageOf(`vm${pack}`, [pack])));
@@ -322,7 +322,7 @@ describe('the seeder', () => {
     expect(nodes.flatMap((node) => Object.keys(node.content())).sort()).toEqual(['5', '6', '7', '8']);
   });
 
-  test('moves the copies off a host that is drained, or whose room a prefetch has taken', async () => {
+  test('moves replicas off a host that is draining or whose capacity is taken by a prefetch', async () => {
     const { seeder, nodes, shelve, hostsOf, clock } = await start(['a', 'b', 'a']);
     nodes[1].state.maxPinnedBytes = 1.5 * PACK_BYTES;
     await shelve(nodes[0], web);
@@ -336,21 +336,24 @@ describe('the seeder', () => {
     expect([nodes[0].content()[4], nodes[1].content()[4]]).toEqual([undefined, undefined]);
   });
 
-  test.for([1, 2])('leaves a copy that cannot move on a drained host, with %i wanted', async (wantedReplicas) => {
-    const { nodes, shelve, hostsOf, clock, settings, copies } = await start(['a', 'b']);
-    settings.copies = wantedReplicas;
-    nodes[1].state.maxPinnedBytes = 1;
-    await shelve(nodes[0], web);
-    nodes[0].state.isDraining = true;
-    expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
-    await clock.advance(15_000);
-    expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: [], unplaced: ['web'] });
-    expect(copies.movesFrom(nodes[1].peer)).toEqual({ moving: [], unplaced: [] });
-    await clock.advance(5 * MINUTE_MS);
-    expect(hostsOf(web)).toEqual(['n1']);
-  });
+  test.for([1, 2])(
+    'keeps a replica on a draining host if no other host can accept it (%i replicas configured)',
+    async (wantedReplicas) => {
+      const { nodes, shelve, hostsOf, clock, settings, copies } = await start(['a', 'b']);
+      settings.copies = wantedReplicas;
+      nodes[1].state.maxPinnedBytes = 1;
+      await shelve(nodes[0], web);
+      nodes[0].state.isDraining = true;
+      expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
+      await clock.advance(15_000);
+      expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: [], unplaced: ['web'] });
+      expect(copies.movesFrom(nodes[1].peer)).toEqual({ moving: [], unplaced: [] });
+      await clock.advance(5 * MINUTE_MS);
+      expect(hostsOf(web)).toEqual(['n1']);
+    },
+  );
 
-  test('reports a copy as moving until another host has all of it', async () => {
+  test('reports a replica as moving until another host has a complete replica', async () => {
     const { nodes, shelve, hostsOf, clock, copies } = await start(['a', 'b']);
     const gate = Promise.withResolvers<void>();
     nodes[1].state.beforeFetch = () => gate.promise;
@@ -363,7 +366,7 @@ describe('the seeder', () => {
     expect([hostsOf(web), copies.movesFrom(nodes[0].peer)]).toEqual([['n2'], { moving: [], unplaced: [] }]);
   });
 
-  test('leaves only the copy of the first host if the operator lowers the number to one', async () => {
+  test("keeps only the shelving host's replica when the operator lowers the replica count to one", async () => {
     const { nodes, shelve, hostsOf, clock, settings } = await start(['a', 'b']);
     await shelve(nodes[1], web);
     settings.copies = 1;
@@ -371,7 +374,7 @@ describe('the seeder', () => {
     expect([hostsOf(web), nodes[0].content()]).toEqual([['n2'], {}]);
   });
 
-  test('sends no record to a host because it claims a pin, and such a claim replaces no copy', async () => {
+  test('neither sends the image record to a host that falsely reports a pin, nor counts that pin as a replica', async () => {
     const { nodes, shelve, hostsOf, handlers, clock } = await start(['a', 'b', 'a']);
     const received: Uint8Array[] = [];
     const claim = {
@@ -400,7 +403,7 @@ describe('the seeder', () => {
   });
 });
 
-test('the slices of a slow copy cover each byte once, and none is too large', () => {
+test('splits ranges into slices that cover every byte exactly once and respect the size limit', () => {
   const lengths = fc.array(fc.integer({ min: 1, max: 50 }));
   fc.assert(
     fc.property(lengths, fc.integer({ min: 1, max: 60 }), (all, maxBytes) => {
@@ -433,7 +436,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
   };
 }
 
-test('a snapshot is ready if connected compute hosts have all its packs, and else it counts in full', async () => {
+test('reports a snapshot as ready if connected compute hosts hold all its packs, and otherwise counts its full size', async () => {
   const unsigned = { ...listedOf(web), ref: 'new' as ImageRef, imageBytes: 1234 };
   const ofHost = fc.tuple(fc.subarray([0, 1, 4, 5, 6, 7]), fc.boolean());
   const property = fc.asyncProperty(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {
@@ -461,7 +464,7 @@ test('a snapshot is ready if connected compute hosts have all its packs, and els
   await fc.assert(property, { numRuns: 30 });
 });
 
-describe('the count', async () => {
+describe('snapshot readiness', async () => {
   const compressedRawImage = await imageOf('raw-image:web', [1, 5, 6]);
   /** Starts a cluster in which both the seeder and a node have cached the snapshot. */
   async function startCounting() {
@@ -482,7 +485,7 @@ describe('the count', async () => {
   const ready = { snapshots: 1, readySnapshots: 1, storeBytes: 0 };
   const needing = (packs: number) => ({ snapshots: 1, readySnapshots: 0, storeBytes: packs * PACK_BYTES });
 
-  test('of a compressed snapshot is that of the forms which the hosts read', async () => {
+  test('evaluates a compressed snapshot in the forms that the hosts read (file, raw image or both)', async () => {
     const { seeder, node, count } = await startCounting();
     await seeder.download(compressedRawImage);
     expect(await count(reading('file'))).toEqual(ready);
@@ -496,13 +499,13 @@ describe('the count', async () => {
     expect(await count(reading('file', 'rawImage'))).toEqual(needing(2));
   });
 
-  test('of an uncompressed snapshot needs no request to the hosts', async () => {
+  test('does not query the hosts for an uncompressed snapshot', async () => {
     const { seeder, count } = await startCounting();
     await seeder.download(await imageOf('raw-image:web', [4, 0]));
     expect(await count({ requestForms: () => Promise.reject(new Error('not needed')) })).toEqual(ready);
   });
 
-  test('has no snapshot as ready whose prepared disk would wait for its raw image', async () => {
+  test('reports a snapshot as not ready if its prepared disk would have to wait for the raw image', async () => {
     const { count } = await startCounting();
     const isMakingRawImage = (): boolean => true;
     expect(await count({ ...reading('rawImage'), isMakingRawImage })).toEqual(needing(0));
@@ -510,14 +513,14 @@ describe('the count', async () => {
     expect(await count(reading('rawImage'))).toEqual(ready);
   });
 
-  test('has the whole file for one missing chunk, unless a seeder has it', async () => {
+  test('counts the entire file as a Glance store read if one chunk is missing, unless a seeder has that chunk', async () => {
     const { seeder, node, count } = await startCounting();
     await node.cache.evict(0, { only: new Set([packId(4)]) });
     expect(await count({})).toEqual(needing(2));
     expect(await count({ seeders: () => [seeder.peer] })).toEqual(needing(0));
   });
 
-  test('believes a whole copy about its base image, but not about its changes', async () => {
+  test("trusts a host's report of a complete replica for base image blocks, but not for changed blocks", async () => {
     const { node, count } = await startCounting();
     await node.cache.evict(0, { only: new Set([packId(0)]) });
     expect(await count({})).toEqual(needing(2));
@@ -526,7 +529,7 @@ describe('the count', async () => {
     expect(await count({ hasWholeCopy: () => true })).toEqual(needing(2));
   });
 
-  test('names a private base image that no host has, because Nova downloads it too', async () => {
+  test('warns about a private base image that no host has cached, because Nova downloads it too', async () => {
     const { seeder, node, count } = await startCounting();
     const base = await imageOf('golden', [8]);
     const withBase = {
@@ -538,7 +541,7 @@ describe('the count', async () => {
     expect(await count(withBase)).toEqual(ready);
   });
 
-  test('names a base image that has become private, although hosts have its public chunks', async () => {
+  test('warns about a base image that has become private, even though hosts have its public chunks', async () => {
     const { seeder, node, count } = await startCounting();
     const base = await imageOf('retired', [0]);
     await Promise.all([seeder.download(base), node.download(base)]);
@@ -549,7 +552,7 @@ describe('the count', async () => {
     expect(counted).toEqual({ ...ready, caveat: expect.stringContaining('quarry prefetch retired') });
   });
 
-  test('has a reason for each snapshot that is not ready, and its age is the first one', async () => {
+  test('gives a reason for every snapshot that is not ready, with "old" taking precedence', async () => {
     const { node, forecast, clock } = await startCounting();
     const reasonAt = async (days: number) => {
       const snapshots = () => [{ ...listedOf(web), createdAtMs: clock.wallMs() - days * DAY_MS }];
@@ -560,7 +563,7 @@ describe('the count', async () => {
     expect([await reasonAt(29), await reasonAt(31)]).toEqual(['no-capacity', 'old']);
   });
 
-  test('says that there may be more snapshots, unless the seeder has a recent list', async () => {
+  test('warns that Glance may have more snapshots if the seeder has no recent image list', async () => {
     const { count, clock } = await startCounting();
     for (const atMs of [undefined, clock.wallMs() - 6 * MINUTE_MS])
       expect(await count({ listedAtMs: () => atMs })).toEqual({ ...ready, caveat: expect.stringContaining('more') });

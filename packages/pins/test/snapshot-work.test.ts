@@ -36,7 +36,7 @@ test.for([
   [10_000, 'filling'],
   [HOUR_MS, 'complete'],
 ] as const)(
-  'a copy soon gets a raw image that takes the seeder %i ms, and is %s until then',
+  'fetches the raw image promptly when the seeder needs %i ms to build it, and reports the pin as %s until then',
   async ([delayMs, state]) => {
     const { signing, clock, pin, status, signRawImage, expectCompleteReplica } = await start();
     signing.answer = () => 'working';
@@ -49,7 +49,7 @@ test.for([
   },
 );
 
-test('a copy is whole after a restart without a seeder', async () => {
+test('restores a complete replica after a restart without a seeder', async () => {
   const { signing, clock, host, seeder, pin, signRawImage, expectCompleteReplica } = await start();
   signRawImage();
   await pin();
@@ -61,7 +61,7 @@ test('a copy is whole after a restart without a seeder', async () => {
   await expectCompleteReplica();
 });
 
-test('a copy without a raw image stays complete, asks rarely, and never makes the seeder read the store', async () => {
+test('keeps a replica without a raw image complete, polls rarely, and never triggers a Glance store read', async () => {
   const { signing, clock, pin, status, signRawImage, expectCompleteReplica } = await start();
   const requests: { readonly kind: string; readonly state: string | undefined }[] = [];
   await pin();
@@ -83,7 +83,7 @@ test.for([
   ['room', { maxPinnedBytes: PACK_BYTES }],
   ['source', { isSourceLost: true }],
 ] as const)(
-  'a copy keeps the file while its raw image has no %s, and gets the raw image later',
+  'retains the snapshot file while there is no %s for its raw image, and fetches the raw image later',
   async ([, obstacle]) => {
     const { clock, host, pin, status, signRawImage, expectCompleteReplica } = await start();
     Object.assign(host.state, obstacle);
@@ -97,7 +97,7 @@ test.for([
   },
 );
 
-test('a copy keeps only its changes while its base image would take most of the room, and says so', async () => {
+test('retains only the changed blocks and reports why if the base image would use most of the capacity', async () => {
   const { clock, host, pin, status, signRawImage, expectCompleteReplica } = await start();
   host.state.maxWithBasesBytes = 1.9 * PACK_BYTES;
   signRawImage();
@@ -109,7 +109,7 @@ test('a copy keeps only its changes while its base image would take most of the 
   await expectCompleteReplica();
 });
 
-test('a new copy has its base file read in advance, and the base image stays when the snapshot goes', async () => {
+test('scans the base file in advance for a new replica, and retains the base image after the snapshot is deleted', async () => {
   const { add, clock, signing } = createWorld();
   const baseRawImage = await rawImageOf(await imageOf('linux', [0, 1]), [0, 1]);
   signing.rawImages.push(rawImage.record, baseRawImage.record);

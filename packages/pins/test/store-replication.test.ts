@@ -87,7 +87,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
   };
 }
 
-test('the store sends only the newest snapshots that fit, and more room of the named size brings the others', async () => {
+test('reads only the newest snapshots that fit from the store, and the rest once the reported capacity shortfall is added', async () => {
   // Use at most two hosts, because randomized placement would exclude a third.
   const capacities = fc.array(fc.integer({ min: 1, max: 3 }), { minLength: 1, maxLength: 2 });
   const ages = fc.uniqueArray(fc.constantFrom(2, 3, 9, 20, 29, 31, 200), { minLength: 1, maxLength: 6 });
@@ -114,7 +114,7 @@ test('the store sends only the newest snapshots that fit, and more room of the n
   await fc.assert(property, { numRuns: 15 });
 });
 
-test('snapshots of the same second do not push each other out', async () => {
+test('does not let snapshots created in the same second evict each other', async () => {
   const { clock, glance, requests, hostsOf } = await start([2], [2, 2, 2, 2, 2, 2]);
   await clock.advance(3 * MINUTE_MS);
   const [before, asked] = [Array.from(glance.keys(), hostsOf), requests.length];
@@ -124,14 +124,14 @@ test('snapshots of the same second do not push each other out', async () => {
   expect(new Set(requests).size).toBe(2);
 });
 
-test('only approved hosts get a copy from the store', async () => {
+test('replicates from the Glance store only to approved hosts', async () => {
   const { clock, groups, hostsOf } = await start([9, 9, 9], [1]);
   groups.set('n2', undefined);
   await clock.advance(MINUTE_MS);
   expect(hostsOf(web.record.ref)).toEqual(['n1', 'n3']);
 });
 
-test('a copy from the store ends when the cluster gets a second group, because its own group is unknown', async () => {
+test('removes replicas created from the Glance store when a second group appears, because their group is unknown', async () => {
   const { clock, groups, nodes, copies, hostsOf } = await start([9, 9], [1]);
   await clock.advance(MINUTE_MS);
   expect(hostsOf(web.record.ref)).toHaveLength(2);
@@ -144,19 +144,22 @@ test('a copy from the store ends when the cluster gets a second group, because i
 test.for([
   { group: 'bank', hosts: ['n3'] },
   { group: undefined, hosts: [] },
-])('a snapshot whose host is gone stays in the group of that host: $group', async ({ group, hosts }) => {
-  const { clock, run, groups, seeder, nodes, glance, copies, hostsOf } = await start([9, 9, 9], [1]);
-  const [first] = nodes as [Cloud['nodes'][number]];
-  groups.set('n1', group).set('n3', group);
-  glance.set(web.record.ref, { ...listedOf(web), seeded: { atMs: clock.wallMs() } });
-  await Promise.all([first.download(web), seeder.download(web)]);
-  await run(copies.pinOffered(first.peer, web.record as ImageKey, new AbortController()));
-  await first.stop();
-  await clock.advance(30 * MINUTE_MS);
-  expect(hostsOf(web.record.ref)).toEqual(hosts);
-});
+])(
+  "keeps a snapshot within its shelving host's group after that host goes offline: $group",
+  async ({ group, hosts }) => {
+    const { clock, run, groups, seeder, nodes, glance, copies, hostsOf } = await start([9, 9, 9], [1]);
+    const [first] = nodes as [Cloud['nodes'][number]];
+    groups.set('n1', group).set('n3', group);
+    glance.set(web.record.ref, { ...listedOf(web), seeded: { atMs: clock.wallMs() } });
+    await Promise.all([first.download(web), seeder.download(web)]);
+    await run(copies.pinOffered(first.peer, web.record as ImageKey, new AbortController()));
+    await first.stop();
+    await clock.advance(30 * MINUTE_MS);
+    expect(hostsOf(web.record.ref)).toEqual(hosts);
+  },
+);
 
-test('the first snapshot that shares nothing with its base image corrects the estimate for the others', async () => {
+test('corrects the size estimates of other snapshots after reading one that shares nothing with its base image', async () => {
   const { clock, seeder, glance, reads } = await start([1.5], [2, 3, 4, 5]);
   const linux = await imageOf('linux', [0]);
   await seeder.download(linux);
@@ -168,7 +171,7 @@ test('the first snapshot that shares nothing with its base image corrects the es
 test.for([
   ['raw', 1],
   ['qcow2', 0],
-] as const)('a %s snapshot that looks four times too large is read %i times', async ([format, count]) => {
+] as const)('reads a %s snapshot whose file is four times the host capacity %i times', async ([format, count]) => {
   const { clock, seeder, glance, reads } = await start([2], [2]);
   const linux = await imageOf('linux', [0]);
   await seeder.download(linux);
@@ -178,7 +181,7 @@ test.for([
   expect(reads).toHaveLength(count);
 });
 
-test('more room is no remedy for a snapshot that was read before, and has left all caches', async () => {
+test('reports already-read instead of no-capacity for a snapshot that was read once and evicted from all caches', async () => {
   const { clock, seeder, nodes, glance, copies, hostsOf } = await start([1], [2]);
   const { ref, imageBytes } = web.record;
   const setCapacity = async (packs: number): Promise<void> => {
@@ -196,7 +199,7 @@ test('more room is no remedy for a snapshot that was read before, and has left a
   expect(copies.explain(ref).reason).toBe('already-read');
 });
 
-test('more room is no remedy for a snapshot that the seeder may not read', async () => {
+test('reports seeder-refused instead of no-capacity for a snapshot that the seeder is not allowed to read', async () => {
   const { clock, glance, copies } = await start([0.5], [2]);
   const { ref } = web.record;
   await clock.advance(MINUTE_MS);
@@ -207,7 +210,7 @@ test('more room is no remedy for a snapshot that the seeder may not read', async
   expect(copies.explain(ref)).toEqual({ reason: 'seeder-refused', detail: reason });
 });
 
-test('a seeder adopts the signature of a snapshot that hosts have pinned while it was off', async () => {
+test('adopts the signature of a snapshot that hosts pinned while the seeder was down', async () => {
   const { clock, seeder, nodes, settings, adoptions } = await start([9], [1]);
   settings.copies = 1;
   await seeder.request(nodes[0] as Cloud['nodes'][number], { add: [wanted('shelve', web, Infinity)] });
@@ -224,7 +227,7 @@ test.for<[string, (cloud: Cloud) => unknown]>([
   ['replication-off', ({ settings }) => (settings.copies = 1)],
   ['hosts-offline', ({ nodes }) => nodes[1]?.stop()],
   ['replicating', ({ glance }) => glance.set(web.record.ref, { ...listedOf(web), stage: 'queued' })],
-])('the store is not read while the reason is %s', async ([reason, cause]) => {
+])('does not read from the Glance store while the unready reason is %s', async ([reason, cause]) => {
   const cloud = await start([9, 9], [1]);
   await cause(cloud);
   await cloud.clock.advance(9 * MINUTE_MS);
@@ -232,7 +235,7 @@ test.for<[string, (cloud: Cloud) => unknown]>([
   expect(cloud.copies.explain(web.record.ref)).toEqual({ reason });
 });
 
-test('a refusal of the seeder is the reason until it ends, and is rarely asked for again', async () => {
+test("reports a seeder's refusal as the unready reason for as long as it lasts, and retries rarely", async () => {
   const { clock, settings, requests, copies, hostsOf } = await start([9, 9], [1]);
   settings.refusal = { reason: 'rule "small" skips it' };
   await clock.advance(MINUTE_MS);
@@ -246,7 +249,7 @@ test('a refusal of the seeder is the reason until it ends, and is rarely asked f
   expect(hostsOf(web.record.ref)).toHaveLength(2);
 });
 
-test('a snapshot that was read before comes from the seeder that still has it, and that one may not read it', async () => {
+test('replicates a previously read snapshot from the seeder that still has it, without allowing another store read', async () => {
   const { clock, swarm, hostsOf } = await start([9], [1]);
   const { askSeeder } = swarm;
   const flags: unknown[] = [];
@@ -260,7 +263,7 @@ test('a snapshot that was read before comes from the seeder that still has it, a
   expect([hostsOf(web.record.ref), new Set(flags)]).toEqual([['n1'], new Set([true])]);
 });
 
-test('a copy that fails for lack of a sender goes on when the seeder has the snapshot again', async () => {
+test('resumes a replica that failed for lack of a source once the seeder has the snapshot again', async () => {
   const { clock, nodes, copies } = await start([9], [1]);
   const [node] = nodes as [Cloud['nodes'][number]];
   node.state.isSourceLost = true;

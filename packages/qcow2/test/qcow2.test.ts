@@ -44,7 +44,7 @@ describeWith(['qemu-utils'], 'qcow2', () => {
   });
   afterAll(() => rmSync(cwd, { recursive: true }));
 
-  test('each cluster of a compressed disk is read as the guest reads it, in any order', async () => {
+  test('reads the clusters of a compressed image correctly in any order', async () => {
     const masks = [0x0f, 0xff, 0x01, 0x7f, 0xff, 0x03];
     const data = Buffer.concat(masks.map((mask) => randomBytes(4 * CLUSTER_BYTES).map((byte) => byte & mask)));
     writeFileSync(join(cwd, 'data'), data);
@@ -66,7 +66,7 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     ['without data', 3 * MIB, []],
     ['with zeroed clusters', 3 * MIB, ['-P 1 0 3M', '-z 64k 128k', '-z -u 1M 64k', '-P 4 2M 1k']],
     ['with several tables', 1700 * MIB, ['-P 1 0 64k', '-P 2 511M 2M', '-P 3 1699M 1M']],
-  ] as const)('a disk %s is copied by its map', async ([, size, writes]) => {
+  ] as const)('rebuilds an identical disk from the cluster map of an image %s', async ([, size, writes]) => {
     create('image.qcow2', size);
     if (writes.length > 0) write('image.qcow2', ...writes);
     writeFileSync(join(cwd, 'base.raw'), Buffer.alloc(4 * MIB, 7));
@@ -98,7 +98,7 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     });
   });
 
-  test('clusters that are neither data nor zeroed come from the backing file', () => {
+  test('an overlay takes clusters that are neither data nor zeroed from the backing file', () => {
     const base = Buffer.concat(Array.from({ length: 40 }, (_, i) => Buffer.alloc(CLUSTER_BYTES, i + 1)));
     writeFileSync(join(cwd, 'base.raw'), base);
     const { head } = encodeDisk({
@@ -123,7 +123,7 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     ['subclusters', ['-o', 'extended_l2=on'], 'it has subclusters'],
     ['a backing file', ['-b', 'plain.qcow2', '-F', 'qcow2'], 'it has a backing file'],
     ['its data elsewhere', ['-o', 'data_file=data.raw'], 'its data is in another file'],
-  ] as const)('an image with %s is refused', async ([, options, reason]) => {
+  ] as const)('rejects an image with %s', async ([, options, reason]) => {
     create('plain.qcow2', MIB);
     create('odd.qcow2', MIB, ...options);
     const refusal = await mapOf(readFileSync(join(cwd, 'odd.qcow2'))).catch((error: unknown) => error);
@@ -131,14 +131,14 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     expect(refusal).toMatchObject({ code: 'QCOW2_UNSUPPORTED', message: expect.stringContaining(reason) });
   });
 
-  test('a compressed image is refused', async () => {
+  test('readGuestRuns rejects a compressed image', async () => {
     create('plain.qcow2', MIB);
     write('plain.qcow2', '-P 1 0 64k');
     run('qemu-img', 'convert', '-c', '-O', 'qcow2', 'plain.qcow2', 'small.qcow2');
     await expect(mapOf(readFileSync(join(cwd, 'small.qcow2')))).rejects.toThrow('it is compressed');
   });
 
-  test('damaged tables and sizes are refused', async () => {
+  test('rejects an image with corrupt tables or invalid sizes', async () => {
     create('plain.qcow2', MIB);
     write('plain.qcow2', '-P 1 0 64k');
     const image = readFileSync(join(cwd, 'plain.qcow2'));

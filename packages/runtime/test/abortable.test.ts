@@ -2,20 +2,23 @@ import { getEventListeners } from 'node:events';
 import { expect, test, vi } from 'vitest';
 import { abortable } from '../src/concurrency.ts';
 
-test.for(['before', 'during', 'after'])('an abort %s the start rejects, and cancels what was started', async (when) => {
-  const controller = new AbortController();
-  const cancel = vi.fn();
-  if (when === 'before') controller.abort('reason');
-  const waiting = abortable(controller.signal, () => {
-    if (when === 'during') controller.abort('reason');
-    return cancel;
-  });
-  controller.abort('reason');
-  await expect(waiting).rejects.toBe('reason');
-  expect(cancel).toHaveBeenCalledTimes(when === 'before' ? 0 : 1);
-});
+test.for(['before', 'during', 'after'])(
+  'rejects on an abort %s start(), and cancels any work that was started',
+  async (when) => {
+    const controller = new AbortController();
+    const cancel = vi.fn();
+    if (when === 'before') controller.abort('reason');
+    const waiting = abortable(controller.signal, () => {
+      if (when === 'during') controller.abort('reason');
+      return cancel;
+    });
+    controller.abort('reason');
+    await expect(waiting).rejects.toBe('reason');
+    expect(cancel).toHaveBeenCalledTimes(when === 'before' ? 0 : 1);
+  },
+);
 
-test.for(['during', 'after'])('a result %s the start leaves no listener on the signal', async (when) => {
+test.for(['during', 'after'])('leaves no abort listener behind when resolved %s start()', async (when) => {
   const { signal } = new AbortController();
   const result = await abortable<number>(signal, (resolve) => {
     if (when === 'during') resolve(1);

@@ -3,7 +3,7 @@ import { allocateBlock, createBufferAllocator } from '../src/buffer-pool.ts';
 
 const MIB = 2 ** 20;
 
-test('no buffer for files begins where its memory does: a page is copied there several times more slowly by some processors', () => {
+test('offsets file buffers by at least 64 bytes to avoid slow page copies on some CPUs', () => {
   const buffers = [
     allocateBlock(MIB),
     createBufferAllocator({ bufferBytes: MIB }).openPool().take(),

@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest';
 import { createBufferAllocator } from '../src/buffer-pool.ts';
 import { createVirtualClock } from '../src/virtual-clock.ts';
 
-describe('a buffer pool', () => {
-  test('hands out again what was given back, as a whole or as a part', () => {
+describe('buffer pool', () => {
+  test('reuses a released buffer, whether it is released whole or as a subarray', () => {
     const pool = createBufferAllocator({ bufferBytes: 8 }).openPool();
     const [a, b] = [pool.take(), pool.take()];
     expect(a.buffer).not.toBe(b.buffer);
@@ -13,7 +13,7 @@ describe('a buffer pool', () => {
     expect(pool.take()).toHaveLength(8);
   });
 
-  test('takes nothing that it did not hand out, and nothing twice', () => {
+  test('ignores foreign buffers and a second release of the same buffer', () => {
     const pool = createBufferAllocator({ bufferBytes: 8 }).openPool();
     pool.give(new Uint8Array(8));
     const a = pool.take();
@@ -23,7 +23,7 @@ describe('a buffer pool', () => {
     expect(pool.take().buffer).not.toBe(a.buffer);
   });
 
-  test('takes nothing that another one of the same allocator handed out, and has what that one gave back', () => {
+  test('ignores a buffer taken from another pool, but reuses it once that pool releases it', () => {
     const bufferPool = createBufferAllocator({ bufferBytes: 8 });
     const [mine, other] = [bufferPool.openPool(), bufferPool.openPool()];
     const buffer = mine.take();
@@ -33,7 +33,7 @@ describe('a buffer pool', () => {
     expect(other.take().buffer).toBe(buffer.buffer);
   });
 
-  test('lets go of what was not wanted for a while, and keeps what was', async () => {
+  test('frees idle buffers after a while, and keeps those that are still being reused', async () => {
     const clock = createVirtualClock();
     const pool = createBufferAllocator({ bufferBytes: 8, clock }).openPool();
     const buffers = [pool.take(), pool.take(), pool.take()];

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { readCaCertificates } from '../src/index.ts';
 
-test('the authorities of a directory are those that OpenSSL finds there', async () => {
+test('reads only the certificates with OpenSSL hash names from a CA directory', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-authorities-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   for (const name of ['root', 'issuing', 'other']) await writeFile(join(directory, name), name);

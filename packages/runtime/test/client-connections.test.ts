@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test } from 'vitest';
 import { createClientConnections, createVirtualClock, openFileLimit } from '../src/index.ts';
 
-test('with few file descriptors, further downloads of Nova wait and do not displace its running ones', async () => {
+test("queues Nova's additional downloads instead of closing running ones when file descriptors are scarce", async () => {
   const clock = createVirtualClock();
   const fileShare = 16 / (openFileLimit() ?? Infinity); // four connection slots
   const clients = createClientConnections(clock, { maxConnections: 1024, fileShare, requestMs: 250, keptRequests: 64 });

@@ -5,7 +5,7 @@ import { createVirtualClock } from '../src/virtual-clock.ts';
 // Fake timers let these tests simulate weeks instantly.
 const DAY_MS = 86_400_000;
 
-describe('the system clock', () => {
+describe('systemClock timers', () => {
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance', 'Date'] });
   });
@@ -13,7 +13,7 @@ describe('the system clock', () => {
     vi.useRealTimers();
   });
 
-  test('wakes a sleeper after its time and not before', async () => {
+  test('resolves sleep() after the delay and not before', async () => {
     let isAwake = false;
     const sleep = systemClock.sleep(200).then(() => (isAwake = true));
     await vi.advanceTimersByTimeAsync(199);
@@ -23,7 +23,7 @@ describe('the system clock', () => {
     await sleep;
   });
 
-  test('rounds a fraction of a millisecond up', async () => {
+  test('rounds a fractional delay up to the next millisecond', async () => {
     let calls = 0;
     systemClock.after(1.2, () => (calls += 1));
     await vi.advanceTimersByTimeAsync(1);
@@ -32,7 +32,7 @@ describe('the system clock', () => {
     expect(calls).toBe(1);
   });
 
-  test('sleeps longer than one timer of the platform can', async () => {
+  test('sleeps for longer than the maximum setTimeout delay', async () => {
     let isAwake = false;
     const sleep = systemClock.sleep(60 * DAY_MS).then(() => (isAwake = true));
     await vi.advanceTimersByTimeAsync(60 * DAY_MS - 1);
@@ -42,7 +42,7 @@ describe('the system clock', () => {
     expect(isAwake).toBe(true);
   });
 
-  test('sleeps for ever until the signal aborts', async () => {
+  test('sleeps indefinitely for a delay of Infinity until the signal is aborted', async () => {
     const controller = new AbortController();
     const sleep = systemClock.sleep(Infinity, { signal: controller.signal });
     const settled = vi.fn<() => void>();
@@ -55,12 +55,12 @@ describe('the system clock', () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test('does not fall asleep under a signal that has aborted', async () => {
+  test('rejects sleep() immediately if the signal is already aborted', async () => {
     await expect(systemClock.sleep(1000, { signal: AbortSignal.abort(new Error('late')) })).rejects.toThrow('late');
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test('does not call a cancelled timer', async () => {
+  test('does not fire a canceled timer', async () => {
     let calls = 0;
     const cancel = systemClock.after(10, () => (calls += 1));
     systemClock.after(10, () => (calls += 10));
@@ -71,8 +71,8 @@ describe('the system clock', () => {
   });
 });
 
-describe('the machine behind the system clock', () => {
-  test('never goes backwards, and knows the calendar', () => {
+describe('systemClock with real timers', () => {
+  test('provides monotonic time and the current wall-clock time', () => {
     const first = systemClock.now();
     expect(systemClock.now()).toBeGreaterThanOrEqual(first);
     const before = Date.now();
@@ -81,14 +81,14 @@ describe('the machine behind the system clock', () => {
     expect(wallMs).toBeLessThanOrEqual(Date.now() + 1);
   });
 
-  test('holds no listener on a signal once the sleep is over', async () => {
+  test('removes its abort listener when sleep() finishes', async () => {
     const controller = new AbortController();
     const removed = vi.spyOn(controller.signal, 'removeEventListener');
     await systemClock.sleep(0, { signal: controller.signal });
     expect(removed).toHaveBeenCalledTimes(1);
   });
 
-  test('is not kept alive by `after`', () => {
+  test('does not keep the process alive for an after() timer', () => {
     const before = process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
     const cancel = systemClock.after(60_000, () => {});
     expect(process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length).toBe(before);
@@ -96,7 +96,7 @@ describe('the machine behind the system clock', () => {
   });
 });
 
-test('an alarm rings once at its last time, at least 1 ms from now, and not after it was cancelled', async () => {
+test('fires an alarm once at the most recently set time, at least 1 ms later, and not after it is canceled', async () => {
   const clock = createVirtualClock();
   const rings: { atMs: number; lateMs: number }[] = [];
   const alarm = createAlarm(clock, (lateMs) => rings.push({ atMs: clock.now(), lateMs }));

@@ -5,21 +5,21 @@ import { CodedError, errorCode, isCodedError } from '../src/coded-error.ts';
 
 class StorageError extends CodedError<'STORAGE_FULL' | 'STORAGE_GONE'> {}
 
-describe('a coded error', () => {
-  test('carries its code, its nouns and whether a retry can help', () => {
+describe('CodedError', () => {
+  test("exposes the error's code, details and canRetry flag", () => {
     const error = new StorageError('STORAGE_FULL', 'no room', { details: { bytes: 5 }, canRetry: true });
     expect(error).toMatchObject({ name: 'StorageError', code: 'STORAGE_FULL', details: { bytes: 5 }, canRetry: true });
     expect(error).toBeInstanceOf(Error);
     expect(String(error)).toBe('StorageError: no room');
   });
 
-  test('says nothing that it was not told', () => {
+  test('defaults to empty details, no retry and no cause', () => {
     const error = new StorageError('STORAGE_GONE', 'gone');
     expect(error).toMatchObject({ details: {}, canRetry: false });
     expect('cause' in error).toBe(false);
   });
 
-  test('keeps its cause, and names three of them as JSON', () => {
+  test('retains the cause, and serializes up to three cause messages to JSON', () => {
     const causes = [1, 2, 3, 4].reduceRight<Error | undefined>(
       (cause, n) => new Error(`cause ${n}`, cause === undefined ? undefined : { cause }),
       undefined,
@@ -35,14 +35,14 @@ describe('a coded error', () => {
     });
   });
 
-  test('is told from other errors', () => {
+  test('distinguishes a CodedError from other errors and from plain objects with a code', () => {
     expect(isCodedError(new StorageError('STORAGE_FULL', ''))).toBe(true);
     expect(isCodedError(new Error('no room'))).toBe(false);
     expect(isCodedError({ code: 'STORAGE_FULL' })).toBe(false);
   });
 });
 
-describe('the code of an error', () => {
+describe('errorCode', () => {
   test.for([
     [new StorageError('STORAGE_GONE', ''), 'STORAGE_GONE'],
     [Object.assign(new Error('disk'), { code: 'ENOSPC' }), 'ENOSPC'],
@@ -51,12 +51,15 @@ describe('the code of an error', () => {
     ['ENOSPC', undefined],
     [null, undefined],
     [undefined, undefined],
-  ] as const)('of %s is %s', ([error, code]) => {
+  ] as const)('maps %s to the error code %s', ([error, code]) => {
     expect(errorCode(error)).toBe(code);
   });
 });
 
-test.each(['EDQUOT', 'ESTALE', 'EBADMSG', 'ENOSPC'] as const)('the system error %s has its name', (name) => {
-  const errno = -constants.errno[name];
-  expect(errorCode({ errno, code: getSystemErrorName(errno) })).toBe(name);
-});
+test.each(['EDQUOT', 'ESTALE', 'EBADMSG', 'ENOSPC'] as const)(
+  'resolves the errno of system error %s to its name',
+  (name) => {
+    const errno = -constants.errno[name];
+    expect(errorCode({ errno, code: getSystemErrorName(errno) })).toBe(name);
+  },
+);

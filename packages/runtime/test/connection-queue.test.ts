@@ -6,7 +6,7 @@ import { createConnectionQueue } from '../src/connection-queue.ts';
 
 const ADDRESSES = ['10.0.0.1', '10.0.0.2', '10.0.0.3'];
 
-test('a full queue closes connections of the busiest address, and each address gets its turn', () => {
+test("drops the busiest address's connections when the queue is full, and serves addresses round-robin", () => {
   const arrivals = fc.array(fc.constantFrom(...ADDRESSES), { maxLength: 40, size: 'max' });
   const property = fc.property(fc.integer({ min: ADDRESSES.length, max: 10 }), arrivals, (maxWaiting, addresses) => {
     const queue = createConnectionQueue<string>(maxWaiting);

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { copyBytes } from '../src/copy-bytes.ts';
 
-test('a copy into shared memory has the result of `set`, and changes no byte outside of its target', () => {
+test('copies into shared memory like set(), without modifying bytes outside the target range', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 40 }), fc.nat(9), fc.nat(40), (bytes, start, offset) => {
       const source = bytes.subarray(start);

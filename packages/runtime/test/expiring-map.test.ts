@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { createExpiringMap } from '../src/expiring-map.ts';
 import { createVirtualClock } from '../src/virtual-clock.ts';
 
-test('an entry lives for the given time after it was last set', async () => {
+test('expires an entry a fixed time after it was last set', async () => {
   const clock = createVirtualClock();
   const map = createExpiringMap<string, number>(clock, { keepMs: 100, maxWeight: 10 });
   map.set('a', 1);
@@ -15,7 +15,7 @@ test('an entry lives for the given time after it was last set', async () => {
   expect(map.values()).toEqual([]);
 });
 
-test('the oldest entries make room, and leave no timer behind', () => {
+test('evicts the oldest entries when the map is full, and cancels their timers', () => {
   const clock = createVirtualClock();
   const map = createExpiringMap<number, number>(clock, { keepMs: 100, maxWeight: 10 });
   for (const weight of [3, 4, 2, 5]) map.set(weight, weight, weight);

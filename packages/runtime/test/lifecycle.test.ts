@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { createLifecycle } from '../src/lifecycle.ts';
 
-describe('a lifecycle', () => {
-  test('closes what was opened last first, one after another', async () => {
+describe('lifecycle', () => {
+  test('closes resources sequentially, in reverse order of registration', async () => {
     const lifecycle = createLifecycle();
     const seen: string[] = [];
     for (const name of ['cache', 'swarm', 'server']) {
@@ -16,7 +16,7 @@ describe('a lifecycle', () => {
     expect(seen).toEqual(['server begins', 'server ends', 'swarm begins', 'swarm ends', 'cache begins', 'cache ends']);
   });
 
-  test('aborts its signal before the first closer runs, with the reason given', async () => {
+  test("aborts the lifecycle's signal with the given reason before any close callback runs", async () => {
     const lifecycle = createLifecycle();
     let wasAborted: boolean | undefined;
     lifecycle.onClose('server', () => void (wasAborted = lifecycle.signal.aborted));
@@ -26,7 +26,7 @@ describe('a lifecycle', () => {
     expect(lifecycle.signal.reason).toMatchObject({ message: 'Ctrl-C' });
   });
 
-  test('closes once, however often it is told to', async () => {
+  test('runs each close callback once, even if close() is called repeatedly', async () => {
     const lifecycle = createLifecycle();
     let closed = 0;
     lifecycle.onClose('server', () => void (closed += 1));
@@ -35,7 +35,7 @@ describe('a lifecycle', () => {
     expect(closed).toBe(1);
   });
 
-  test('runs every closer although one fails, and names each that did', async () => {
+  test('runs all close callbacks even if some fail, and reports each failure', async () => {
     const lifecycle = createLifecycle();
     let closed = 0;
     lifecycle.onClose('cache', () => void (closed += 1));
@@ -52,7 +52,7 @@ describe('a lifecycle', () => {
     expect(closed).toBe(1);
   });
 
-  test('closes what is opened while it is closing, before `close` resolves', async () => {
+  test('runs a callback registered during closing before close() resolves', async () => {
     const lifecycle = createLifecycle();
     const seen: string[] = [];
     lifecycle.onClose('cache', () => void seen.push('cache'));
@@ -64,7 +64,7 @@ describe('a lifecycle', () => {
     expect(seen).toEqual(['late connection', 'cache']);
   });
 
-  test('closes what the listeners of its signal open, with the rest', async () => {
+  test('runs close callbacks registered by an abort listener along with the others', async () => {
     const lifecycle = createLifecycle();
     const seen: string[] = [];
     lifecycle.onClose('cache', () => void seen.push('cache'));
@@ -73,7 +73,7 @@ describe('a lifecycle', () => {
     expect(seen).toEqual(['log', 'cache']);
   });
 
-  test('closes once although a listener of its signal closes it too', async () => {
+  test('closes only once if an abort listener also calls close()', async () => {
     const lifecycle = createLifecycle();
     let closed = 0;
     lifecycle.onClose('cache', () => void (closed += 1));
@@ -85,7 +85,7 @@ describe('a lifecycle', () => {
     expect(closed).toBe(1);
   });
 
-  test('closes at once what is opened after it has closed, although closing had failed', async () => {
+  test('immediately runs a callback registered after closing, even if closing failed', async () => {
     const lifecycle = createLifecycle();
     lifecycle.onClose('server', () => Promise.reject(new Error('stuck')));
     await expect(lifecycle.close()).rejects.toThrow('could not close server');
@@ -95,7 +95,7 @@ describe('a lifecycle', () => {
     await expect(lifecycle.close()).rejects.toThrow('could not close server');
   });
 
-  test('tells of a late closer that fails when it is closed again, and not as an unhandled rejection', async () => {
+  test("reports a late callback's failure on the next close() instead of as an unhandled rejection", async () => {
     const lifecycle = createLifecycle();
     await lifecycle.close();
     lifecycle.onClose('late', () => Promise.reject(new Error('stuck')));

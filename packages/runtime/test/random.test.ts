@@ -2,8 +2,8 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createSeededRandom, shuffled, systemRandom } from '../src/random.ts';
 
-describe('the seeded random', () => {
-  test('repeats itself for a seed, and differs for another', () => {
+describe('createSeededRandom', () => {
+  test('produces the same sequence for the same seed, and different sequences for different seeds', () => {
     const draw = (seed: number): number[] => {
       const random = createSeededRandom(seed);
       return Array.from({ length: 20 }, () => random.next());
@@ -13,7 +13,7 @@ describe('the seeded random', () => {
   });
 
   // The expected values come from an independent implementation of xoshiro128** and splitmix32.
-  test('is the same for ever: recorded traces depend on it', () => {
+  test('produces a fixed reference sequence, which recorded traces depend on', () => {
     const random = createSeededRandom(42);
     expect([random.next(), random.next(), random.next()].map((x) => Math.floor(x * 2 ** 32))).toEqual([
       2837322924, 544945897, 479756282,
@@ -21,7 +21,7 @@ describe('the seeded random', () => {
     expect(Buffer.from(createSeededRandom(42).bytes(8)).toString('hex')).toBe('a9201cd014060342');
   });
 
-  test('is uniform in [0, 1)', () => {
+  test('produces uniformly distributed numbers in [0, 1)', () => {
     const random = createSeededRandom(5);
     const buckets = new Uint32Array(16);
     for (let i = 0; i < 64_000; i += 1) {
@@ -34,14 +34,14 @@ describe('the seeded random', () => {
     for (const count of buckets) expect(Math.abs(count - 4000)).toBeLessThan(310);
   });
 
-  test('makes as many bytes as asked for', () => {
+  test('returns the requested number of random bytes', () => {
     const bytes = createSeededRandom(1).bytes(5000);
     expect(bytes.length).toBe(5000);
     expect(new Set(bytes).size).toBe(256);
   });
 });
 
-test('the system random gives numbers in [0, 1) and bytes of the length asked for', () => {
+test('returns numbers in [0, 1) and the requested number of bytes from systemRandom', () => {
   for (let i = 0; i < 100; i += 1) {
     const x = systemRandom.next();
     expect(x >= 0 && x < 1).toBe(true);
@@ -50,8 +50,8 @@ test('the system random gives numbers in [0, 1) and bytes of the length asked fo
   expect(Buffer.compare(systemRandom.bytes(16), systemRandom.bytes(16))).not.toBe(0);
 });
 
-describe('shuffling', () => {
-  test('keeps every item and leaves the original as it was', () => {
+describe('shuffled', () => {
+  test('returns a permutation of the items without modifying the input', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(20)), fc.nat(), (items, seed) => {
         const before = [...items];
@@ -62,7 +62,7 @@ describe('shuffling', () => {
     );
   });
 
-  test('gives every order the same chance', () => {
+  test('produces every permutation with equal probability', () => {
     const random = createSeededRandom(3);
     const orders = new Map<string, number>();
     for (let i = 0; i < 6000; i += 1) {

@@ -36,8 +36,8 @@ function takingAs(limit: RateLimit, turn: TurnOptions): RateLimit {
   return { ...limit, take: (bytes, options) => limit.take(bytes, { ...options, ...turn }) };
 }
 
-describe.for([1e6, 10e6, 100e6])('a limit of %d bytes a second', (rate) => {
-  test('holds within 3 % over three seconds, from the first moment on', async () => {
+describe.for([1e6, 10e6, 100e6])('rate limit of %d bytes per second', (rate) => {
+  test('stays within 3% of the rate limit over the first three seconds', async () => {
     const clock = createVirtualClock();
     const limit = createRateLimit(clock, rate);
     const flows = Array.from({ length: 5 }, () => run(limit, clock));
@@ -48,7 +48,7 @@ describe.for([1e6, 10e6, 100e6])('a limit of %d bytes a second', (rate) => {
     expect(passed / (3 * rate)).toBeLessThanOrEqual(1.0);
   });
 
-  test('holds for one flow whose host is busy in between', async () => {
+  test('reaches the rate limit with a single flow that spends time between slices', async () => {
     const clock = createVirtualClock();
     const random = createSeededRandom(1);
     const limit = createRateLimit(clock, rate);
@@ -59,7 +59,7 @@ describe.for([1e6, 10e6, 100e6])('a limit of %d bytes a second', (rate) => {
     expect(one.passedBytes / (3 * rate)).toBeLessThanOrEqual(1.0);
   });
 
-  test('is shared evenly', async () => {
+  test('shares the rate limit evenly between flows', async () => {
     const clock = createVirtualClock();
     const limit = createRateLimit(clock, rate);
     const flows = Array.from({ length: 4 }, () => run(limit, clock));
@@ -71,7 +71,7 @@ describe.for([1e6, 10e6, 100e6])('a limit of %d bytes a second', (rate) => {
   });
 });
 
-test('nothing goes ahead after a pause', async () => {
+test('does not allow a burst after an idle period', async () => {
   const clock = createVirtualClock();
   const limit = createRateLimit(clock, 1e6);
   const before = run(limit, clock);
@@ -85,7 +85,7 @@ test('nothing goes ahead after a pause', async () => {
   expect(after.passedBytes).toBeGreaterThan(0.97e6);
 });
 
-test('a change counts at once, also for those who wait', async () => {
+test('applies a rate change immediately, including to waiting callers', async () => {
   const clock = createVirtualClock();
   const limit = createRateLimit(clock, 10);
   const one = run(limit, clock);
@@ -99,7 +99,7 @@ test('a change counts at once, also for those who wait', async () => {
   one.stop();
 });
 
-test('a caller that cancels takes nothing, and later callers continue', async () => {
+test('consumes no budget for a canceled caller, and continues with later callers', async () => {
   const clock = createVirtualClock();
   const limit = createRateLimit(clock, 1000);
   const leaving = new AbortController();
@@ -116,70 +116,79 @@ test('a caller that cancels takes nothing, and later callers continue', async ()
   await expect(limit.take(1, { signal: leaving.signal })).rejects.toThrow('not wanted');
 });
 
-test('what is no rate or no amount is refused', () => {
+test('rejects invalid rates and byte counts', () => {
   const clock = createVirtualClock();
   for (const rate of [0, -1, Number.NaN]) expect(() => createRateLimit(clock, rate)).toThrow(TypeError);
   expect(() => createRateLimit(clock, 1).take(Number.NaN)).toThrow(TypeError);
 });
 
-test.for([1, 30])('%d urgent flows get three quarters of a limit, and ten others the rest', async (count) => {
-  const clock = createVirtualClock();
-  const limit = createRateLimit(clock, 1e6);
-  const urgentLimit = takingAs(limit, { isUrgent: true });
-  const others = Array.from({ length: 10 }, () => run(limit, clock));
-  const urgent = Array.from({ length: count }, () => run(urgentLimit, clock, () => 1));
-  await clock.advance(2000);
-  const shareOf = (flows: readonly Flow[]): number => flows.reduce((sum, flow) => sum + flow.passedBytes, 0) / 2e6;
-  for (const { stop } of [...others, ...urgent]) stop();
-  expect(shareOf(urgent)).toBeCloseTo(0.75, 1);
-  expect(shareOf(others)).toBeCloseTo(0.25, 1);
-});
+test.for([1, 30])(
+  'gives three quarters of the rate to %d urgent flows, and the rest to ten normal flows',
+  async (count) => {
+    const clock = createVirtualClock();
+    const limit = createRateLimit(clock, 1e6);
+    const urgentLimit = takingAs(limit, { isUrgent: true });
+    const others = Array.from({ length: 10 }, () => run(limit, clock));
+    const urgent = Array.from({ length: count }, () => run(urgentLimit, clock, () => 1));
+    await clock.advance(2000);
+    const shareOf = (flows: readonly Flow[]): number => flows.reduce((sum, flow) => sum + flow.passedBytes, 0) / 2e6;
+    for (const { stop } of [...others, ...urgent]) stop();
+    expect(shareOf(urgent)).toBeCloseTo(0.75, 1);
+    expect(shareOf(others)).toBeCloseTo(0.25, 1);
+  },
+);
 
-describe('owners', () => {
+describe('fairness between owners', () => {
   const flowsOf = (limit: RateLimit, clock: VirtualClock, count: number, turn: TurnOptions) =>
     Array.from({ length: count }, () => run(takingAs(limit, turn), clock, () => 1));
   const bytesOf = (flows: readonly Flow[]): number => flows.reduce((sum, flow) => sum + flow.passedBytes, 0);
   const mixes = [0, 1, 4, 40].flatMap((plain) => [0, 1, 4, 40].map((urgent) => [plain, urgent]));
 
-  test.for(mixes)('keep two thirds of their share beside one with %d flows and %d urgent ones', async (mix) => {
-    const [plain = 0, urgent = 0] = mix;
-    const clock = createVirtualClock();
-    const limit = createRateLimit(clock, 1e6);
-    const honest = [1, 2, 4, 4].map((count, at) => flowsOf(limit, clock, count, { owner: `${at}` }));
-    const greedy = [
-      ...flowsOf(limit, clock, plain, { owner: 'greedy' }),
-      ...flowsOf(limit, clock, urgent, { owner: 'greedy', isUrgent: true }),
-    ];
-    await clock.advance(20_000);
-    const all = [...honest.flat(), ...greedy];
-    for (const { stop } of all) stop();
-    for (const flows of honest) expect(bytesOf(flows)).toBeGreaterThan(20e6 / 5 / 1.5);
-    expect(bytesOf(all)).toBeGreaterThan(0.97 * 20e6);
-  });
+  test.for(mixes)(
+    'gives each owner at least two thirds of its fair share against an owner with %d normal and %d urgent flows',
+    async (mix) => {
+      const [plain = 0, urgent = 0] = mix;
+      const clock = createVirtualClock();
+      const limit = createRateLimit(clock, 1e6);
+      const honest = [1, 2, 4, 4].map((count, at) => flowsOf(limit, clock, count, { owner: `${at}` }));
+      const greedy = [
+        ...flowsOf(limit, clock, plain, { owner: 'greedy' }),
+        ...flowsOf(limit, clock, urgent, { owner: 'greedy', isUrgent: true }),
+      ];
+      await clock.advance(20_000);
+      const all = [...honest.flat(), ...greedy];
+      for (const { stop } of all) stop();
+      for (const flows of honest) expect(bytesOf(flows)).toBeGreaterThan(20e6 / 5 / 1.5);
+      expect(bytesOf(all)).toBeGreaterThan(0.97 * 20e6);
+    },
+  );
 
   const visits = [0, 4].flatMap((urgent) => [100, 1000, 4000].map((visitMs) => [visitMs, urgent]));
 
-  test.for(visits)('that come in turn for %d ms keep 70 percent beside one with %d urgent flows', async (visit) => {
-    const [visitMs = 0, urgent = 0] = visit;
-    const clock = createVirtualClock();
-    const limit = createRateLimit(clock, 1e6);
-    const greedy = [
-      ...flowsOf(limit, clock, 8, { owner: 'greedy' }),
-      ...flowsOf(limit, clock, urgent, { owner: 'greedy', isUrgent: true }),
-    ];
-    let honestBytes = 0;
-    for (let at = 0; at < 120_000 / visitMs; at += 1) {
-      const flows = flowsOf(limit, clock, 1, { owner: `${at % 4}` });
-      await clock.advance(visitMs);
-      for (const { stop } of flows) stop();
-      honestBytes += bytesOf(flows);
-    }
-    for (const { stop } of greedy) stop();
-    expect(honestBytes / 120e6).toBeGreaterThan(0.7);
-    expect(bytesOf(greedy) / 120e6).toBeGreaterThan(0.2);
-  });
+  test.for(visits)(
+    'gives over 70 percent of the rate to owners that alternate every %d ms against a greedy owner with %d urgent flows',
+    async (visit) => {
+      const [visitMs = 0, urgent = 0] = visit;
+      const clock = createVirtualClock();
+      const limit = createRateLimit(clock, 1e6);
+      const greedy = [
+        ...flowsOf(limit, clock, 8, { owner: 'greedy' }),
+        ...flowsOf(limit, clock, urgent, { owner: 'greedy', isUrgent: true }),
+      ];
+      let honestBytes = 0;
+      for (let at = 0; at < 120_000 / visitMs; at += 1) {
+        const flows = flowsOf(limit, clock, 1, { owner: `${at % 4}` });
+        await clock.advance(visitMs);
+        for (const { stop } of flows) stop();
+        honestBytes += bytesOf(flows);
+      }
+      for (const { stop } of greedy) stop();
+      expect(honestBytes / 120e6).toBeGreaterThan(0.7);
+      expect(bytesOf(greedy) / 120e6).toBeGreaterThan(0.2);
+    },
+  );
 
-  test('get three quarters for their urgent flows for any time, if no other owner waits', async () => {
+  test("gives an owner's urgent flows three quarters of the rate indefinitely if no other owner is waiting", async () => {
     const clock = createVirtualClock();
     const limit = createRateLimit(clock, 1e6);
     const urgent = flowsOf(limit, clock, 2, { owner: 'a', isUrgent: true });
@@ -189,7 +198,7 @@ describe('owners', () => {
     expect(bytesOf(urgent) / 20e6).toBeCloseTo(0.75, 1);
   });
 
-  test('always come first if they are seldom urgent', async () => {
+  test('always prioritizes the urgent requests of an owner that rarely makes them', async () => {
     const clock = createVirtualClock();
     const limit = createRateLimit(clock, 1e6);
     const others = Array.from({ length: 20 }, (_, at) => flowsOf(limit, clock, 1, { owner: `${at}` })).flat();
@@ -204,7 +213,7 @@ describe('owners', () => {
   });
 });
 
-test('a caller that does not wait gets only unused bytes, and never overtakes one that waits', async () => {
+test('grants tryTake() only unused budget, and never ahead of a waiting caller', async () => {
   const clock = createVirtualClock();
   const limit = createRateLimit(clock, 1e6);
   const first = limit.take(1000);

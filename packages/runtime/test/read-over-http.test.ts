@@ -59,7 +59,7 @@ async function digestOf(bytes: AsyncIterable<Uint8Array>, onBlock?: () => Promis
   return hash.digest('hex');
 }
 
-test('reads a large body byte for byte, also when the reader is slow', async () => {
+test('reads a large body intact, even when the consumer is slow', async () => {
   const data = randomBytes(5_000_011);
   let request = '';
   const answer = await query((socket, text) => {
@@ -75,7 +75,7 @@ test('reads a large body byte for byte, also when the reader is slow', async () 
   expect(await digestOf(body, nextTurn)).toBe(createHash('sha256').update(data).digest('hex'));
 });
 
-test('reads a head and a body that arrive in single bytes', async () => {
+test('reads headers and a body that arrive one byte at a time', async () => {
   const answer = await query(async (socket) => {
     for (const byte of Buffer.from('HTTP/1.1 206 Partial Content\r\nContent-Length: 5\r\n\r\nhello')) {
       await new Promise((resolve) => socket.write(Uint8Array.of(byte), resolve));
@@ -84,12 +84,12 @@ test('reads a head and a body that arrive in single bytes', async () => {
   expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update('hello').digest('hex'));
 });
 
-test('fails if the connection ends before the last byte', async () => {
+test('fails with ECONNRESET if the connection closes before the body is complete', async () => {
   const answer = await query((socket) => socket.end('HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nhello'));
   await expect(digestOf((answer as DataAnswer).body)).rejects.toMatchObject({ code: 'ECONNRESET' });
 });
 
-test('ends the body with the reason of the signal', async () => {
+test("fails the body with the signal's reason when the request is aborted", async () => {
   const stop = new AbortController();
   const answer = await query((socket) => socket.write('HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nhello'), stop);
   const reading = digestOf((answer as DataAnswer).body);
@@ -103,11 +103,11 @@ test.each([
   ['more data than its length', 'HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nhello'],
   ['a folded header', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nX-A: 1\r\n 2\r\n\r\nhello'],
   ['no HTTP', 'hello, who is there?\r\n\r\n'],
-])('leaves an answer with %s to an HTTP client', async (_, answer) => {
+])('defers to a regular HTTP client for a response with %s', async (_, answer) => {
   expect(await query((socket) => socket.write(answer))).toBeUndefined();
 });
 
-test('reads a large body over TLS, and drops what comes after it', async () => {
+test('reads a large body over TLS, and discards trailing data', async () => {
   const data = randomBytes(3_000_017);
   const head = `HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
   const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(head), data, randomBytes(300_000)])), {
@@ -119,7 +119,7 @@ test('reads a large body over TLS, and drops what comes after it', async () => {
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
 
 test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls }]))(
-  'reads $bytes bytes without a length from its only request, in chunks or until the connection ends',
+  'reads a chunked or close-delimited body of $bytes bytes without repeating the request',
   async ({ bytes, ...options }) => {
     const data = randomBytes(bytes);
     const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
@@ -138,7 +138,7 @@ test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls }])
 );
 
 test.each(['100 Continue', '102 Processing', '103 Early Hints', '104 Upload Resumption Supported'])(
-  'reads the data after %s',
+  'reads the final response after an interim %s',
   async (status) => {
     const data = randomBytes(300_001);
     const heads = `HTTP/1.1 ${status}\r\n\r\nHTTP/1.1 206 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
@@ -148,12 +148,12 @@ test.each(['100 Continue', '102 Processing', '103 Early Hints', '104 Upload Resu
   },
 );
 
-test('fails for data with both a length and chunks, and asks for no second request', async () => {
+test('rejects a response with both Content-Length and chunked encoding instead of asking for a retry', async () => {
   const head = 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n';
   await expect(query((socket) => socket.write(`${head}5\r\nhello\r\n0\r\n\r\n`))).rejects.toThrow('Parse Error');
 });
 
-test('fails if chunks break off, are not valid, or are no longer wanted', async () => {
+test('fails if a chunked body is truncated, malformed or aborted', async () => {
   const read = async (...asked: Parameters<typeof query>): Promise<string> =>
     await digestOf(((await query(...asked)) as DataAnswer).body);
   await expect(read((socket) => socket.end(`${CHUNKED}5\r\nhello\r\n`))).rejects.toMatchObject({ code: 'ECONNRESET' });
@@ -165,7 +165,7 @@ test('fails if chunks break off, are not valid, or are no longer wanted', async 
   await expect(reading).rejects.toThrow('enough');
 });
 
-test('takes little of an answer in chunks while its reader waits', async () => {
+test('applies backpressure to a chunked response while the consumer is not reading', async () => {
   const sent = Promise.withResolvers<Socket>();
   const answer = await query((socket) => {
     socket.write(`${CHUNKED}4000000\r\n`);
@@ -177,7 +177,7 @@ test('takes little of an answer in chunks while its reader waits', async () => {
   answer?.body.destroy();
 });
 
-test('reuses the memory of recycled blocks, and never that of a block which the reader keeps', async () => {
+test('reuses recycled blocks, but never overwrites a block that the consumer keeps', async () => {
   const data = randomBytes(8_000_011);
   const { body, recycle } = (await query((socket) => {
     socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`);

@@ -3,7 +3,7 @@ import dns from 'node:dns/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { createLookup, createVirtualClock } from '../src/index.ts';
 
-test('a name keeps its last address while the resolver is silent, and gets a new one when it answers', async () => {
+test('uses the last known address while a DNS lookup hangs, and the new address once it completes', async () => {
   const answers: ((found: LookupAddress[]) => void)[] = [];
   const spy = vi
     .spyOn(dns, 'lookup')

@@ -11,7 +11,7 @@ test.for([
   ['"secret"', 'it must be an object'],
   ['{"hosts":secret}', 'it is not JSON'],
   ['{\n"hosts":"secret', 'it is not JSON (line 2 column 16)'],
-] as const)('the error for %j names the file and the key, and quotes no content', ([text, why]) => {
+] as const)('reports the file and key for %j without quoting the content', ([text, why]) => {
   expect(() => read(text)).toThrow(new TypeError(`state.json is damaged: ${why}`));
 });
 
@@ -19,7 +19,7 @@ const table = strictTable({ mode: choice('on', 'off'), size: described('a size',
 const parse = (value: unknown) =>
   parseWith(table, value, ({ kind, key, description }) => new Error(`${kind} ${key}: ${description}`));
 
-test('a table that people write refuses every unknown key, before it reports a missing one', () => {
+test('rejects any unknown key in a strict table before reporting a missing key', () => {
   const keys = fc.oneof(fc.constantFrom('__proto__', 'constructor', 'toString'), fc.stringMatching(/^[A-Z]\w*$/));
   fc.assert(
     fc.property(keys, (key) => {
@@ -31,6 +31,6 @@ test('a table that people write refuses every unknown key, before it reports a m
   expect(parse({ mode: 'on', size: 0 })).toEqual({ mode: 'on', size: 0 });
 });
 
-test('lists, dates and null are not tables', () => {
+test('does not accept arrays, dates or null as tables', () => {
   expect([[], new Date(0), null, {}].filter((value) => v.is(anyTable, value))).toEqual([{}]);
 });

@@ -3,8 +3,8 @@ import { createSemaphore } from '../src/concurrency.ts';
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-describe('a semaphore', () => {
-  test('lets so many work at once, and the others in order of arrival', async () => {
+describe('semaphore', () => {
+  test('limits concurrency, and starts queued work in FIFO order', async () => {
     const semaphore = createSemaphore(2);
     const gates = Array.from({ length: 5 }, () => Promise.withResolvers<void>());
     const started: number[] = [];
@@ -26,7 +26,7 @@ describe('a semaphore', () => {
     expect([semaphore.active, semaphore.waiting]).toEqual([0, 0]);
   });
 
-  test('passes the place on when work fails', async () => {
+  test('releases the slot when the work rejects or throws', async () => {
     const semaphore = createSemaphore(1);
     const failing = semaphore.run(() => Promise.reject(new Error('broken')));
     const throwing = semaphore.run(() => {
@@ -39,7 +39,7 @@ describe('a semaphore', () => {
     expect(semaphore.active).toBe(0);
   });
 
-  test('loses no place when a waiting caller cancels', async () => {
+  test('does not leak a slot when a queued caller cancels', async () => {
     const semaphore = createSemaphore(1);
     const gate = Promise.withResolvers<void>();
     const first = semaphore.run(() => gate.promise);
@@ -56,14 +56,14 @@ describe('a semaphore', () => {
     expect([hasRun, semaphore.active, semaphore.waiting]).toEqual([false, 0, 0]);
   });
 
-  test('rejects an aborted caller even if there is room', async () => {
+  test('rejects a caller whose signal is already aborted, even if a slot is free', async () => {
     const semaphore = createSemaphore(1);
     const late = semaphore.run(() => Promise.resolve(), { signal: AbortSignal.abort(new Error('late')) });
     await expect(late).rejects.toThrow('late');
     expect(semaphore.active).toBe(0);
   });
 
-  test('an abort after admission leaves the place to its work', async () => {
+  test('lets running work keep its slot when the signal is aborted after it started', async () => {
     const semaphore = createSemaphore(1);
     const controller = new AbortController();
     const gate = Promise.withResolvers<string>();
@@ -76,7 +76,7 @@ describe('a semaphore', () => {
     expect(semaphore.active).toBe(0);
   });
 
-  test.for([0, -1, 1.5, Number.NaN, Infinity])('of %d places is a mistake of the caller', (limit) => {
+  test.for([0, -1, 1.5, Number.NaN, Infinity])('rejects %d as a concurrency limit', (limit) => {
     expect(() => createSemaphore(limit)).toThrow(TypeError);
   });
 });

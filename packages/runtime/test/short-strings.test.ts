@@ -9,14 +9,17 @@ function shortened(json: string, partBytes: number): Promise<string> {
   return text(withShortStrings(Readable.from(starts.map((at) => bytes.subarray(at, at + partBytes)))));
 }
 
-test.for(['x', '"', '\\', '\u0001', 'ä', '😀', '\\u', '"}'])('long strings of %j are cut anywhere', async (unit) => {
-  for (let shift = 0; shift < 7; shift++) {
-    const long = 'a'.repeat(shift) + unit.repeat(3000);
-    const short = { name: unit.repeat(255), size: 7, tags: ['', unit] };
-    const json = await shortened(JSON.stringify({ long, ...short, [long]: 1 }), 97 + shift);
-    const { long: cut, ...rest } = JSON.parse(json) as { long: string };
-    expect(rest).toMatchObject(short);
-    expect(long.startsWith(cut.slice(0, -1))).toBe(true);
-    expect(Buffer.byteLength(JSON.stringify(cut))).toBeLessThan(2060);
-  }
-});
+test.for(['x', '"', '\\', '\u0001', 'ä', '😀', '\\u', '"}'])(
+  'truncates long strings of %j to valid JSON at any offset',
+  async (unit) => {
+    for (let shift = 0; shift < 7; shift++) {
+      const long = 'a'.repeat(shift) + unit.repeat(3000);
+      const short = { name: unit.repeat(255), size: 7, tags: ['', unit] };
+      const json = await shortened(JSON.stringify({ long, ...short, [long]: 1 }), 97 + shift);
+      const { long: cut, ...rest } = JSON.parse(json) as { long: string };
+      expect(rest).toMatchObject(short);
+      expect(long.startsWith(cut.slice(0, -1))).toBe(true);
+      expect(Buffer.byteLength(JSON.stringify(cut))).toBeLessThan(2060);
+    }
+  },
+);

@@ -23,7 +23,7 @@ function createWork(): {
 }
 
 describe('single flight', () => {
-  test('does the work once for all who ask at the same moment', async () => {
+  test('runs the work once for concurrent callers with the same key', async () => {
     const flight = createSingleFlight<string>();
     const work = createWork();
     const results = [flight.run('a', work.run), flight.run('a', work.run), flight.run('a', work.run)];
@@ -34,7 +34,7 @@ describe('single flight', () => {
     expect(flight.size).toBe(0);
   });
 
-  test('keeps keys apart, and repeats the work for a later caller', async () => {
+  test('runs different keys separately, and reruns the work for a later caller', async () => {
     const flight = createSingleFlight<string>();
     const [a, b] = [createWork(), createWork()];
     const both = [flight.run('a', a.run), flight.run('b', b.run)];
@@ -46,7 +46,7 @@ describe('single flight', () => {
     expect(await again).toBe('a again');
   });
 
-  test('gives a failure to all who share it, and does not keep it', async () => {
+  test('propagates a failure to all concurrent callers without caching it', async () => {
     const flight = createSingleFlight<string>();
     const work = createWork();
     const results = [flight.run('a', work.run), flight.run('a', work.run)];
@@ -57,7 +57,7 @@ describe('single flight', () => {
     expect(await again).toBe('done');
   });
 
-  test('lets one leave by its signal while the others stay', async () => {
+  test('lets one caller cancel without affecting the others', async () => {
     const flight = createSingleFlight<string>();
     const work = createWork();
     const controller = new AbortController();
@@ -70,7 +70,7 @@ describe('single flight', () => {
     expect(await stayer).toBe('done');
   });
 
-  test('cancels the work when the last has left, with the reason of the last', async () => {
+  test("cancels the shared work with the last caller's reason once all callers have canceled", async () => {
     const flight = createSingleFlight<string>();
     const work = createWork();
     const [first, second] = [new AbortController(), new AbortController()];
@@ -87,7 +87,7 @@ describe('single flight', () => {
     expect(flight.size).toBe(0);
   });
 
-  test('starts again for a caller that arrives while cancelled work is ending', async () => {
+  test('starts new work for a caller that arrives while canceled work is still finishing', async () => {
     const flight = createSingleFlight<string>();
     const [dying, fresh] = [createWork(), createWork()];
     const controller = new AbortController();
@@ -102,7 +102,7 @@ describe('single flight', () => {
     expect(await next).toBe('done');
   });
 
-  test('leaves the signal of finished work alone: what it returned may still listen to it', async () => {
+  test('does not abort the signal of finished work, because the result may still use it', async () => {
     const flight = createSingleFlight<string>();
     const work = createWork();
     const result = flight.run('a', work.run);
@@ -111,14 +111,14 @@ describe('single flight', () => {
     expect(work.started[0]?.aborted).toBe(false);
   });
 
-  test('does nothing for an aborted caller', async () => {
+  test('does not start work for a caller whose signal is already aborted', async () => {
     const flight = createSingleFlight<string>();
     const work = createWork();
     await expect(flight.run('a', work.run, { signal: AbortSignal.abort(new Error('late')) })).rejects.toThrow('late');
     expect(work.started.length).toBe(0);
   });
 
-  test('turns work that throws at once into a rejection and stays usable', async () => {
+  test('turns a synchronous throw into a rejection and leaves no entry behind', async () => {
     const flight = createSingleFlight<string>();
     const thrower = (): Promise<string> => {
       throw new TypeError('mistake');

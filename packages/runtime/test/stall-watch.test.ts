@@ -12,8 +12,8 @@ function watched(): {
   return { clock, watch: createStallWatch(clock, 1_000, () => stalls.push(clock.now())), stalls };
 }
 
-describe('a stall watch', () => {
-  it('notices once that nothing has come since it was awaited', async () => {
+describe('stall watch', () => {
+  it('reports a stall once, measured from the first call to expect()', async () => {
     const { clock, watch, stalls } = watched();
     watch.expect();
     await clock.advance(600);
@@ -22,7 +22,7 @@ describe('a stall watch', () => {
     expect(stalls).toEqual([1_000]);
   });
 
-  it('counts from the last that came, with one timer however much comes', async () => {
+  it('measures the timeout from the latest progress, using only one timer', async () => {
     const { clock, watch, stalls } = watched();
     watch.expect();
     for (let i = 0; i < 50; i += 1) {
@@ -36,7 +36,7 @@ describe('a stall watch', () => {
     expect(stalls).toEqual([6_000]);
   });
 
-  it('lets whoever is not awaited take any time', async () => {
+  it('does not report a stall while paused', async () => {
     const { clock, watch, stalls } = watched();
     watch.expect();
     watch.pause();
@@ -48,7 +48,7 @@ describe('a stall watch', () => {
     expect(stalls).toEqual([11_000]);
   });
 
-  it('leaves no timer behind', async () => {
+  it('leaves no timer behind after stop()', async () => {
     const { clock, watch, stalls } = watched();
     watch.expect();
     watch.stop();

@@ -28,8 +28,8 @@ function anyPool(
   return pool;
 }
 
-describe('a thread pool', () => {
-  test('gives each task its own reply, on no more threads than it may have', async () => {
+describe('thread pool', () => {
+  test("returns each task's own reply without exceeding maxThreads", async () => {
     const started: Worker[] = [];
     const pool = anyPool(2, started);
     const numbers = Array.from({ length: 100 }, (_, i) => i);
@@ -37,14 +37,14 @@ describe('a thread pool', () => {
     expect(started.length).toBe(2);
   });
 
-  test('needs one thread for one task after another', async () => {
+  test('reuses a single thread for sequential tasks', async () => {
     const started: Worker[] = [];
     const pool = anyPool(4, started);
     for (let say = 0; say < 10; say += 1) expect(await pool.run({ say })).toBe(say);
     expect(started.length).toBe(1);
   });
 
-  test('begins what goes first before all that waits, in order', async () => {
+  test('starts priority tasks in order, ahead of other queued tasks', async () => {
     const pool = anyPool(1);
     const done: unknown[] = [];
     const run = (say: string, goesFirst = false) => pool.run({ say }, { goesFirst }).then((reply) => done.push(reply));
@@ -53,7 +53,7 @@ describe('a thread pool', () => {
     expect(done).toEqual(['a', 'b', 'e', 'f', 'c', 'd']);
   });
 
-  test('does tasks of one turn one after another, and others meanwhile', async () => {
+  test('serializes tasks with the same lock while other tasks keep running', async () => {
     const pool = anyPool(2);
     const counter = new Int32Array(new SharedArrayBuffer(8));
     const locked = [1, 2, 3, 4].map(() => pool.run({ say: counter.buffer }, { lock: 'a', goesFirst: true }));
@@ -65,7 +65,7 @@ describe('a thread pool', () => {
     expect(ends).not.toContainEqual([1, 'timed-out']);
   });
 
-  test('ends a thread that has had nothing to do for long, and begins another for the next task', async () => {
+  test('terminates an idle thread, and starts a new one for the next task', async () => {
     const clock = createVirtualClock();
     const started: Worker[] = [];
     const pool = anyPool(1, started, script, { clock, timeoutMs: 100 });
@@ -80,14 +80,14 @@ describe('a thread pool', () => {
     expect(started.length).toBe(2);
   });
 
-  test('rejects what fails there, and goes on', async () => {
+  test('rejects a task that fails in the worker, and continues with the next one', async () => {
     const pool = anyPool(1);
     await expect(pool.run({ say: 'fail' })).rejects.toThrow('this task only');
     expect(await pool.run({ say: 1 })).toBe(1);
   });
 
   test.for(['exit', 'throw'])(
-    'rejects the tasks of a thread that dies by %s, and has another for the next',
+    'rejects the tasks of a thread that dies by %s, and starts a new thread for the next task',
     async (how) => {
       const pool = anyPool(1);
       const tasks = [{ say: how }, { say: 1 }, { say: 2 }].map((task) => pool.run(task));
@@ -98,7 +98,7 @@ describe('a thread pool', () => {
     },
   );
 
-  test('rejects a task that cannot be sent, and no other', async () => {
+  test('rejects a task that cannot be cloned without affecting other tasks', async () => {
     const pool = anyPool(1);
     const impossible = pool.run({ say: () => {} });
     const possible = pool.run({ say: 1 });
@@ -106,7 +106,7 @@ describe('a thread pool', () => {
     expect(await possible).toBe(1);
   });
 
-  test('is ready when its first thread has started, and stays without one that cannot start', async () => {
+  test('becomes ready after warmUp(), and does not retry a worker script that cannot start', async () => {
     const pool = anyPool(1);
     expect(pool.isReady).toBe(false);
     await pool.warmUp();
@@ -119,7 +119,7 @@ describe('a thread pool', () => {
     expect(started.length).toBe(1);
   });
 
-  test('rejects what is under way when it is closed, and everything after', async () => {
+  test('rejects pending and future tasks when the pool is closed', async () => {
     const pool = anyPool(1);
     const tasks = [1, 2, 3, 4].map((say) => pool.run({ say }));
     const settled = Promise.allSettled(tasks);
@@ -129,13 +129,13 @@ describe('a thread pool', () => {
     await pool.close();
   });
 
-  test('keeps a process alive while it has something to do, and no longer', () => {
+  test('keeps the process alive only while tasks are pending', () => {
     const user = fileURLToPath(new URL('./processes/pool-user.ts', import.meta.url));
     const { stdout, status } = spawnSync(process.execPath, [user], { encoding: 'utf8' });
     expect({ stdout, status }).toEqual({ stdout: 'done\n', status: 0 });
   });
 
-  test('is closed also while its thread starts', () => {
+  test('closes the pool cleanly while its thread is still starting', () => {
     const closer = fileURLToPath(new URL('./processes/pool-closer.ts', import.meta.url));
     const { stdout, status } = spawnSync(process.execPath, [closer], { encoding: 'utf8' });
     expect({ stdout, status }).toEqual({ stdout: 'closed\n', status: 0 });

@@ -5,8 +5,8 @@ import { createTokenBucket } from '../src/rate-limit.ts';
 const bucketOf = (tokensPerSecond: number, burst: number): ReturnType<typeof createTokenBucket> =>
   createTokenBucket({ tokensPerSecond, burst, nowMs: 0 });
 
-describe('a token bucket', () => {
-  test('gives its burst at once and the rest at its rate', () => {
+describe('token bucket', () => {
+  test('grants the burst immediately and further tokens at the configured rate', () => {
     const bucket = bucketOf(1000, 500);
     expect(bucket.take(0, 500)).toBe(0);
     expect(bucket.take(0, 100)).toBe(100);
@@ -14,17 +14,17 @@ describe('a token bucket', () => {
     expect(bucket.take(200, 50)).toBe(50);
   });
 
-  test('saves up no more than its burst', () => {
+  test('never accumulates more tokens than the burst size', () => {
     const bucket = bucketOf(1000, 500);
     expect(bucket.take(60_000, 500)).toBe(0);
     expect(bucket.take(60_000, 1)).toBe(1);
   });
 
-  test('allows more than its burst to a caller that waits', () => {
+  test('grants a request larger than the burst size after a delay', () => {
     expect(bucketOf(1000, 10).take(0, 5010)).toBe(5000);
   });
 
-  test('never gives more than burst and rate allow, whoever takes how much when', () => {
+  test('never grants more tokens than the burst and rate allow, for any sequence of requests', () => {
     const takes = fc.array(fc.tuple(fc.nat(500), fc.nat(2000)), { minLength: 1, maxLength: 50 });
     fc.assert(
       fc.property(takes, fc.integer({ min: 1, max: 5000 }), fc.nat(3000), (steps, rate, burst) => {
@@ -44,7 +44,7 @@ describe('a token bucket', () => {
     );
   });
 
-  test('takes nothing for a request that it refuses', () => {
+  test('consumes no tokens when tryTake() fails', () => {
     const bucket = bucketOf(1000, 100);
     expect(bucket.tryTake(0, 101)).toBe(false);
     expect(bucket.tryTake(0, 100)).toBe(true);
@@ -52,20 +52,20 @@ describe('a token bucket', () => {
     expect(bucket.tryTake(1, 1)).toBe(true);
   });
 
-  test('without a limit makes no caller wait', () => {
+  test('never delays a caller at an infinite rate', () => {
     const bucket = bucketOf(Infinity, 10);
     expect(bucket.take(0, 1e12)).toBe(0);
     expect(bucket.take(1, 1e12)).toBe(0);
   });
 
-  test('gives nothing away when the clock stands still or goes back', () => {
+  test('adds no tokens when the clock is stopped or goes backward', () => {
     const bucket = bucketOf(1000, 0);
     expect(bucket.take(100, 50)).toBe(50);
     expect(bucket.take(40, 50)).toBe(100);
     expect(bucket.take(100, 50)).toBe(150);
   });
 
-  test.for([0, -1, Number.NaN])('does not take %d for a rate or an amount', (wrong) => {
+  test.for([0, -1, Number.NaN])('rejects %d as a rate and, unless it is zero, as a token count', (wrong) => {
     expect(() => bucketOf(wrong, 1)).toThrow(TypeError);
     if (wrong !== 0) {
       expect(() => bucketOf(1, wrong)).toThrow(TypeError);

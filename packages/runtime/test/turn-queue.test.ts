@@ -3,7 +3,7 @@ import { createSeededRandom } from '../src/random.ts';
 import { TurnQueue } from '../src/turn-queue.ts';
 import type { TurnOptions } from '../src/turn-queue.ts';
 
-test('one iteration that serves each caller empties the queue, whatever waits in it', () => {
+test('drains the turn queue in one iteration for any mix of owners and urgent callers', () => {
   const random = createSeededRandom(65);
   const below = (bound: number): number => (random.bytes(1)[0] ?? 0) % bound;
   const queue = new TurnQueue<TurnOptions>();

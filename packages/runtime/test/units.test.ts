@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { formatBytes, formatDuration, formatRate, parseBytes, parseDuration, parseRate } from '../src/units.ts';
 
-describe('a size', () => {
+describe('sizes', () => {
   test.for([
     ['0', 0],
     ['4096', 4096],
@@ -12,7 +12,7 @@ describe('a size', () => {
     ['1tib', 2 ** 40],
     ['10 b', 10],
     [4096, 4096],
-  ] as const)('%j is %d bytes', ([text, bytes]) => {
+  ] as const)('parses the size %j as %d bytes', ([text, bytes]) => {
     expect(parseBytes(text)).toBe(bytes);
   });
 
@@ -30,11 +30,11 @@ describe('a size', () => {
     1.5,
     Number.NaN,
     Infinity,
-  ])('%j is none', (text) => {
+  ])('rejects %j as a size', (text) => {
     expect(parseBytes(text)).toBeUndefined();
   });
 
-  test('is written so that it reads as nearly the same', () => {
+  test('round-trips a size through formatBytes and parseBytes within rounding error', () => {
     fc.assert(
       fc.property(fc.oneof(fc.nat(5000), fc.nat({ max: 2 ** 50 })), (bytes) => {
         const again = parseBytes(formatBytes(bytes)) ?? Number.NaN;
@@ -50,12 +50,12 @@ describe('a size', () => {
     [65536, '64.0 KiB'],
     [1.5 * 2 ** 30, '1.50 GiB'],
     [2 ** 60, '1048576.0 TiB'],
-  ] as const)('of %d bytes is written %s', ([bytes, text]) => {
+  ] as const)('formats %d bytes as %s', ([bytes, text]) => {
     expect(formatBytes(bytes)).toBe(text);
   });
 });
 
-describe('a rate', () => {
+describe('rates', () => {
   test.for([
     ['100Mbit/s', 12.5e6],
     ['1 Gbit/s', 125e6],
@@ -67,22 +67,22 @@ describe('a rate', () => {
     ['unlimited', Infinity],
     [' Unlimited ', Infinity],
     [5, 5],
-  ] as const)('%j is %d bytes per second', ([text, rate]) => {
+  ] as const)('parses the rate %j as %d bytes per second', ([text, rate]) => {
     expect(parseRate(text)).toBe(rate);
   });
 
-  test.for(['', '0', '0 MB/s', 'fast', '5 m/s', '5/s/s', -1, 0, Number.NaN])('%j is none', (text) => {
+  test.for(['', '0', '0 MB/s', 'fast', '5 m/s', '5/s/s', -1, 0, Number.NaN])('rejects %j as a rate', (text) => {
     expect(parseRate(text)).toBeUndefined();
   });
 
   test.for(['100 Mb/s', '100Mbps', '100mb/s', '9600 b/s', '9600bps', '1Gb'])(
-    '%j is none: it may mean bits or bytes',
+    'rejects the rate %j because it could mean bits or bytes',
     (text) => {
       expect(parseRate(text)).toBeUndefined();
     },
   );
 
-  test('is written so that it can be read', () => {
+  test('round-trips a rate through formatRate and parseRate within rounding error', () => {
     for (const rate of [1, 12.5e6, 125e6, Infinity]) {
       const again = parseRate(formatRate(rate)) ?? Number.NaN;
       expect(again === rate || Math.abs(again / rate - 1) < 0.01).toBe(true);
@@ -91,7 +91,7 @@ describe('a rate', () => {
   });
 });
 
-describe('a duration', () => {
+describe('durations', () => {
   test.for([
     ['200ms', 200],
     ['5s', 5000],
@@ -102,12 +102,12 @@ describe('a duration', () => {
     ['1h30m', 5.4e6],
     ['1d', 86_400e3],
     [250, 250],
-  ] as const)('%j is %d ms', ([text, ms]) => {
+  ] as const)('parses the duration %j as %d ms', ([text, ms]) => {
     expect(parseDuration(text)).toBe(ms);
   });
 
   test.for(['', '5', 's', '5 parsecs', '-5s', '5s later', '1 min 30', '5 s 5 toString', -1, Number.NaN])(
-    '%j is none',
+    'rejects %j as a duration',
     (text) => {
       expect(parseDuration(text)).toBeUndefined();
     },
@@ -120,11 +120,11 @@ describe('a duration', () => {
     [179_700, '3 min 0 s'],
     [150_000, '2 min 30 s'],
     [5 * 3600e3, '5.0 h'],
-  ] as const)('of %d ms is written %s', ([ms, text]) => {
+  ] as const)('formats %d ms as %s', ([ms, text]) => {
     expect(formatDuration(ms)).toBe(text);
   });
 
-  test('is written so that it reads as nearly the same', () => {
+  test('round-trips a duration through formatDuration and parseDuration within rounding error', () => {
     fc.assert(
       fc.property(fc.oneof(fc.nat(10_000), fc.nat(10 * 86_400_000)), (ms) => {
         const again = parseDuration(formatDuration(ms)) ?? Number.NaN;

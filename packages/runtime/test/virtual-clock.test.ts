@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest';
 import { createVirtualClock } from '../src/virtual-clock.ts';
 
-describe('the virtual clock', () => {
-  test('stands still until it is advanced', async () => {
+describe('virtual clock', () => {
+  test('moves the virtual time only when advance() is called', async () => {
     const clock = createVirtualClock(1000);
     expect([clock.now(), clock.wallMs()]).toEqual([0, 1000]);
     await clock.advance(250);
     expect([clock.now(), clock.wallMs()]).toEqual([250, 1250]);
   });
 
-  test('runs what falls due in order of time, then of arrival, each at its own moment', async () => {
+  test('fires timers at their due time, ordered by time and then by creation', async () => {
     const clock = createVirtualClock();
     const seen: string[] = [];
     const note = (name: string) => () => void seen.push(`${name}@${clock.now()}`);
@@ -23,7 +23,7 @@ describe('the virtual clock', () => {
     expect(clock.pending).toBe(1);
   });
 
-  test('runs what a timer or a promise behind it starts, if it falls due within the same advance', async () => {
+  test('fires timers that are scheduled during an advance and fall due within it', async () => {
     const clock = createVirtualClock();
     const seen: number[] = [];
     const work = async (): Promise<void> => {
@@ -40,7 +40,7 @@ describe('the virtual clock', () => {
     await done;
   });
 
-  test('wakes a sleeper of no time, or less than none, at once', async () => {
+  test('fires timers with a zero, negative or NaN delay without advancing the time', async () => {
     const clock = createVirtualClock();
     const seen: number[] = [];
     for (const ms of [0, -5, Number.NaN]) clock.after(ms, () => seen.push(clock.now()));
@@ -48,7 +48,7 @@ describe('the virtual clock', () => {
     expect(seen).toEqual([0, 0, 0]);
   });
 
-  test('lets a sleeper go when its signal aborts, and forgets its timer', async () => {
+  test('rejects sleep() and removes its timer when the signal is aborted', async () => {
     const clock = createVirtualClock();
     const controller = new AbortController();
     const sleep = clock.sleep(1000, { signal: controller.signal });
@@ -58,7 +58,7 @@ describe('the virtual clock', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('does not call a timer that was cancelled by another timer of the same moment', async () => {
+  test('does not fire a timer that was canceled before or during an advance', async () => {
     const clock = createVirtualClock();
     let calls = 0;
     const cancel = clock.after(10, () => (calls += 1));
@@ -70,7 +70,7 @@ describe('the virtual clock', () => {
     expect(calls).toBe(0);
   });
 
-  test('never goes backwards when two advance it at once', async () => {
+  test('never moves backward when advance() is called concurrently', async () => {
     const clock = createVirtualClock();
     const seen: number[] = [];
     for (const ms of [5, 50, 80]) clock.after(ms, () => seen.push(clock.now()));
@@ -80,7 +80,7 @@ describe('the virtual clock', () => {
     expect(seen.length).toBe(3);
   });
 
-  test('hands the failure of a callback to whoever advances', async () => {
+  test('rejects advance() with the error that a timer callback throws', async () => {
     const clock = createVirtualClock();
     clock.after(1, () => {
       throw new Error('broken callback');

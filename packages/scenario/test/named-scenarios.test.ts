@@ -2,16 +2,16 @@ import { describe, expect, test } from 'vitest';
 import { boundOf, expandScenario, loadScenario, scenarioNames } from '../src/index.ts';
 import { expectSound } from './sound-storm.ts';
 
-describe('the scenarios that come with Quarry', () => {
+describe('built-in scenarios', () => {
   const names = scenarioNames().map(({ name }) => name);
 
-  test('hold those of the table of what must be shown', () => {
+  test('include all required benchmark scenarios', () => {
     const displayed = ['same-image', 'fast-origin', 'distinct-snapshots', 'warm-base', 'shelved'];
     displayed.push('unread-image', 'staggered', 'mixed-speed', 'rack-aware', 'killed', 'no-seeder', 'small-image');
     expect(names).toEqual(expect.arrayContaining([...displayed, 'origin-down', 'liars', 'morning']));
   });
 
-  test.each(names)('%s makes a storm without contradictions, the same one for the same seed', (name) => {
+  test.each(names)('scenario %s expands to a valid workload that is identical for the same seed', (name) => {
     const scenario = loadScenario(name);
     const storm = expandScenario(scenario, { seed: 7, nodes: 20 });
     expectSound(storm);
@@ -22,7 +22,7 @@ describe('the scenarios that come with Quarry', () => {
     expect(storm.limitMs).toBeGreaterThan(boundMs);
   });
 
-  test.each(names)('%s takes as many tenths of the time on ten times the link', (name) => {
+  test.each(names)('the lower bound of scenario %s is ten times shorter with ten times the link rate', (name) => {
     const scenario = loadScenario(name);
     const slow = boundOf(expandScenario(scenario, { seed: 7, nodes: 20, link: 125e6 }));
     const fast = boundOf(expandScenario(scenario, { seed: 7, nodes: 20, link: 1250e6 }));

@@ -174,7 +174,7 @@ const properties = described(
 
 const ruleSchema: Schema<WatchRule> = v.pipe(
   strictTable({
-    name: described('a string that is not empty', v.pipe(v.string(), v.regex(/\S/))),
+    name: described('a non-empty string', v.pipe(v.string(), v.regex(/\S/))),
     action: v.optional(choice('take', 'on-request', 'skip'), anyImage.action),
     priority: v.optional(described('a number', finite), anyImage.priority),
     visibility: v.optional(v.array(choice('public', 'community', 'shared', 'private'), 'a list of strings'), []),

@@ -17,7 +17,7 @@ function tableOf(images: readonly ListedImage[], policy = defaultPolicy(30 * 86_
   return table;
 }
 
-test('an image without data is skipped, and community images come after those of the operator', () => {
+test('skips empty images, and reads operator images before community images', () => {
   const community = listedImage('tool', { visibility: 'community', imageBytes: 1 });
   const table = tableOf([listedImage('volume', { imageBytes: 0 }), community, listedImage('linux')]);
   expect(table.counts()).toEqual({ queued: 2, seeded: 0, skipped: 1 });
@@ -40,7 +40,7 @@ function queueOf(table: WatchTable, maxAtOnce: number) {
   };
 }
 
-test('one unrequested image is read at a time, and neither it nor an offer delays a download', () => {
+test('reads unrequested images one at a time, and never delays a download for them or for offers', () => {
   const owner = fc.oneof(fc.constant('operator'), fc.nat(11).map(String), fc.nat(11).map(String));
   const request = fc.constantFrom('await', 'offer', undefined);
   const step = fc.record({ owner, request, finished: fc.option(fc.nat(), { freq: 2 }) });
@@ -72,7 +72,7 @@ test('one unrequested image is read at a time, and neither it nor an offer delay
   );
 });
 
-test('projects take turns, however many images each has and whenever they came', () => {
+test('serves projects round-robin, regardless of how many images each has or when they were queued', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 1, max: 8 }), { minLength: 2, maxLength: 5 }), (counts) => {
       const table = tableOf([]);
@@ -90,41 +90,44 @@ test('projects take turns, however many images each has and whenever they came',
   );
 });
 
-test('images that always fail wait for all others, whatever their priority', () => {
+test('queues a repeatedly failing image behind all others, regardless of its priority', () => {
   const table = tableOf([listedImage('broken'), ...imagesOf('modest', 1)]);
   const why = { message: 'stalled', isItsOwn: false, wallMs: 0 };
   for (let i = 0; i < 2; i++) table.failed(table.next(1e9, IDLE) as WatchedImage, why);
   expect(table.next(1e9, IDLE)?.owner).toBe('modest');
 });
 
-test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full cache is shared, and comes to rest (%i)', (seed) => {
-  const sizes = createSeededRandom(seed).bytes(200);
-  const sized = (images: readonly ListedImage[], at: number): ListedImage[] =>
-    images.map((image, i) => ({ ...image, imageBytes: 1 + (sizes[at + i] ?? 0) }));
-  const greedy = sized([...imagesOf('greedy', 80), ...imagesOf('greedier', 80)], 0);
-  const others = sized([...imagesOf('modest', 3), ...imagesOf('operator', 3, { visibility: 'public' })], 160);
-  const tooLarge = listedImage('too-large', { imageBytes: 9000 });
-  const table = createWatchTable(emptyState, selectAll);
-  /** Simulates one poll and its reads with a 5,000-byte cache. Returns the number of reads. */
-  const pass = (images: readonly ListedImage[]): number => {
-    table.list(images, { isWhole: true, wallMs: 0 });
-    let reads = 0;
-    for (let image = table.next(0, IDLE); image; image = table.next(0, IDLE)) {
-      const protectedBytes = table
-        .images()
-        .reduce((sum, each) => sum + (each.stage === 'seeded' ? each.imageBytes : 0), 0);
-      const missingBytes = protectedBytes + image.imageBytes - 5000;
-      if (missingBytes > 0)
-        for (const ref of table.postponed(image.ref, { reason: 'full', missingBytes, wallMs: 0 })) table.lost(ref, 0);
-      else {
-        table.seeded(image, 0);
-        reads += 1;
+test.for(Array.from({ length: 30 }, (_, seed) => seed))(
+  'shares a full cache fairly among projects and stops rereading images (seed %i)',
+  (seed) => {
+    const sizes = createSeededRandom(seed).bytes(200);
+    const sized = (images: readonly ListedImage[], at: number): ListedImage[] =>
+      images.map((image, i) => ({ ...image, imageBytes: 1 + (sizes[at + i] ?? 0) }));
+    const greedy = sized([...imagesOf('greedy', 80), ...imagesOf('greedier', 80)], 0);
+    const others = sized([...imagesOf('modest', 3), ...imagesOf('operator', 3, { visibility: 'public' })], 160);
+    const tooLarge = listedImage('too-large', { imageBytes: 9000 });
+    const table = createWatchTable(emptyState, selectAll);
+    /** Simulates one poll and its reads with a 5,000-byte cache. Returns the number of reads. */
+    const pass = (images: readonly ListedImage[]): number => {
+      table.list(images, { isWhole: true, wallMs: 0 });
+      let reads = 0;
+      for (let image = table.next(0, IDLE); image; image = table.next(0, IDLE)) {
+        const protectedBytes = table
+          .images()
+          .reduce((sum, each) => sum + (each.stage === 'seeded' ? each.imageBytes : 0), 0);
+        const missingBytes = protectedBytes + image.imageBytes - 5000;
+        if (missingBytes > 0)
+          for (const ref of table.postponed(image.ref, { reason: 'full', missingBytes, wallMs: 0 })) table.lost(ref, 0);
+        else {
+          table.seeded(image, 0);
+          reads += 1;
+        }
       }
-    }
-    return reads;
-  };
-  pass(greedy);
-  const reads = Array.from({ length: 8 }, () => pass([...greedy, ...others, tooLarge]));
-  expect(others.map(({ ref }) => table.find(ref)?.stage)).toEqual(others.map(() => 'seeded'));
-  expect(reads.at(-1)).toBe(0);
-});
+      return reads;
+    };
+    pass(greedy);
+    const reads = Array.from({ length: 8 }, () => pass([...greedy, ...others, tooLarge]));
+    expect(others.map(({ ref }) => table.find(ref)?.stage)).toEqual(others.map(() => 'seeded'));
+    expect(reads.at(-1)).toBe(0);
+  },
+);

@@ -2,8 +2,8 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { mayReadAt, minutesToNextEdge, parseHourSpan } from '../src/reading-hours.ts';
 
-describe('hours of the day', () => {
-  test('a night that goes past midnight is one span', () => {
+describe('reading hours', () => {
+  test('treats a time window that crosses midnight as a single span', () => {
     const night = [parseHourSpan('22:00-06:00') ?? { from: 0, to: 0 }];
     expect([21 * 60 + 59, 22 * 60, 0, 359, 360].map((minute) => mayReadAt(night, minute))).toEqual([
       false,
@@ -15,7 +15,7 @@ describe('hours of the day', () => {
     expect(minutesToNextEdge(night, 21 * 60)).toBe(60);
   });
 
-  test('nothing changes before the next edge', () => {
+  test('keeps the result of mayReadAt constant until the next window boundary', () => {
     const minute = fc.integer({ min: 0, max: 1439 });
     fc.assert(
       fc.property(
@@ -30,7 +30,10 @@ describe('hours of the day', () => {
     );
   });
 
-  test.each(['22-6', '25:00-06:00', '10:60-11:00', '24:00-06:00', '08:00-24:30', ''])('%j is no span', (text) => {
-    expect(parseHourSpan(text)).toBeUndefined();
-  });
+  test.each(['22-6', '25:00-06:00', '10:60-11:00', '24:00-06:00', '08:00-24:30', ''])(
+    'rejects %j as a time window',
+    (text) => {
+      expect(parseHourSpan(text)).toBeUndefined();
+    },
+  );
 });

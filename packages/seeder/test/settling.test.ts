@@ -26,22 +26,22 @@ function readsOf(writtenAt: readonly number[], untilS: number): { readonly reads
   return { reads, reason: table.images()[0]?.reason ?? '' };
 }
 
-test('a file that was there before is read at once, and one that was moved there too', () => {
+test('immediately reads a file with an old modification time, such as an existing or moved file', () => {
   expect(readsOf([-3600], 60).reads).toEqual([0]);
 });
 
-test('half a file is not read while its copy pauses, and the whole one is read soon after', () => {
+test('does not read a partial file while its copy is paused, and reads the complete file soon afterward', () => {
   expect(readsOf([1, 17], 60).reads).toEqual([22]);
 });
 
-test('the longer a copy has taken, the longer it may pause', () => {
+test('tolerates longer pauses the longer a file has been copying', () => {
   const copying = Array.from({ length: 200 }, (_, i) => 1 + 2 * i); // until 399 s
   const { reads } = readsOf([...copying, 480], 1000);
   expect(reads).toHaveLength(1);
   expect(reads[0]).toBeGreaterThan(480);
 });
 
-test('the disk of a running machine is not read again and again, and the reason says so', () => {
+test('avoids repeatedly reading the disk of a running VM, and reports the reason', () => {
   const hours = 3 * 3600;
   const { reads, reason } = readsOf(
     Array.from({ length: hours / 30 }, (_, i) => 1 + 30 * i),
@@ -51,7 +51,7 @@ test('the disk of a running machine is not read again and again, and the reason 
   expect(reason).toContain('disk of a running machine');
 });
 
-test('the next list need not wait for its usual time when a file may be complete', () => {
+test('schedules the next listing early, for when a file may be complete', () => {
   const table = createWatchTable(emptyState, selectAll);
   const list = (wallMs: number): number | undefined => {
     table.list([listedImage('a', { writtenAtMs: START })], { isWhole: true, wallMs });
@@ -62,14 +62,14 @@ test('the next list need not wait for its usual time when a file may be complete
   expect(table.next(START + 5 * SECOND, IDLE)).toMatchObject({ ref: 'a' });
 });
 
-test('a file from a clock that is ahead is read all the same', () => {
+test('reads a file whose modification time is in the future', () => {
   const table = createWatchTable(emptyState, selectAll);
   const file = listedImage('a', { writtenAtMs: START + 86_400 * SECOND });
   for (const wallMs of [START, START + 6 * SECOND]) table.list([file], { isWhole: true, wallMs });
   expect(table.next(START + 6 * SECOND, IDLE)).toMatchObject({ ref: 'a' });
 });
 
-test('what cannot be read now is skipped with the reason, and not taken for deleted', () => {
+test('skips a temporarily unreadable file with a reason, instead of treating it as deleted', () => {
   const table = createWatchTable(emptyState, selectAll);
   const list = (unreadable?: string) =>
     table.list([listedImage('a', { unreadable })], { isWhole: true, wallMs: START });

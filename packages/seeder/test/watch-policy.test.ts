@@ -5,8 +5,8 @@ import { listedImage } from './support.ts';
 
 const DAY_MS = 86_400_000;
 
-describe('a policy', () => {
-  test('without one of its own a seeder takes public images, snapshots and shelved instances', () => {
+describe('watch policy', () => {
+  test('selects public images, snapshots and shelved instances by default', () => {
     const evaluated = [
       listedImage('debian'),
       listedImage('vm-7-shelved', { visibility: 'private' }),
@@ -16,7 +16,7 @@ describe('a policy', () => {
     expect(evaluated).toEqual(['public', 'shelved', 'snapshots', 'others']);
   });
 
-  test('other private images are selected only when a host needs them, and skipped ones never', () => {
+  test('selects other private images only when a host requests them, and never selects images that a rule skips', () => {
     const image = listedImage('secret', { visibility: 'private' });
     const skipping = parsePolicy({ rule: [{ name: 'no', action: 'skip' }, { name: 'all' }] }, 'policy.toml');
     expect(evaluateImage(defaultPolicy(30 * 86_400_000), image, 0).isSelected).toBe(false);
@@ -24,7 +24,7 @@ describe('a policy', () => {
     expect(evaluateImage(skipping, image, 0, true).isSelected).toBe(false);
   });
 
-  test('the first matching rule decides, and its name is the reason', () => {
+  test('applies the first matching rule and reports its name as the reason', () => {
     const policy = parsePolicy(
       {
         rule: [
@@ -45,7 +45,7 @@ describe('a policy', () => {
     });
   });
 
-  test('a skipped image shows why the closest rule does not match', () => {
+  test('explains why a skipped image does not match the closest rule', () => {
     const policy = parsePolicy(
       { rule: [{ name: 'fresh', tags: ['golden'], maxAge: '30d', maxSize: '1GiB' }] },
       'policy.toml',
@@ -56,7 +56,7 @@ describe('a policy', () => {
     );
   });
 
-  test('what is deactivated, or has no data yet, is not taken by any rule', () => {
+  test('never selects an image that is deactivated or has no data yet', () => {
     expect(
       evaluateImage(defaultPolicy(30 * 86_400_000), listedImage('a', { status: 'deactivated' }), 0).isSelected,
     ).toBe(false);
@@ -66,7 +66,7 @@ describe('a policy', () => {
     );
   });
 
-  test('a property is a condition, whatever its name', () => {
+  test('enforces a property condition even if the property is named "constructor"', () => {
     const policy = parsePolicy({ rule: [{ name: 'a', properties: { constructor: 'x' } }] }, 'policy.toml');
     expect(evaluateImage(policy, listedImage('debian'), 0).rule).toBeUndefined();
   });
@@ -82,7 +82,7 @@ describe('a policy', () => {
     [{ rule: [{ name: 'a', action: 'skip' }] }, 'so it would select no image'],
     [{ rule: [{ name: 'a', minSize: '2GiB', maxSize: '1GiB' }] }, 'minSize is above maxSize'],
     [{ rule: [{ name: 'a', properties: { x: 1 } }] }, 'properties is {"x":1}, but must be a table of strings'],
-  ])('%j is refused, and it is said where and why', (document, message) => {
+  ])('rejects the policy %j, and reports the location and cause of the error', (document, message) => {
     expect(() => parsePolicy(document, 'policy.toml')).toThrow(message);
   });
 });

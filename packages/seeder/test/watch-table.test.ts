@@ -24,9 +24,9 @@ function readAll(table: WatchTable, wallMs = 0): string[] {
   return read;
 }
 
-describe('a table of a watched store', () => {
+describe('watch table', () => {
   test.for([0, 10_000, 86_400_000])(
-    'an image that is left to another seeder after %i ms returns within a minute',
+    'retries an image within a minute if it is deferred to another seeder after %i ms in the queue',
     (atMs) => {
       const table = tableOf();
       const image = listedImage('a');
@@ -37,7 +37,7 @@ describe('a table of a watched store', () => {
     },
   );
 
-  test('of a second list only what has changed is read', () => {
+  test('reads only the changed images after a second listing', () => {
     const table = tableOf();
     const images = many(200);
     table.list(images, { isWhole: true, wallMs: 0 });
@@ -58,7 +58,7 @@ describe('a table of a watched store', () => {
     expect(readAll(table).sort()).toEqual(['image-0', 'image-1']);
   });
 
-  test('a list of changes alone drops nothing', () => {
+  test('never drops images after an incremental listing', () => {
     const table = tableOf();
     table.list(many(20), { isWhole: true, wallMs: 0 });
     readAll(table);
@@ -71,7 +71,7 @@ describe('a table of a watched store', () => {
   test.each([
     ['nothing at all', 20, () => [], 'the list of images is empty'],
     ['far fewer', 100, (all: ListedImage[]) => all.slice(0, 79), 'more than 20 %'],
-  ])('where a list has %s, what is missing is kept until somebody confirms it', (_, count, left, reason) => {
+  ])('suspends deletions until they are confirmed if a listing contains %s', (_, count, left, reason) => {
     const table = tableOf();
     const all = many(count);
     table.list(all, { isWhole: true, wallMs: 0 });
@@ -84,7 +84,7 @@ describe('a table of a watched store', () => {
     expect(confirmed.absent).toHaveLength(count - listed.length);
   });
 
-  test('the last few images of a Glance may be gone, and are told also where they were never read', () => {
+  test('reports the deletion of the last images in Glance, even if they were never read', () => {
     const hash = { algorithm: 'sha512', value: 'ab' } as const;
     const table = tableOf();
     table.list([listedImage('last', { hash }), listedImage('queued', { status: 'queued' })], {
@@ -96,7 +96,7 @@ describe('a table of a watched store', () => {
     expect(decodeWatchState(encodeWatchState(table.state())).images).toMatchObject([{ ref: 'last', hash }]);
   });
 
-  test('where all images of projects are gone and the public ones are not, the rights are suspected', () => {
+  test('suspects lost permissions if all private images disappear while the public ones remain', () => {
     const table = tableOf();
     const own = ['a', 'b', 'c', 'd'].map((name) => listedImage(name, { visibility: 'private' }));
     table.list([...many(100), ...own], { isWhole: true, wallMs: 0 });
@@ -105,7 +105,7 @@ describe('a table of a watched store', () => {
     expect(table.list([...many(100), ...own.slice(1)], { isWhole: true, wallMs: 2 }).absent).toHaveLength(1);
   });
 
-  test('a deleted image is reported until it is dropped', () => {
+  test('keeps reporting a deleted image until it is dropped', () => {
     const table = tableOf();
     table.list(many(3), { isWhole: true, wallMs: 0 });
     readAll(table);
@@ -115,7 +115,7 @@ describe('a table of a watched store', () => {
     expect(table.list(many(2), { isWhole: true, wallMs: 4 }).absent).toEqual([]);
   });
 
-  test('an image that changes while it is read is read again', () => {
+  test('rereads an image that changed while it was being read', () => {
     const table = tableOf();
     table.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     const reading = table.next(0, IDLE);
@@ -124,7 +124,7 @@ describe('a table of a watched store', () => {
     expect(table.next(3, IDLE)?.content).toBe('sha512=other');
   });
 
-  test('a failed read is retried with back-off, and finally waits for a change or an operator', () => {
+  test('retries a failed read with backoff, then skips the image until it changes or an operator retries it', () => {
     const table = tableOf();
     table.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     let wallMs = 0;
@@ -144,7 +144,7 @@ describe('a table of a watched store', () => {
     expect(table.next(wallMs, IDLE)?.ref).toBe('a');
   });
 
-  test('a store that is down all night costs no image its place', () => {
+  test('keeps an image queued through a long outage of the Glance store', () => {
     const table = tableOf();
     table.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     for (let i = 0; i < 100; i += 1) {
@@ -154,7 +154,7 @@ describe('a table of a watched store', () => {
     expect(table.counts().queued).toBe(1);
   });
 
-  test('higher priority is read first, then what came first, then what is small', () => {
+  test('orders reads by priority, then by arrival time, then smallest first', () => {
     const table = createWatchTable(emptyState, defaultPolicy(30 * 86_400_000));
     table.list([listedImage('late-public')], { isWhole: false, wallMs: 5 });
     table.list([listedImage('vm-shelved', { visibility: 'private' })], { isWhole: false, wallMs: 1 });
@@ -165,7 +165,7 @@ describe('a table of a watched store', () => {
     expect(readAll(table, 10)).toEqual(['small', 'large', 'late-public', 'vm-shelved']);
   });
 
-  test('written down and read again it goes on where it was', () => {
+  test('resumes from where it left off after its state is saved and reloaded', () => {
     const table = tableOf();
     table.list(many(10), { isWhole: true, wallMs: 0 });
     for (let i = 0; i < 4; i += 1) {
@@ -178,7 +178,7 @@ describe('a table of a watched store', () => {
   });
 
   test.each(['', '{}', '{"version":2,"images":[]}', '{"version":1,"images":[{"ref":"a"}]}'])(
-    'a file that holds %j is refused',
+    'rejects a state file containing %j',
     (text) => expect(() => decodeWatchState(text)).toThrow('cannot read the saved list of images'),
   );
 });

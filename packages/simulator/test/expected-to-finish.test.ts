@@ -12,27 +12,27 @@ function expected(changes: Partial<Storm> = {}): number[] {
 const withFaults = (...faults: StormFault[]): number[] => expected({ faults });
 const noSeeder = (changes: Partial<Storm>): number[] => expected({ origin: { ...origin, seeders: 0 }, ...changes });
 
-describe('who must finish', () => {
-  test('everybody, where a seeder stays', () => {
+describe('expectedToFinish', () => {
+  test('requires all unshelves to finish if a seeder stays up', () => {
     expect(expected()).toEqual([0, 1, 2]);
   });
 
-  test('everybody, where Glance can be read', () => {
+  test('requires all unshelves to finish if hosts can read from Glance', () => {
     expect(noSeeder({ origin: { ...origin, seeders: 0, isReadable: true } })).toEqual([0, 1, 2]);
   });
 
-  test('nobody, where nobody has the image', () => {
+  test('requires no unshelve to finish if the image has no source', () => {
     expect(noSeeder({})).toEqual([]);
   });
 
-  test('not who is killed, whether it restarts or not', () => {
+  test('does not require an unshelve to finish if its host is killed, even if the host restarts', () => {
     expect(withFaults({ kind: 'kill', host: 1, atMs: 50 })).toEqual([0, 2]);
     expect(
       withFaults({ kind: 'kill', host: 1, atMs: 50 }, { kind: 'restart', host: 1, atMs: 60, tornChunks: 0 }),
     ).toEqual([0, 2]);
   });
 
-  test('who unshelves after a restart, but not who should have while dead', () => {
+  test('requires an unshelve to finish if it arrives after its host has restarted, but not while the host is dead', () => {
     const faults: StormFault[] = [
       { kind: 'kill', host: 1, atMs: 50 },
       { kind: 'restart', host: 1, atMs: 90, tornChunks: 3 },
@@ -41,11 +41,11 @@ describe('who must finish', () => {
     expect([at(50), at(70), at(90)]).toEqual([[], [], [0]]);
   });
 
-  test('not a liar', () => {
+  test('does not require an unshelve on a malicious host to finish', () => {
     expect(withFaults({ kind: 'lie', host: 2, atMs: 0, lie: 'falseHaves' })).toEqual([0, 1]);
   });
 
-  test('who is cut off for a moment, but not for long or for good', () => {
+  test('requires an unshelve to finish after a short stall or partition, but not after a long or permanent one', () => {
     const stall = (untilMs: number): number[] => withFaults({ kind: 'stall', host: 0, atMs: 10, untilMs });
     expect([stall(15_000), stall(40_000), stall(Infinity), stall(600_000)]).toEqual([
       [0, 1, 2],
@@ -57,13 +57,13 @@ describe('who must finish', () => {
     expect([cut(15_000), cut(Infinity)]).toEqual([[0, 1, 2], [2]]);
   });
 
-  test('not who is cut off again and again without a pause to recover in', () => {
+  test('does not require an unshelve to finish if its host is partitioned repeatedly with no time to recover', () => {
     const cut = (atMs: number): StormFault => ({ kind: 'partition', hosts: [0], atMs, untilMs: atMs + 12_000 });
     expect(withFaults(cut(0), cut(13_000))).toEqual([1, 2]);
     expect(withFaults(cut(0), cut(40_000))).toEqual([0, 1, 2]);
   });
 
-  test('not by a Glance that stays broken', () => {
+  test('does not require unshelves to finish if Glance is the only source and stays down', () => {
     const glance = (untilMs: number): number[] =>
       noSeeder({
         origin: { ...origin, seeders: 0, isReadable: true },
@@ -72,7 +72,7 @@ describe('who must finish', () => {
     expect([glance(5000), glance(Infinity)]).toEqual([[0, 1, 2], []]);
   });
 
-  test('not by a limit on reads of which the part of a small rest of the cluster is less than one', () => {
+  test("does not require unshelves to finish if their partition's share of the Glance read limit is less than one read", () => {
     const reads = (budgetReads: number, ...faults: StormFault[]): number[] =>
       noSeeder({ origin: { ...origin, seeders: 0, isReadable: true, budgetReads }, faults });
     expect(reads(1, { kind: 'kill', host: 0, atMs: 10 })).toEqual([1, 2]);
@@ -80,7 +80,7 @@ describe('who must finish', () => {
     expect([reads(2, cut), reads(3, cut), reads(Infinity, cut)]).toEqual([[], [0], [0]]);
   });
 
-  test('not by seeders that die, but by ones that leave in order when at most two holders are lost after', () => {
+  test('requires unshelves to finish after a graceful seeder shutdown if at most two hosts are lost, but not after a seeder crash', () => {
     const leave = (isOrderly: boolean, atMs = 100): StormFault => ({ kind: 'seedersLeave', isOrderly, atMs });
     expect(withFaults(leave(false))).toEqual([]);
     expect(withFaults(leave(true))).toEqual([0, 1, 2]);
@@ -99,7 +99,7 @@ describe('who must finish', () => {
     expect(expected({ faults: [leave(true)], unshelves: [{ host: 0, image: 0, atMs: 100 }] })).toEqual([]);
   });
 
-  test('by a holder of all of it, or several of its parts, that stays or comes back whole', () => {
+  test('requires an unshelve to finish if peers together have the entire image, and stay up or restart without data loss', () => {
     const unshelves = [{ host: 0, image: 0, atMs: 0 }];
     const holdings = [
       { host: 1, run: { pack: 0, firstChunk: 0, chunkCount: 25 } },
@@ -117,7 +117,7 @@ describe('who must finish', () => {
     expect(held({ kind: 'partition', hosts: [0, 1, 2], atMs: 5, untilMs: Infinity })).toEqual([0]);
   });
 
-  test('by what it holds itself, and by what somebody shelves in time', () => {
+  test('requires an unshelve to finish if the image is cached locally or some host shelves it in time', () => {
     const unshelves = [{ host: 0, image: 0, atMs: 10 }];
     expect(noSeeder({ unshelves, holdings: [{ host: 0, run: whole }] })).toEqual([0]);
     const shelved = (host: number, atMs: number): number[] =>

@@ -21,8 +21,8 @@ function changing(change: (notice: SegmentNotice) => SegmentNotice): Defects {
   return { wrapScheduler };
 }
 
-describe('the rules notice', () => {
-  test('each bad chunk that a host accepts, and a flood of them stays readable', async () => {
+describe('invariant checks', () => {
+  test('detects every corrupt chunk that a host accepts, but lists only the first few', async () => {
     const storm = evenStorm(3, {
       origin: { seeders: 0 },
       holdings: [{ host: 0, run: { pack: 0, firstChunk: 0, chunkCount: 1024 } }],
@@ -34,19 +34,22 @@ describe('the rules notice', () => {
     expect([honest.report.badChunksAccepted, honest.report.finished, honest.broken]).toEqual([0, 1, []]);
   });
 
-  test.each([1, 0])('more bytes than the limit allows, with %i seeders', async (seeders) => {
-    const storm = evenStorm(4, { origin: { seeders, isReadable: true, budgetBytesPerSecond: 0.7 * RATE } });
-    expect(names(await run(storm, { ignoresLimit: true }))).toEqual(['budgetExceeded']);
-    expect(names(await run(storm))).toEqual([]);
-  });
+  test.each([1, 0])(
+    'detects reads from the Glance store that exceed the rate limit, with %i seeders',
+    async (seeders) => {
+      const storm = evenStorm(4, { origin: { seeders, isReadable: true, budgetBytesPerSecond: 0.7 * RATE } });
+      expect(names(await run(storm, { ignoresLimit: true }))).toEqual(['budgetExceeded']);
+      expect(names(await run(storm))).toEqual([]);
+    },
+  );
 
-  test('more reads than the limit allows', async () => {
+  test('detects too many concurrent reads from Glance', async () => {
     const storm = evenStorm(4, { origin: { seeders: 0, isReadable: true, budgetReads: 1 } });
     expect(names(await run(storm, { ignoresLimit: true }))).toEqual(['tooManyReads']);
     expect(names(await run(storm))).toEqual([]);
   });
 
-  test('a link that carries more than it can', async () => {
+  test('detects a link that exceeds its bandwidth', async () => {
     const world = createWorld(evenStorm(1));
     const [link] = world.topology.down;
     if (link) link.open = () => void (link.freeBytes = Infinity);
@@ -54,7 +57,7 @@ describe('the rules notice', () => {
     expect(names(await runWorld(world))).toEqual(['linkExceeded']);
   });
 
-  test('a tracker that sends all hosts to the origin', async () => {
+  test('detects excessive read amplification when the tracker sends all hosts to the origin', async () => {
     const storm = evenStorm(4, { origin: { isReadable: true } });
     const toOrigin = changing((notice) => ({
       ...notice,
@@ -63,7 +66,7 @@ describe('the rules notice', () => {
     expect(names(await run(storm, toOrigin))).toEqual(['tooManyCopies']);
   });
 
-  test('a download that fails although it could have finished', async () => {
+  test('detects a download that fails although it was expected to finish', async () => {
     const result = await run(
       evenStorm(2),
       changing((notice) => ({ ...notice, assigned: [], isSpreading: false })),
@@ -71,7 +74,7 @@ describe('the rules notice', () => {
     expect([names(result), result.report.finished, result.report.expectedToFinish]).toEqual([['failed'], 0, 2]);
   });
 
-  test('a download that never ends, whether it could have finished or not', async () => {
+  test('detects a download that hangs, whether or not it was expected to finish', async () => {
     const stringsAlong = (scheduler: Scheduler): Scheduler => {
       const notices = new Map<Parameters<Scheduler['leave']>[0], SegmentNotice>();
       return {
@@ -88,7 +91,7 @@ describe('the rules notice', () => {
   });
 });
 
-test('a host that dies need not finish, and what it had finished before still counts', async () => {
+test('does not expect a killed host to finish, but counts an unshelve that it finished before it was killed', async () => {
   const killed = async (atMs: number): Promise<unknown[]> => {
     const { report, broken } = await run(evenStorm(3, { faults: [{ kind: 'kill', host: 0, atMs }] }));
     return [report.finished, report.expectedToFinish, broken];

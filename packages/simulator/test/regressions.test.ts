@@ -15,18 +15,18 @@ const seeds: readonly (readonly [seed: number, found: string])[] = [
   [889, 'a stream from a silent liar was never replaced if other hosts had only a part of the segment'],
 ];
 
-describe('seeds that found a bug', () => {
-  test.each(seeds)('%i: %s', async (seed) => {
+describe('regression seeds', () => {
+  test.each(seeds)('seed %i no longer reproduces this bug: %s', async (seed) => {
     const { broken, crash } = await runSeed(simulate, seed);
     expect({ broken, crash }).toEqual({ broken: [], crash: undefined });
   });
 
-  test('are named once', () => {
+  test('lists each regression seed only once', () => {
     expect(new Set(seeds.map(([seed]) => seed)).size).toBe(seeds.length);
   });
 });
 
-test('hosts that have no time to answer get all of their image all the same', async () => {
+test('completes all downloads even when hosts take a second to handle each message', async () => {
   const hosts = Array.from({ length: 20 }, (_, i) => `h${i}`).flatMap((name) =>
     tinyStorm()
       .hosts.slice(0, 1)

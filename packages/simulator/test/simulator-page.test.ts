@@ -5,11 +5,11 @@ import { traceKinds } from '../src/trace.ts';
 
 const page = readFileSync(new URL('../../../docs/load-harness.md', import.meta.url), 'utf8');
 
-test('docs/load-harness.md explains every field of --json, in order', () => {
+test('docs/load-harness.md documents every stable --json field, in order', () => {
   const first = [...page.matchAll(/^\| `(\w+)` \|/gm)].map(([, name]) => name);
   expect(first.filter((name) => promisedFields.some((field) => field === name))).toEqual(promisedFields);
 });
 
-test('docs/load-harness.md explains every lane of a trace', () => {
+test('docs/load-harness.md documents every kind of trace lane', () => {
   for (const kind of traceKinds) expect(page).toContain(`\`${kind}\``);
 });

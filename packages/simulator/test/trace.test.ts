@@ -22,12 +22,12 @@ function written(fill: (writer: TraceWriter) => void, places: readonly string[] 
   return JSON.parse(texts.join('')) as TraceEvent[];
 }
 
-describe('a trace', () => {
-  test('of nothing at all is still a file that a viewer opens', () => {
+describe('trace writer', () => {
+  test('writes a valid file for an empty trace', () => {
     expect(written(() => {}, [])).toEqual([]);
   });
 
-  test('names its processes and keeps them in the order of the storm', () => {
+  test("names the trace's processes and sorts them in scenario order", () => {
     const names = tracePlaces(tinyStorm()).names;
     const events = written(() => {}, names);
     expect(names).toEqual(['a', 'b', 'c', 'seeder 0', 'store', 'storm tiny']);
@@ -37,7 +37,7 @@ describe('a trace', () => {
     );
   });
 
-  test('has microseconds, whole nanoseconds, and the facts of both ends', () => {
+  test('writes span times in microseconds, rounded to nanoseconds, with the attributes from both start and end', () => {
     const events = written((writer) => {
       const span = writer.begin(1.0000004, 1, 'receive', 'piece 3', { from: 'a', bytes: 262144 });
       writer.end(2.5, span, { isHedged: true });
@@ -58,7 +58,7 @@ describe('a trace', () => {
     ]);
   });
 
-  test('shows at its end what nobody ended', () => {
+  test('flags spans that are still open when the trace is closed', () => {
     const events = written((writer) => {
       writer.begin(1, 0, 'unshelve', 'vm');
       writer.mark(5, 0, 'decision', 'hedge');
@@ -67,7 +67,7 @@ describe('a trace', () => {
     expect(events.find(({ ph }) => ph === 'i')).toMatchObject({ name: 'hedge', ts: 5000, s: 't' });
   });
 
-  test('spans of a thread never overlap, each thread has a name before its first span, and the result is always the same', () => {
+  test('never overlaps spans on a thread, names each thread before its first span, and writes deterministic output', () => {
     const step = fc.record({
       afterMs: fc.integer({ min: 0, max: 3 }),
       place: fc.nat(2),

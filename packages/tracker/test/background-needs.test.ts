@@ -11,7 +11,7 @@ test.for<[FetchPriority[], boolean]>([
   [['normal'], false],
   [['background', 'normal'], false],
   [['normal', 'background'], false],
-])('with the fetches %j, a host tells the tracker that no user waits: %s', async ([priorities, isBackground]) => {
+])('reports whether a need is background-only (fetch priorities %j: %s)', async ([priorities, isBackground]) => {
   const { clock, networks, start } = createFetchCluster();
   await start('s', { role: 'seeder' });
   const node = await start('a');

@@ -22,8 +22,8 @@ function createCluster() {
 const trackersOf = (hosts: readonly LocalHost[]) => [...new Set(hosts.map(({ client }) => client.current()?.peer))];
 const ids = (...names: string[]) => names as PeerId[];
 
-describe('the choice of the tracker', () => {
-  test('all hosts use the first seeder, and know all other members', async () => {
+describe('tracker election', () => {
+  test('elects the first seeder on all hosts, and tells each host about all other members', async () => {
     const { clock, start } = createCluster();
     const hosts = [start('s2', { role: 'seeder' }), start('s1', { role: 'seeder' }), start('a'), start('b')];
     await clock.advance(5000);
@@ -31,7 +31,7 @@ describe('the choice of the tracker', () => {
     for (const { client } of hosts) expect(client.members().size).toBe(3);
   });
 
-  test.each(['killed', 'silent'])('the next host takes over within 5 s from a seeder that is %s', async (how) => {
+  test.each(['killed', 'silent'])('fails over to the next host within 5 s when the seeder is %s', async (how) => {
     const { clock, networks, start } = createCluster();
     const hosts = [
       start('s1', { role: 'seeder' }),
@@ -52,7 +52,7 @@ describe('the choice of the tracker', () => {
     }
   });
 
-  test.each([500, 1000, 1800, 2600])('nodes stay with a seeder whose timers are %i ms late', async (ms) => {
+  test.each([500, 1000, 1800, 2600])('keeps nodes connected to a seeder whose timers fire %i ms late', async (ms) => {
     const { clock, start } = createCluster();
     let lateMs = 0;
     start('s', { role: 'seeder', lateMs: () => lateMs });
@@ -65,7 +65,7 @@ describe('the choice of the tracker', () => {
     expect(losses).toBe(0);
   });
 
-  test('nodes return to a seeder that is back', async () => {
+  test('moves nodes back to a seeder after it restarts', async () => {
     const { clock, start } = createCluster();
     const seeder = start('s', { role: 'seeder' });
     const nodes = [start('a'), start('b')];
@@ -78,7 +78,7 @@ describe('the choice of the tracker', () => {
   });
 
   test.each(['close', 'kill'] as const)(
-    'a node that returns after a %s finds the others without a seeder',
+    'lets a node that restarts after a %s find the other nodes without a seeder',
     async (end) => {
       const { clock, start } = createCluster();
       const [seeder, first] = [start('s', { role: 'seeder' }), start('a')];
@@ -94,7 +94,7 @@ describe('the choice of the tracker', () => {
     },
   );
 
-  test('a node that knows only the second seeder follows it to the first', async () => {
+  test('leads a node that knows only the second seeder to the first seeder', async () => {
     const { clock, start } = createCluster();
     const hosts = [
       start('s1', { role: 'seeder' }),
@@ -105,7 +105,7 @@ describe('the choice of the tracker', () => {
     expect(trackersOf(hosts)).toEqual(['s1']);
   });
 
-  test('two seeders that do not know each other get together through their nodes', async () => {
+  test('merges two seeders that do not know each other through a shared node', async () => {
     const { clock, start } = createCluster();
     const alone = { role: 'seeder', bootstrap: [] } as const;
     const hosts = [start('s1', alone), start('s2', alone), start('a', { bootstrap: ids('s1', 's2') })];
@@ -113,7 +113,7 @@ describe('the choice of the tracker', () => {
     expect(trackersOf(hosts)).toEqual(['s1']);
   });
 
-  test('a host that calls itself a seeder takes nobody away from the real one', async () => {
+  test('ignores a host that falsely claims to be a seeder', async () => {
     const { clock, start } = createCluster();
     const seeder = start('s', { role: 'seeder' });
     start('1', { claimedRole: 'seeder', bootstrap: ids('s', 'a') });
@@ -124,7 +124,7 @@ describe('the choice of the tracker', () => {
     expect([seeder, node].map(({ client }) => client.isSeeder('1' as PeerId))).toEqual([false, false]);
   });
 
-  test('a host that joins while no seeder can be reached does not become the tracker of the others', async () => {
+  test('does not elect a host that joins while no seeder is reachable', async () => {
     const { clock, start } = createCluster();
     const seeder = start('s', { role: 'seeder' });
     const nodes = [start('a', { bootstrap: ids('s') }), start('b', { bootstrap: ids('s') })];
@@ -135,7 +135,7 @@ describe('the choice of the tracker', () => {
     expect(trackersOf(nodes)).toEqual(['a']);
   });
 
-  test('nodes without a seeder agree on one tracker, whichever host each of them knows', async () => {
+  test("converges on one tracker without a seeder, regardless of each node's bootstrap peer", async () => {
     const names = fc.shuffledSubarray(Array.from('abcdefg'), { minLength: 2 });
     await fc.assert(
       fc.asyncProperty(names, fc.infiniteStream(fc.nat()), async (order, draws) => {
@@ -150,7 +150,7 @@ describe('the choice of the tracker', () => {
     );
   });
 
-  test('the shares of the two halves of a split cluster add up to one, and the halves join again', async () => {
+  test('splits the quota shares across a network partition so that they sum to 1, and merges afterwards', async () => {
     const { clock, networks, start, shareOf } = createCluster();
     const hosts = [start('s', { role: 'seeder' }), ...Array.from('abcd').map((name) => start(name))];
     await clock.advance(5000);
@@ -164,7 +164,7 @@ describe('the choice of the tracker', () => {
     expect(shareOf('s')).toBe(1);
   });
 
-  test('the shares never add up to more than one, however hosts stop, return and are separated', async () => {
+  test('never lets the quota shares exceed 1 under any sequence of restarts and partitions', async () => {
     const nodes = Array.from('abcd');
     const step = fc.record({ remote: fc.subarray(nodes), restarted: fc.subarray(['s', ...nodes]) });
     await fc.assert(
@@ -186,7 +186,7 @@ describe('the choice of the tracker', () => {
     );
   });
 
-  test('an absent host keeps its share for any time, also on later hosts, until it is expelled', async () => {
+  test("reserves an offline host's quota share until it is expelled, even on hosts that join later", async () => {
     const { clock, networks, expelled, start, shareOf } = createCluster();
     start('s', { role: 'seeder' });
     const absent = start('a');
@@ -210,7 +210,7 @@ describe('a second seeder', () => {
     return { peer: peer as PeerId, role, ...facts };
   };
 
-  test('that becomes the tracker learns the absent hosts from the first, and no node can add one', async () => {
+  test('learns the offline hosts from the first seeder on takeover, and ignores hosts invented by a node', async () => {
     const { clock, networks, start, shareOf } = createCluster();
     start('t', { role: 'seeder' });
     const [a, ...away] = ['a', 'b', 'c', 'd'].map((name) => start(name));
@@ -228,7 +228,7 @@ describe('a second seeder', () => {
     expect(shareOf('a')).toBe(1 / 6);
   });
 
-  test('takes over although a neighbour names a false address for it', async () => {
+  test('fails over to the second seeder even if a neighbor reports a false address for it', async () => {
     const { clock, start } = createCluster();
     const first = start('s', { role: 'seeder' });
     const second = start('t', { role: 'seeder' });

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { createFetchCluster, wholePack } from './support/fetch-cluster.ts';
 import { watch } from './support/watch-fetch.ts';
 
-test('a fetch whose origin keeps failing gives up, and does not flood the tracker', async () => {
+test('fails a fetch whose origin keeps failing, without flooding the tracker', async () => {
   const { start, clock, networks } = createFetchCluster();
   await start('s', { role: 'seeder' });
   const host = await start('a');

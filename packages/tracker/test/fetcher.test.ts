@@ -26,8 +26,8 @@ async function startStorm(isSeeded = true) {
 }
 const complete = expect.objectContaining({ fetchedBytes: pack.bytes.length, wantedBytes: pack.bytes.length });
 
-describe('a fetch', () => {
-  test('takes each segment from the seeder once, however many hosts need it', async () => {
+describe('fetching segments', () => {
+  test('reads each segment from the seeder once, regardless of how many hosts need it', async () => {
     const { seeder, nodes, settle } = await startStorm();
     const reports = await settle(
       nodes.map(({ fetcher }) => fetcher.fetch(wholePack)),
@@ -40,7 +40,7 @@ describe('a fetch', () => {
     );
   });
 
-  test('counts a chunk with its source only once, however the fetches of a host overlap', async () => {
+  test('attributes each chunk to its source only once when fetches on one host overlap', async () => {
     const { chunkCount } = pack.descriptor;
     const anyFetch = fc.record({ atMs: fc.nat(300), first: fc.nat(chunkCount - 1), step: fc.constantFrom(1, 2, 7) });
     const property = fc.asyncProperty(fc.array(anyFetch, { minLength: 2, maxLength: 4 }), async (chosen) => {
@@ -63,14 +63,14 @@ describe('a fetch', () => {
     await fc.assert(property, { numRuns: propertyRuns(8) });
   });
 
-  test('reads a segment that no host has from the origin, once for the cluster', async () => {
+  test('reads a segment that no host has from the origin only once per cluster', async () => {
     const { nodes, settle, origin, originFor } = await startStorm(false);
     const fetches = nodes.map(({ fetcher, cache }) => fetcher.fetch(wholePack, { origin: originFor({ cache }) }));
     expect(await settle(fetches, 10_000)).toEqual(nodes.map(() => complete));
     expect(origin.pieces).toBe(PIECES);
   });
 
-  test('goes on when the seeder dies at any moment, and the origin sends little twice', async () => {
+  test('completes when the seeder dies at any point, with few duplicate reads from the origin', async () => {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: 0, max: 900 }), async (ms) => {
         const { seeder, nodes, settle, origin, originFor, clock } = await startStorm();
@@ -83,7 +83,7 @@ describe('a fetch', () => {
     );
   });
 
-  test('keeps its streams when another tracker takes over', async () => {
+  test('keeps streams running when another tracker takes over', async () => {
     const { seeder, first, start, settle, clock } = await startStorm(false);
     const holder = await start('h', { isFull: true });
     holder.sends = 1000;
@@ -93,7 +93,7 @@ describe('a fetch', () => {
     expect(first.abortedStreams).toBe(0);
   });
 
-  test('bans a source that sends wrong data, and takes the segment elsewhere', async () => {
+  test('bans a source that sends corrupt data, and fetches the segment elsewhere', async () => {
     const { first, start, settle, clock } = await startStorm();
     (await start('x', { isFull: true })).sends = 'corrupt';
     await clock.advance(1000);
@@ -101,14 +101,14 @@ describe('a fetch', () => {
     expect(new Set(first.banned)).toEqual(new Set(['x']));
   });
 
-  test.each([1000, 5000, 1e9])('leaves a source that needs %d ms for a piece', async (pieceMs) => {
+  test.each([1000, 5000, 1e9])('abandons a source that takes %d ms per piece', async (pieceMs) => {
     const { first, start, settle, clock } = await startStorm();
     (await start('x', { isFull: true })).sends = pieceMs;
     await clock.advance(1000);
     expect(await settle([first.fetcher.fetch(wholePack)], 12_000)).toEqual([complete]);
   });
 
-  test('ends for any chunks that fetches of one host want at any times, also if one of them is aborted', async () => {
+  test('completes arbitrary overlapping fetches on one host, even if one of them is aborted', async () => {
     const want = fc.record({
       chunks: fc.uniqueArray(fc.nat(127), { minLength: 1, size: 'medium' }),
       atMs: fc.nat(600),
@@ -133,7 +133,7 @@ describe('a fetch', () => {
     );
   });
 
-  test('fails after the time limit if no host has the chunks, and at once if the origin refuses them', async () => {
+  test('times out if no host has the chunks, and fails immediately if the origin refuses them', async () => {
     const { nodes, first, settle, origin, originFor } = await startStorm(false);
     origin.error = new CodedError('ORIGIN_NOT_FOUND', 'deleted');
     const fetches = [first.fetcher.fetch(wholePack, { origin: originFor(first) }), nodes[1]?.fetcher.fetch(wholePack)];
@@ -145,7 +145,7 @@ describe('a fetch', () => {
     expect(await settle(fetches as Promise<unknown>[], 60_000)).toMatchObject([noSource, noSource]);
   });
 
-  test('fails with the error of a full disk', async () => {
+  test("rejects with the cache's error when the disk is full", async () => {
     const { first, settle } = await startStorm();
     const full = new CodedError('CACHE_DISK_FULL', 'the disk is full');
     first.cache.writePiece = () => Promise.reject(full);
@@ -153,7 +153,7 @@ describe('a fetch', () => {
   });
 });
 
-test('the tracker knows which hosts have a pack, and forgets a pack that a host has evicted', async () => {
+test('tracks which hosts have a pack, and drops a host that evicts it', async () => {
   const { first, nodes, settle, clock } = await startStorm();
   const holders = async (): Promise<unknown> => {
     const requested = nodes[1]?.fetcher.holdings(

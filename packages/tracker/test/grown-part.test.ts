@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { createFetchCluster, pack } from './support/fetch-cluster.ts';
 import { chunksFrom, watch } from './support/watch-fetch.ts';
 
-test('a holder of a part is tried again when it has received more of the segment', async () => {
+test('retries a partial holder after it receives more of the segment', async () => {
   const { start, clock, originFor } = createFetchCluster();
   await start('s', { role: 'seeder' });
   const [holder, host] = [await start('a'), await start('b')];

@@ -6,7 +6,7 @@ import { Server } from '../src/server/tracker-server.ts';
 import { batchMessage, memberChannel } from '../src/stream-messages.ts';
 import { createLocalCluster } from './support/local-cluster.ts';
 
-test('while hosts join a large cluster, each member learns of all with one message in a second', async () => {
+test('batches join notices into one message per second per member in a large cluster', async () => {
   const { clock } = createLocalCluster();
   const deps = { self: 's' as PeerId, roster: new Map(), clock, random: systemRandom, logger: silentLogger };
   const server = new Server(deps);

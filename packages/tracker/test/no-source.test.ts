@@ -13,7 +13,7 @@ async function startFetch({ isSeeded = false, hasOrigin = false }) {
   return { ...cluster, node, seen, fetch: watch(node.fetcher.fetch(wholePack, { origin, onNoSource })) };
 }
 
-test('a fetch reports that it has no source, again and again until each segment is assigned one', async () => {
+test('calls onNoSource repeatedly until every segment has been assigned a source', async () => {
   const { clock, start, node, seen, fetch } = await startFetch({});
   await clock.advance(5000);
   seen.reports = 0;
@@ -27,8 +27,11 @@ test('a fetch reports that it has no source, again and again until each segment 
   expect([fetch.state, seen.reports]).toEqual(['done', 0]);
 });
 
-test.for([{ isSeeded: true }, { hasOrigin: true }])('a fetch with %j reports no missing source', async (sources) => {
-  const { clock, seen, fetch } = await startFetch(sources);
-  await clock.advance(20_000);
-  expect([fetch.state, seen.reports]).toEqual(['done', 0]);
-});
+test.for([{ isSeeded: true }, { hasOrigin: true }])(
+  'does not call onNoSource if a source exists: %j',
+  async (sources) => {
+    const { clock, seen, fetch } = await startFetch(sources);
+    await clock.advance(20_000);
+    expect([fetch.state, seen.reports]).toEqual(['done', 0]);
+  },
+);

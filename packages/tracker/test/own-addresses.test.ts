@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { createLocalCluster } from './support/local-cluster.ts';
 
-test('a host keeps its tracker while it cannot list its addresses', async () => {
+test('stays connected to the tracker while the host cannot list its addresses', async () => {
   const { clock, add } = createLocalCluster();
   const hosts = [add('s', { role: 'seeder' }), add('a')];
   for (const host of hosts) host.start();
@@ -14,7 +14,7 @@ test('a host keeps its tracker while it cannot list its addresses', async () => 
   expect(hosts.map(({ client }) => client.current()?.peer)).toEqual(['s', 's']);
 });
 
-test('hosts close their connections to a host that has a new address, and no others', async () => {
+test('closes the connections to a host only when its address has changed', async () => {
   const { clock, add } = createLocalCluster();
   const [s, a, b] = [add('s', { role: 'seeder' }), add('a'), add('b')];
   let addresses = ['/ip4/10.0.0.2/tcp/1', '/ip6/fd00::2/tcp/1'];

@@ -5,7 +5,7 @@ import { createLocalCluster } from './support/local-cluster.ts';
 const blob = pb.message<{ bytes: Uint8Array }>('Blob', { bytes: [1, pb.bytes(2 ** 20)] });
 const channel = { number: 99, update: blob, notice: blob };
 
-test('a host is never cut off by its own tracker', async () => {
+test('never disconnects a host from its own tracker for exceeding its credit', async () => {
   const { clock, add } = createLocalCluster();
   const host = add('a');
   let joins = 0;

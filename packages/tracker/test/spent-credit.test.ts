@@ -5,7 +5,7 @@ import { createLocalCluster } from './support/local-cluster.ts';
 const blob = pb.message<{ bytes: Uint8Array }>('Blob', { bytes: [1, pb.bytes(2 ** 20)] });
 const channel = { number: 99, update: blob, notice: blob };
 
-test('a large host that has once spent its credit gets a lasting session again', async () => {
+test('lets a host with a large state regain a stable session after exhausting its credit', async () => {
   const { clock, add } = createLocalCluster();
   const [seeder, host] = [add('s', { role: 'seeder' }), add('a')];
   let joins = 0;
@@ -25,7 +25,7 @@ test('a large host that has once spent its credit gets a lasting session again',
   expect([joins, host.client.current()?.peer]).toEqual([0, 's']);
 });
 
-test('a host that sends an update after each paced notice is slowed, and keeps its session', async () => {
+test('throttles a host that responds to every paced notice with an update, without closing its session', async () => {
   const { clock, add } = createLocalCluster();
   const seeder = add('s', { role: 'seeder' });
   const host = add('a');
@@ -47,7 +47,7 @@ test('a host that sends an update after each paced notice is slowed, and keeps i
   expect(counts.updates).toBeGreaterThan(8 * 50);
 });
 
-test.each([1, 20])('a node pays for the notices that it makes the tracker send to %i others', async (count) => {
+test.each([1, 20])('charges a node for the notices that it makes the tracker send to %i other hosts', async (count) => {
   const { clock, add } = createLocalCluster();
   const seeder = add('s', { role: 'seeder' });
   const others = Array.from({ length: count }, (_, at) => add(`h${'x'.repeat(at)}`));

@@ -5,7 +5,7 @@ import { createScheduler, segmentChannel } from '../src/decisions.ts';
 import { createFetchCluster, pack, wholePack } from './support/fetch-cluster.ts';
 import { chunksFrom, watch } from './support/watch-fetch.ts';
 
-test('a fetch from a seeder does not wait behind reads of the origin that wait for the limit', async () => {
+test('does not queue a fetch from a seeder behind origin reads that are waiting for quota', async () => {
   const { start, clock } = createFetchCluster();
   const [seeder, host] = [await start('s', { role: 'seeder' }), await start('a')];
   for (const piece of [30, 31]) await seeder.cache.writePiece(pack.piece(piece, 15));
@@ -18,7 +18,7 @@ test('a fetch from a seeder does not wait behind reads of the origin that wait f
   expect(fetch.state).toBe('done');
 });
 
-test('fetches that wait behind others of the same host do not give up; one without a source still does', async () => {
+test('does not time out fetches queued behind others on the same host, but does time out one without a source', async () => {
   const { start, clock } = createFetchCluster();
   const [seeder, host] = [await start('s', { role: 'seeder' }), await start('a')];
   for (let piece = 0; piece < 30; piece += 1) await seeder.cache.writePiece(pack.piece(piece, 15));
@@ -34,7 +34,7 @@ test('fetches that wait behind others of the same host do not give up; one witho
   expect(fetches[15]?.state).toContain('without progress');
 });
 
-test('a fetch with an origin does not make the tracker ask that origin for the chunks of another fetch', async () => {
+test("does not assign one fetch's origin to chunks that only another fetch needs", async () => {
   const { start, clock, networks, originFor } = createFetchCluster();
   await start('s', { role: 'seeder' });
   const { fetcher, cache } = await start('a');
@@ -47,7 +47,7 @@ test('a fetch with an origin does not make the tracker ask that origin for the c
   expect(messages).toBeLessThan(100);
 });
 
-test('a download is served at any place behind a large one that waits for a paused origin or seeder', () => {
+test('serves a download at any queue position behind a large one that waits for a paused origin or seeder', () => {
   const cases = [
     { waitsFor: 'origin', holder: 'node' },
     { waitsFor: 'origin', holder: 'seeder' },
@@ -71,7 +71,7 @@ test('a download is served at any place behind a large one that waits for a paus
     }
 });
 
-test('a fetch that replaces another one does not blame the holder, and reads nothing from the origin', async () => {
+test('does not penalize the holder or read from the origin when one fetch replaces another', async () => {
   for (let stopMs = 1; stopMs < 30; stopMs += 1) {
     const { start, clock, origin, originFor } = createFetchCluster();
     const [, , host] = [await start('s', { role: 'seeder' }), await start('a', { isFull: true }), await start('b')];
@@ -91,17 +91,20 @@ test('a fetch that replaces another one does not blame the holder, and reads not
 test.each([
   ['seeder', true],
   ['node', false],
-] as const)('a %s as the tracker can claim for long that an image spreads: %s', async (role, isTrustedHost) => {
-  const { add, start, clock } = createFetchCluster();
-  const liar = add('a', { role });
-  const notice = { cancelled: [], assigned: [], unavailable: [], isSpreading: true };
-  liar.tracker.serve(segmentChannel, (context) => ({ update() {}, tick: () => context.send('b' as PeerId, notice) }));
-  liar.start();
-  const { fetcher } = await start('b', { bootstrap: [liar.peer] });
-  await clock.advance(4000);
-  let lastMs = 0;
-  watch(fetcher.fetch(chunksFrom(0, 8), { onSpread: () => void (lastMs = clock.now()) }));
-  await clock.advance(20_000);
-  expect(lastMs).toBeGreaterThan(4000);
-  expect(lastMs > 10_000).toBe(isTrustedHost);
-});
+] as const)(
+  'honors prolonged reports that an image is spreading only from a seeder (tracker is a %s: %s)',
+  async (role, isTrustedHost) => {
+    const { add, start, clock } = createFetchCluster();
+    const liar = add('a', { role });
+    const notice = { cancelled: [], assigned: [], unavailable: [], isSpreading: true };
+    liar.tracker.serve(segmentChannel, (context) => ({ update() {}, tick: () => context.send('b' as PeerId, notice) }));
+    liar.start();
+    const { fetcher } = await start('b', { bootstrap: [liar.peer] });
+    await clock.advance(4000);
+    let lastMs = 0;
+    watch(fetcher.fetch(chunksFrom(0, 8), { onSpread: () => void (lastMs = clock.now()) }));
+    await clock.advance(20_000);
+    expect(lastMs).toBeGreaterThan(4000);
+    expect(lastMs > 10_000).toBe(isTrustedHost);
+  },
+);

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { createFetchCluster, pack } from './support/fetch-cluster.ts';
 import { chunksFrom, watch } from './support/watch-fetch.ts';
 
-test('a fetch ends when something else writes the segments of its stalled streams', async () => {
+test('completes a fetch when something else writes the segments of its stalled streams', async () => {
   const { start, clock } = createFetchCluster();
   await start('s', { role: 'seeder' });
   const host = await start('a');

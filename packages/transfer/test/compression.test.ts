@@ -36,8 +36,8 @@ function startSender({ isSeeder = false, linkBytesPerSecond = Infinity } = {}) {
   return { machine, compressor, connect };
 }
 
-describe('the choice', () => {
-  test('an answer is compressed if and only if it arrives sooner, also if answers share the link', () => {
+describe('the decision to compress', () => {
+  test('compresses a response if and only if it then arrives sooner, even when responses share the link', () => {
     const cases = fc.record({
       mbits: fc.integer({ min: 1, max: 100_000 }),
       compressMbPerSecond: fc.integer({ min: 20, max: 2000 }),
@@ -63,20 +63,20 @@ describe('the choice', () => {
     [1000, true],
     [2500, false],
     [100_000, false],
-  ])('a link of %i Mbit/s gets frames: %s', (mbits, isFrame) => {
+  ])('compresses only on slow links (%i Mbit/s: %s)', (mbits, isFrame) => {
     for (const isSeeder of [false, true]) expect(startSender({ isSeeder }).connect(mbits * MBIT)()).toBe(isFrame);
   });
 
-  test('a fast link that many answers share is not a slow link', () => {
+  test('does not mistake a fast link shared by many responses for a slow link', () => {
     expect(startSender().connect((10_000 * MBIT) / 20)(text, 20)).toBe(false);
   });
 
-  test('a host whose own link is slow compresses, whatever its clients report', () => {
+  test("compresses if the host's own link is slow, regardless of what clients report", () => {
     const send = startSender({ linkBytesPerSecond: 300 * MBIT }).connect(100_000 * MBIT);
     expect([send(text, 1), send(text, 20)]).toEqual([true, true]);
   });
 
-  test('without a report a seeder compresses and a node does not, until another client has reported', () => {
+  test('compresses by default on a seeder but not on a node, until any client reports a speed', () => {
     const seeder = startSender({ isSeeder: true });
     const node = startSender();
     expect([seeder.connect(0)(), node.connect(0)()]).toEqual([true, false]);
@@ -85,7 +85,7 @@ describe('the choice', () => {
     expect([seeder.connect(0)(), node.connect(0)()]).toEqual([false, true]);
   });
 
-  test('a limit makes a fast link slow, until it is lifted', () => {
+  test('compresses on a fast link while a rate limit applies', () => {
     const { compressor, connect } = startSender();
     const send = connect(10_000 * MBIT);
     compressor.noteLimits({ ms: 20, bytes: BLOCK_BYTES });
@@ -94,7 +94,7 @@ describe('the choice', () => {
     expect(send()).toBe(false);
   });
 
-  test('less than a tenth of data that does not compress is tried, and other data is noticed within 16 records', () => {
+  test('tries to compress under 10% of incompressible data, and detects compressible data within 16 records', () => {
     const { machine, connect } = startSender();
     const send = connect(100 * MBIT);
     let attempts = 0;
@@ -107,7 +107,7 @@ describe('the choice', () => {
     expect(Array.from({ length: 20 }, () => send()).slice(15)).not.toContain(false);
   });
 
-  test('one slow attempt changes nothing, but a thread that stays slow sends plain chunks until it recovers', () => {
+  test('ignores one slow attempt, but stops compressing while the thread remains slow', () => {
     const { machine, connect } = startSender();
     const send = connect(300 * MBIT);
     machine.msPerBlock = 100;
@@ -117,14 +117,14 @@ describe('the choice', () => {
     expect(Array.from({ length: 200 }, () => send()).at(-1)).toBe(true);
   });
 
-  test('an urgent record is a whole block on a fast link, and less than two chunks on a slow one', () => {
+  test('limits an urgent record to a full block on a fast link, and to under two chunks on a slow one', () => {
     expect(urgentRecordBytes({ waitMsPerByte: 1000 / (100 * MBIT) })).toBe(BLOCK_BYTES);
     expect(urgentRecordBytes({ waitMsPerByte: 1000 / (10 * MBIT) })).toBeLessThan(2 * 65_536);
   });
 });
 
-describe('the speed of a link', () => {
-  test('is measured within records, whatever the source does between them', () => {
+describe('link speed measurement', () => {
+  test('measures link speed within records, regardless of the gaps between them', () => {
     const gaps = fc.array(fc.nat(5000), { minLength: 1 });
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 10_000 }), gaps, (mbits, gapsMs) => {
@@ -144,7 +144,7 @@ describe('the speed of a link', () => {
     );
   });
 
-  test('is unknown after a few bytes, and follows a change', () => {
+  test('reports an unknown link speed after only a few bytes, and tracks speed changes', () => {
     expect(linkSpeedOf(addSample(NO_PACE, { ms: 5, bytes: 10_000 }))).toBe(0);
     const fast = addSample(NO_PACE, { ms: 0, bytes: 1e9 });
     expect(linkSpeedOf(fast)).toBe(MAX_LINK_BYTES_PER_SECOND);
@@ -152,17 +152,20 @@ describe('the speed of a link', () => {
   });
 });
 
-describe('a frame', () => {
-  test.each([text, noise, text.subarray(0, 1)].map((plain) => ({ plain })))('decodes to its bytes: %#', ({ plain }) => {
-    expect(Buffer.compare(decodeFrame(encodeFrame(plain)) ?? Buffer.of(), plain)).toBe(0);
-  });
+describe('zstd frames', () => {
+  test.each([text, noise, text.subarray(0, 1)].map((plain) => ({ plain })))(
+    'decodes a frame to the original bytes: %#',
+    ({ plain }) => {
+      expect(Buffer.compare(decodeFrame(encodeFrame(plain)) ?? Buffer.of(), plain)).toBe(0);
+    },
+  );
 
   test.each<[string, () => Uint8Array]>([
     ['is one byte larger than a block', () => zstdCompressSync(Buffer.alloc(BLOCK_BYTES + 1))],
     ['is followed by another', () => Buffer.concat([encodeFrame(text), encodeFrame(text)])],
     ['is cut', () => encodeFrame(text).subarray(0, -5)],
     ['demands a window of 128 MiB', () => Buffer.from('28b52ffd008809000041', 'hex')],
-  ])('is refused if it %s', (_, frame) => {
+  ])('rejects a frame that %s', (_, frame) => {
     expect(decodeFrame(frame())).toBeUndefined();
   });
 });

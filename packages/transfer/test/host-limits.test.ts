@@ -44,14 +44,17 @@ function startThreads() {
   return { clock, first, further, certified, ports: [port1, port2] as const, roundTrip, run, startFlow };
 }
 
-test.each(['upload', 'download'] as const)('flows on two threads share one %s limit equally', async (direction) => {
-  const { first, further, run, startFlow } = startThreads();
-  const flows = [first, further].map((limits) => startFlow(limits[direction]));
-  await run(2000);
-  for (const { bytes } of flows) expect(bytes / (2 * RATE)).toBeCloseTo(0.5, 1);
-});
+test.each(['upload', 'download'] as const)(
+  'shares one %s limit equally between flows on two threads',
+  async (direction) => {
+    const { first, further, run, startFlow } = startThreads();
+    const flows = [first, further].map((limits) => startFlow(limits[direction]));
+    await run(2000);
+    for (const { bytes } of flows) expect(bytes / (2 * RATE)).toBeCloseTo(0.5, 1);
+  },
+);
 
-test('a peer gets no more of the limit with connections on more threads', async () => {
+test('does not give a peer a larger share of the limit for using connections on more threads', async () => {
   const { first, further, run, startFlow } = startThreads();
   for (const limits of [first, first, further, further]) startFlow(limits.upload, { owner: 'greedy' });
   const modest = startFlow(further.upload, { owner: 'modest' });
@@ -59,7 +62,7 @@ test('a peer gets no more of the limit with connections on more threads', async 
   expect(modest.bytes / (2 * RATE)).toBeGreaterThan(0.45);
 });
 
-test('urgent flows on a further thread get three quarters', async () => {
+test('gives urgent flows on an additional thread three quarters of the limit', async () => {
   const { first, further, run, startFlow } = startThreads();
   startFlow(first.download);
   const urgent = [1, 2].map(() => startFlow(further.download, { isUrgent: true }));
@@ -67,7 +70,7 @@ test('urgent flows on a further thread get three quarters', async () => {
   expect(urgent.reduce((sum, { bytes }) => sum + bytes, 0) / (2 * RATE)).toBeCloseTo(0.75, 1);
 });
 
-test('a limit that is not reached costs no call for each record, until its rate changes', async () => {
+test('avoids a cross-thread call per record while the limit is not reached, until the rate changes', async () => {
   const { first, further, clock } = startThreads();
   const waiting = first.upload.take(1);
   await clock.advance(50);
@@ -78,7 +81,7 @@ test('a limit that is not reached costs no call for each record, until its rate 
   await expect(further.upload.take(1000)).resolves.toBeUndefined();
 });
 
-test.each(['is cancelled', 'has lost its thread'])('a call that %s delays no other', async (how) => {
+test.each(['is cancelled', 'has lost its thread'])('does not delay other calls after a call %s', async (how) => {
   const { first, further, clock, ports, roundTrip } = startThreads();
   const cancel = new AbortController();
   further.upload.take(1000 * RATE, cancel)?.catch(() => {}); // canceled below
@@ -96,7 +99,7 @@ test.each(['is cancelled', 'has lost its thread'])('a call that %s delays no oth
   expect(first.isShared()).toBe(how === 'is cancelled');
 });
 
-test('the probes and the handshakes of all threads count together', async () => {
+test('counts probes and handshakes across all threads', async () => {
   const { first, further, certified } = startThreads();
   further.noteCertified('192.0.2.7', peer);
   const probes = Array.from({ length: 200 }, (_, i) => (i % 2 === 0 ? first : further).admitsProbe(peer));

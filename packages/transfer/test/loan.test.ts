@@ -20,35 +20,38 @@ function playedThread(index: number) {
   return { index, streams: 0, connections: 0, messages, send, stop: async () => {} };
 }
 
-test.each(['has returned it', 'has died'])('an arriving file stays open until a relaying thread %s', async (how) => {
-  const host = await startHost({ listen: [] });
-  onTestFinished(() => host.close());
-  const { peer, cache, clock } = host;
-  const writing = playedThread(0);
-  const relaying = playedThread(1);
-  const threads = { first: () => writing, choose: () => writing, noteStream() {}, shouldLeave: () => false };
-  const parts = { threads, arrivals: createArrivals(clock), traffic: createTrafficTable(() => false) };
-  const deps = { ...host.deps, ...parts, self: peer, files: cache.chunkFiles as ChunkFiles };
-  const clients = createClientTable(threads, clock);
-  const client = createSegmentClient(deps);
-  const server = createSegmentServer({ ...deps, clients });
+test.each(['has returned it', 'has died'])(
+  'keeps the file of an incoming segment open until a relaying thread %s',
+  async (how) => {
+    const host = await startHost({ listen: [] });
+    onTestFinished(() => host.close());
+    const { peer, cache, clock } = host;
+    const writing = playedThread(0);
+    const relaying = playedThread(1);
+    const threads = { first: () => writing, choose: () => writing, noteStream() {}, shouldLeave: () => false };
+    const parts = { threads, arrivals: createArrivals(clock), traffic: createTrafficTable(() => false) };
+    const deps = { ...host.deps, ...parts, self: peer, files: cache.chunkFiles as ChunkFiles };
+    const clients = createClientTable(threads, clock);
+    const client = createSegmentClient(deps);
+    const server = createSegmentServer({ ...deps, clients });
 
-  const { descriptor } = newPack();
-  await cache.addPack(descriptor);
-  const source = { peer, addresses: [], dataAddresses: ['127.0.0.1:1'] };
-  const wanted = { source, descriptor, segment: 0, chunks: fullChunkSet(descriptor.chunkCount) };
-  const { done } = client.receive(wanted, new AbortController());
-  const request = encodeRequest({ pack: descriptor.id }).subarray(LENGTH_BYTES);
-  clients.handle(relaying, { kind: 'connected', connection: 1, peer, isLibp2p: false });
-  server.handle({ kind: 'request', id: 5, connection: 1, request, answered: 0 });
-  await until(() => relaying.messages.length > 0);
-  expect(relaying.messages).toMatchObject([{ kind: 'grant', grant: { segment: { arriving: expect.anything() } } }]);
+    const { descriptor } = newPack();
+    await cache.addPack(descriptor);
+    const source = { peer, addresses: [], dataAddresses: ['127.0.0.1:1'] };
+    const wanted = { source, descriptor, segment: 0, chunks: fullChunkSet(descriptor.chunkCount) };
+    const { done } = client.receive(wanted, new AbortController());
+    const request = encodeRequest({ pack: descriptor.id }).subarray(LENGTH_BYTES);
+    clients.handle(relaying, { kind: 'connected', connection: 1, peer, isLibp2p: false });
+    server.handle({ kind: 'request', id: 5, connection: 1, request, answered: 0 });
+    await until(() => relaying.messages.length > 0);
+    expect(relaying.messages).toMatchObject([{ kind: 'grant', grant: { segment: { arriving: expect.anything() } } }]);
 
-  client.handleThreadExit(writing);
-  await until(() => relaying.messages.some(({ kind }) => kind === 'recall'));
-  expect(await Promise.race([done, sleep(100, 'still open')])).toBe('still open');
+    client.handleThreadExit(writing);
+    await until(() => relaying.messages.some(({ kind }) => kind === 'recall'));
+    expect(await Promise.race([done, sleep(100, 'still open')])).toBe('still open');
 
-  if (how === 'has died') server.handleThreadExit(relaying);
-  else server.handle({ kind: 'returned', id: 5 });
-  expect(await done).toMatchObject({ outcome: 'failed' });
-});
+    if (how === 'has died') server.handleThreadExit(relaying);
+    else server.handle({ kind: 'returned', id: 5 });
+    expect(await done).toMatchObject({ outcome: 'failed' });
+  },
+);

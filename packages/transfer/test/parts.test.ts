@@ -11,7 +11,7 @@ import type { Incoming } from '../src/connection-table.ts';
 
 const peer = 'peer' as PeerId;
 
-test('a data address without a host means each host of the source, the connected one first', () => {
+test("expands a data address without a host to all of the source's IP addresses, the connected one first", () => {
   const dataAddresses = ['/ip6/::/tcp/48', '/ip6/fd00::9/tcp/49', '/dns/seeder.example/tcp/50'].map((multiaddr) =>
     dataAddressOf(parseEndpoint(multiaddr)),
   );
@@ -24,7 +24,7 @@ test('a data address without a host means each host of the source, the connected
   ]);
 });
 
-test('the addresses of a hostile source become at most eight endpoints that a socket accepts', () => {
+test("reduces a malicious source's addresses to at most eight valid endpoints", () => {
   const host = fc.oneof(fc.string({ unit: 'binary-ascii' }), fc.ipV4(), fc.constant(''));
   const addresses = fc.array(
     host.map((name) => `/dns/${name}/tcp/1`),
@@ -40,7 +40,7 @@ test('the addresses of a hostile source become at most eight endpoints that a so
   );
 });
 
-test('hosts with any number of connections exceed no limit, and never close the connection of another', () => {
+test("enforces the connection limits without letting greedy hosts displace an honest host's connection", () => {
   const limits = { maxPerOwner: 4, maxTotal: 10 };
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(2), fc.boolean()), { maxLength: 60, size: 'max' }), (attempts) => {
@@ -57,7 +57,7 @@ test('hosts with any number of connections exceed no limit, and never close the 
   );
 });
 
-test('a stream that is pumped to another thread is read only as fast as that thread reads', async () => {
+test('applies backpressure to a stream that is piped to another thread', async () => {
   let blocks = 0;
   const source = new Duplex({
     read: () => void source.push(Buffer.alloc(65_536, (blocks += 1))),

@@ -8,7 +8,7 @@ import type { Connection } from '../src/thread/connection.ts';
 import type { Dialer } from '../src/thread/dialer.ts';
 import { probe } from '../src/thread/probe.ts';
 
-test('a probe reads the answer that arrived while its process stood still', async () => {
+test('accepts a probe response that arrived while the process was suspended', async () => {
   const timers = new Set<() => void>();
   const clock: Clock = { ...createVirtualClock(), after: (_, ring) => (timers.add(ring), () => timers.delete(ring)) };
   const connection: Connection = { stream: new PassThrough(), onBytes() {}, onClose() {}, receivedBytes: 0 };

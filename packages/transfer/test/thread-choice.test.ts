@@ -13,21 +13,21 @@ function loadsAt(bytesPerSecond: number, gaps: readonly number[]): Load[] {
   return gaps.map((ms) => (load = loadAt(load, load.atMs + ms, load.totalBytes + (ms * bytesPerSecond) / 1000)));
 }
 
-test('a link of 100 Mbit/s starts no thread, however seldom the load is measured', () => {
+test('starts no additional thread for a 100 Mbit/s link, however rarely the load is measured', () => {
   fc.assert(fc.property(gapsMs, (gaps) => loadsAt(100e6 / 8, gaps).every((load) => threadsWanted(load, 12, 64) === 1)));
 });
 
-test('a small image starts no thread, however fast it arrives', () => {
+test('starts no additional thread for a small image, however fast it arrives', () => {
   expect(threadsWanted(loadAt(loadAt(NO_LOAD, 0, 0), 1, 30 * MIB), 4, 64)).toBe(1);
 });
 
-test('a link of 1 Gbit/s starts a thread for each stream within half a second, up to four', () => {
+test('starts one thread per stream, up to four, within half a second on a 1 Gbit/s link', () => {
   const load = loadsAt(1e9 / 8, [100, 100, 100, 100]).at(-1) ?? NO_LOAD;
   expect([1, 3, 4, 100].map((streams) => threadsWanted(load, streams, 64))).toEqual([1, 3, 4, 4]);
   expect([1, 2, 5, 8].map((cores) => threadsWanted(load, 100, cores))).toEqual([1, 1, 2, 4]);
 });
 
-test('a thread gets no new work for longer than a handshake takes before it ends, and never ends while it is used', () => {
+test('drains a thread for longer than the handshake timeout before stopping it, and never stops one in use', () => {
   const heavy = loadAt(loadAt(NO_LOAD, 0, 0), 0, 100 * MIB);
   const after = (ms: number): Load => loadAt(heavy, ms, heavy.totalBytes);
   fc.assert(fc.property(fc.nat(100_000), (ms) => !(isSpreading(after(ms)) && mayEnd(after(ms + 20_000), IDLE))));
@@ -35,7 +35,7 @@ test('a thread gets no new work for longer than a handshake takes before it ends
   expect(uses.map((use) => mayEnd(after(60_000), use))).toEqual([true, false, false]);
 });
 
-test('connections that move reach threads on which they stay, and no thread is idle while another has two', () => {
+test('rebalances connections to a stable state in which no thread is idle while another has two streams', () => {
   fc.assert(
     fc.property(fc.array(fc.nat(20), { minLength: 4, maxLength: 4 }), (counts) => {
       const threads = counts.map((count) => ({ streams: count, connections: count }));

@@ -87,8 +87,8 @@ async function rawClient(host: TestHost, credentials = newCredentials()): Promis
   return client;
 }
 
-describe('segments', () => {
-  test('all segments of a pack arrive over one connection, and both hosts count them', async () => {
+describe('segment transfers', () => {
+  test('transfers all segments of a pack over one connection, and counts the traffic on both hosts', async () => {
     const pack = newPack({ chunkCount: 19, chunkBytes: (chunk) => [262_144, 16_384, 70_001][chunk % 3] ?? 0 });
     await a.put(pack);
     b.otherZone.add(a.peer);
@@ -113,7 +113,7 @@ describe('segments', () => {
     expect(a.transfer.stats()).toMatchObject(sent);
   });
 
-  test('any mask delivers exactly its missing chunks', async () => {
+  test('delivers exactly the missing chunks for any chunk mask', async () => {
     const random = createSeededRandom(1);
     const some = (): number[] => ALL.filter(() => (random.bytes(1)[0] ?? 0) < 170);
     for (let round = 0; round < 24; round += 1) {
@@ -128,14 +128,14 @@ describe('segments', () => {
     }
   });
 
-  test('a source sends what it has, and marks the rest as absent', async () => {
+  test('sends the chunks that the source has, and marks the rest as absent', async () => {
     const pack = newPack();
     await a.put(pack, [pack.piece(0, 0b0110), pack.piece(1, 0b0001)]);
     expect(await a.afterWaiting(fetchFrom(a, pack))).toMatchObject({ outcome: 'absent' });
     expect(await b.chunksOf(pack)).toEqual([1, 2, 4]);
   });
 
-  test('a source does not wait for chunks that it lacks if the request skips them', async () => {
+  test('does not wait for missing chunks if the request sets skipsMissing', async () => {
     const pack = newPack();
     await a.put(pack, [pack.piece(1)]);
     const client = await rawClient(a);
@@ -143,7 +143,7 @@ describe('segments', () => {
     expect(await client.read(4)).toEqual(absentRecord(4));
   });
 
-  test('a client that reports a slow link gets frames of at most a block, and smaller ones if it is urgent', async () => {
+  test('sends frames of at most one block over a slow link, and smaller frames for an urgent request', async () => {
     const pack = newPack({ isCompressible: true, chunkBytes: () => 65_536 });
     await c.put(pack);
     const client = await rawClient(c);
@@ -158,7 +158,7 @@ describe('segments', () => {
     }
   });
 
-  test('a host reports a slow link in its next request', async () => {
+  test('reports a slow link to the source in the next request', async () => {
     const packs = [1, 2].map(() => newPack({ chunkBytes: () => 16_384 }));
     const source = await rawServer(async ({ pack: id }, socket) => {
       const answer = chunks(packs.find(({ descriptor }) => descriptor.id === id) as SamplePack, 0, 8);
@@ -175,7 +175,7 @@ describe('segments', () => {
     expect(second).toBeLessThan(100e6);
   });
 
-  test('hosts with an upload limit compress what they send and relay, and all count the bytes on the wire', async () => {
+  test('compresses sent and relayed data under an upload limit, and counts the wire bytes on all hosts', async () => {
     const [seeder, relay] = await Promise.all([startHost(), startHost()]);
     onTestFinished(async () => void (await Promise.all([seeder.close(), relay.close()])));
     for (const host of [seeder, relay]) host.transfer.setRates({ ...NO_LIMITS, uploadBytesPerSecond: 2e6 });
@@ -195,7 +195,7 @@ describe('segments', () => {
     expect(await c.chunksOf(pack)).toEqual(ALL);
   });
 
-  test('chunks arrive at their places, in an image file or beside it', async () => {
+  test('writes each chunk to its correct position, in the image file or in the pack file', async () => {
     const pack = newPack({ isCompressible: true });
     // Chunks 3 and 7 are stored in the pack's own file. Chunk 3's offset there equals the offset that follows chunk 2
     // in the image.
@@ -210,8 +210,8 @@ describe('segments', () => {
   });
 });
 
-describe('streams that are still running', () => {
-  test('chunks pass a chain of hosts before the segment has ended, also if the children ask first', async () => {
+describe('streams in progress', () => {
+  test('relays chunks along a chain of hosts before the segment is complete, even if downstream hosts request first', async () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 3));
     const last = await a.receive(c, pack);
@@ -225,7 +225,7 @@ describe('streams that are still running', () => {
     expect(await a.chunksOf(pack)).toEqual(ALL);
   });
 
-  test('each chunk becomes present while its stream still runs', async () => {
+  test('makes each chunk available in the cache while its stream is still running', async () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 1));
     const stream = await b.receive(source, pack);
@@ -236,7 +236,7 @@ describe('streams that are still running', () => {
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });
 
-  test('on a slow link, a chunk is passed on before its record has ended', async () => {
+  test('relays a chunk before the rest of its record has arrived over a slow link', async () => {
     const pack = newPack();
     const answer = chunks(pack, 0, 8);
     const source = await stalledSource(answer.subarray(0, 10));
@@ -249,7 +249,7 @@ describe('streams that are still running', () => {
     expect([(await parent.done).outcome, (await child.done).outcome]).toEqual(['complete', 'complete']);
   });
 
-  test('an aborted stream keeps its chunks, and a child goes on with the stream that replaces it', async () => {
+  test('keeps the chunks of an aborted stream, and continues relaying from its replacement', async () => {
     const pack = newPack();
     await a.put(pack);
     const stop = new AbortController();
@@ -264,7 +264,7 @@ describe('streams that are still running', () => {
     expect(await child.done).toMatchObject({ outcome: 'complete' });
   });
 
-  test('a broken connection keeps the whole chunks of its last record, and the child gets an answer', async () => {
+  test('keeps the complete chunks of the last record when a connection breaks, and responds to the downstream host', async () => {
     const pack = newPack();
     const source = await rawServer((_, socket) => socket.end(chunks(pack, 0, 8).subarray(0, 7000)));
     const child = await c.receive(b, pack);
@@ -273,7 +273,7 @@ describe('streams that are still running', () => {
     expect(await c.chunksOf(pack)).toEqual([0, 1]);
   });
 
-  test('a download from the origin can write the same pieces, while frames arrive', async () => {
+  test('lets an origin download write the same pieces while frames are arriving', async () => {
     const pack = newPack({ isCompressible: true });
     const source = await stalledSource(frameOf(pack.run(0, 4)));
     const stream = await b.receive(source, pack);
@@ -286,7 +286,7 @@ describe('streams that are still running', () => {
     expect(await b.chunksOf(pack)).toEqual(ALL);
   });
 
-  test('an image file is linked although a stalled stream has a part of it', async () => {
+  test('links an image file even if a stalled stream is still writing part of it', async () => {
     const pack = newPack();
     const image = sampleImage('overtaken', [pack]);
     await b.cache.beginImage?.(image);
@@ -297,7 +297,7 @@ describe('streams that are still running', () => {
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });
 
-  test('a pack that is discarded is not served any further', async () => {
+  test('stops serving a pack once it is discarded', async () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 3));
     const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
@@ -314,7 +314,7 @@ describe('streams that are still running', () => {
     );
   });
 
-  test('a full disk rejects the stream, and no chunk becomes present', async () => {
+  test('rejects the stream and caches no chunks when the disk is full', async () => {
     const pack = newPack();
     await a.put(pack);
     await b.cache.addPack(pack.descriptor);
@@ -325,11 +325,11 @@ describe('streams that are still running', () => {
   });
 });
 
-describe('damage', () => {
+describe('damaged and corrupt data', () => {
   test.each<[string, (pack: SamplePack) => Promise<unknown>, number[]]>([
     ['a rotten chunk', (pack) => a.put(pack).then(() => a.damage(pack, 5)), [0, 1, 2, 3, 4, 6, 7]],
     ['a file that was cut', (pack) => a.put(pack).then(() => truncate(a.pathOf(pack), 7000)), [0, 1]],
-  ])('an honest host with %s sends and keeps the good chunks', async (_, prepare, good) => {
+  ])('sends and keeps the intact chunks if an honest host has %s', async (_, prepare, good) => {
     const pack = newPack({ isCompressible: true });
     await prepare(pack);
     const { outcome } = await a.afterWaiting(fetchFrom(a, pack));
@@ -338,7 +338,7 @@ describe('damage', () => {
     await expect.poll(() => a.chunksOf(pack)).toEqual(good);
   });
 
-  test('a liar must check its chunks, is then corrupt, and its lies reach neither cache nor child', async () => {
+  test('asks a malicious peer to verify its chunks, then reports it as corrupt, and never caches or relays the bad data', async () => {
     const pack = newPack();
     const wrong = Buffer.alloc(pack.chunk(2).length);
     const liar = await rawServer(({ isChecked }, socket) =>
@@ -372,15 +372,15 @@ describe('damage', () => {
     ['a frame of other chunks', (pack) => frameOf(pack.run(4, 4))],
     ['a frame that is not zstd', () => frameRecord(Buffer.alloc(50, 1))],
     ['bytes after the end', () => Buffer.concat([absentRecord(8), absentRecord(1)])],
-  ])('a source that sends %s is corrupt', async (_, answer) => {
+  ])('reports a source as corrupt if it sends %s', async (_, answer) => {
     const pack = newPack({ isCompressible: true, chunkBytes: () => 3000 });
     const source = await rawServer((_request, socket) => socket.write(answer(pack)));
     expect(await fetchFrom(source, pack)).toMatchObject({ outcome: 'corrupt', plainBytes: 0 });
   });
 });
 
-describe('access', () => {
-  test('a private pack needs a proof for this connection, and is otherwise like an unknown pack', async () => {
+describe('access control', () => {
+  test('treats a private pack like an unknown pack unless the request has a proof for this connection', async () => {
     const [pack, unknown] = [newPack({ dedupScope: PROJECT }), newPack()];
     await a.put(pack);
     expect(await fetchFrom(a, pack)).toMatchObject({ outcome: 'complete' });
@@ -405,7 +405,7 @@ describe('access', () => {
     for (const answer of answers) expect(await answer).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
   });
 
-  test('a client needs a certificate of the cluster, and the private key of its id', async () => {
+  test('rejects a client without a cluster certificate or without the private key for its peer ID', async () => {
     const before = a.transfer.stats().refusedConnections;
     await expect(
       connectRaw({ ...(await newCredentials(newClusterKey())), cluster: a.deps.cluster }, a),
@@ -414,7 +414,7 @@ describe('access', () => {
     await until(() => a.transfer.stats().refusedConnections === before + 2);
   });
 
-  test('a server gets no request without the public key of the cluster and the private key of its id', async () => {
+  test("sends no request to a server without the cluster's public key and the private key for its peer ID", async () => {
     const subject = ['-subj', '/CN=127.0.0.1', '-addext', 'subjectAltName=IP:127.0.0.1'];
     const pem = execFileSync('openssl', ['req', '-x509', '-newkey', 'ed25519', '-nodes', '-keyout', '-', ...subject], {
       stdio: ['ignore', 'pipe', 'ignore'],
@@ -430,7 +430,7 @@ describe('access', () => {
     }
   });
 
-  test('a ban ends running streams in both directions, and refuses new requests', async () => {
+  test("stops a banned peer's streams in both directions, and rejects its new requests", async () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 3));
     const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
@@ -444,7 +444,7 @@ describe('access', () => {
     expect(await parent.done).toMatchObject({ outcome: 'failed' });
   });
 
-  test('garbage and silent strangers on the port do not keep a host from serving', async () => {
+  test('keeps serving despite garbage requests and idle unauthenticated connections', async () => {
     const pack = newPack();
     await c.put(pack);
     const { id } = pack.descriptor;
@@ -473,7 +473,7 @@ describe('access', () => {
     expect(await fetchFrom(c, pack)).toMatchObject({ outcome: 'complete' });
   });
 
-  test('a peer that sends pieces without a request is disconnected', async () => {
+  test('disconnects a peer that keeps sending fragments without a request', async () => {
     const { socket, closed } = await rawClient(c);
     for (let i = 0; i < 17; i += 1) await new Promise((resolve) => socket.write(PRIORITISE, resolve));
     socket.write(withLength(Uint8Array.of(0))); // a probe, which would normally get a response
@@ -482,14 +482,14 @@ describe('access', () => {
     expect((socket as Socket).bytesRead).toBe(0);
   });
 
-  test('a peer that opens too many connections loses its oldest one', async () => {
+  test('closes the oldest connection of a peer that opens too many', async () => {
     const own = newCredentials();
     const first = await rawClient(c, own);
     for (let i = 0; i < 12; i += 1) await rawClient(c, own);
     expect(await first.read(1)).toHaveLength(0);
   });
 
-  test('a peer that does not read cannot keep a pack from being evicted', async () => {
+  test('evicts a pack even if a peer has stopped reading it', async () => {
     const pack = newPack();
     await a.put(pack);
     limitQuota(4);
@@ -509,8 +509,8 @@ function limitQuota(bytes: number): void {
   onTestFinished(() => set(false));
 }
 
-describe('limits', () => {
-  test('a peer that hangs up no longer waits for the upload limit', async () => {
+describe('rate limits and quota', () => {
+  test('stops waiting for the upload limit when the peer disconnects', async () => {
     const pack = newPack();
     await c.put(pack);
     c.transfer.setRates({ ...NO_LIMITS, uploadBytesPerSecond: 1 });
@@ -523,7 +523,7 @@ describe('limits', () => {
     await until(() => c.transfer.stats().servedStreams === 0);
   });
 
-  test('a seeder sends exactly the bytes that its quota admits', async () => {
+  test("sends exactly the number of bytes that a seeder's quota grants", async () => {
     const pack = newPack();
     await a.put(pack);
     const before = a.transfer.stats().sentBytes;
@@ -534,7 +534,7 @@ describe('limits', () => {
     expect((await stream.done).wireBytes).toBe(10_000 + 1e6 - budget.bytes);
   });
 
-  test('at most four answers to one peer are urgent in the quota', async () => {
+  test('treats at most four responses per peer as urgent in the quota', async () => {
     const pack = newPack();
     await a.put(pack);
     limitQuota(0);
@@ -546,7 +546,7 @@ describe('limits', () => {
     expect(budget.owners).toContain((await credentials).identity.peerId);
   });
 
-  test('a peer gets no more of the upload limit with more connections', async () => {
+  test('does not give a peer a larger share of the upload limit for opening more connections', async () => {
     const pack = newPack({ chunkBytes: () => 65_536 });
     await c.put(pack);
     c.transfer.setRates({ ...NO_LIMITS, uploadBytesPerSecond: 200_000 });
@@ -564,7 +564,7 @@ describe('limits', () => {
     expect(sentBytes).toBeLessThan(3 * modestBytes);
   });
 
-  test('a running stream becomes urgent at its source, and the next one on its connection does not', async () => {
+  test('raises a running stream to urgent at its source, without affecting the next stream on the connection', async () => {
     const packs = [newPack({ chunkBytes: () => 100_000 }), newPack()] as const;
     for (const pack of packs) await a.put(pack);
     limitQuota(0);
@@ -579,7 +579,7 @@ describe('limits', () => {
     expect(budget.takes).not.toContain(true);
   });
 
-  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('%s limits all streams together', async (name) => {
+  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('applies %s to all streams combined', async (name) => {
     const host = name.startsWith('up') ? a : b;
     const packs = [newPack(), newPack()];
     for (const pack of packs) await a.put(pack);
@@ -591,23 +591,28 @@ describe('limits', () => {
     for (const { outcome, limitMs } of results) expect([outcome, limitMs > 0]).toEqual(['complete', host === b]);
   });
 
-  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('a new %s frees a running stream', async (name) => {
-    const host = name.startsWith('up') ? a : b;
-    const pack = newPack({ chunkBytes: () => 100_000 });
-    await a.put(pack);
-    const before = b.transfer.stats().receivedBytes;
-    host.transfer.setRates({ ...NO_LIMITS, [name]: 1 });
-    const stream = await b.receive(a, pack);
-    await until(() => (host === a ? a.transfer.stats().servedStreams > 0 : b.transfer.stats().receivedBytes > before));
-    host.transfer.setRates(NO_LIMITS);
-    expect(await stream.done).toMatchObject({ outcome: 'complete' });
-  });
+  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])(
+    'unblocks a running stream when %s is raised',
+    async (name) => {
+      const host = name.startsWith('up') ? a : b;
+      const pack = newPack({ chunkBytes: () => 100_000 });
+      await a.put(pack);
+      const before = b.transfer.stats().receivedBytes;
+      host.transfer.setRates({ ...NO_LIMITS, [name]: 1 });
+      const stream = await b.receive(a, pack);
+      await until(() =>
+        host === a ? a.transfer.stats().servedStreams > 0 : b.transfer.stats().receivedBytes > before,
+      );
+      host.transfer.setRates(NO_LIMITS);
+      expect(await stream.done).toMatchObject({ outcome: 'complete' });
+    },
+  );
 });
 
-describe('routes', () => {
+describe('routing', () => {
   const withAddresses = (host: TestHost, ...dataAddresses: string[]) => ({ source: { ...host.source, dataAddresses } });
 
-  test('the right one of many addresses is found', async () => {
+  test('finds the working data address among several', async () => {
     const pack = newPack();
     await c.put(pack);
     b.transfer.disconnect(c.peer);
@@ -617,7 +622,7 @@ describe('routes', () => {
     expect(b.transfer.stats().fallbacks).toBe(before);
   });
 
-  test('the name of a data port is resolved', async () => {
+  test('resolves a host name in a data address', async () => {
     const pack = newPack();
     await c.put(pack);
     b.transfer.disconnect(c.peer);
@@ -626,7 +631,7 @@ describe('routes', () => {
     expect(b.transfer.stats().fallbacks).toBe(before);
   });
 
-  test('a silent data port is tried once, and libp2p carries the data', async () => {
+  test('tries an unresponsive data port only once, and falls back to libp2p', async () => {
     const sockets: Socket[] = [];
     const silent = createServer((socket) => sockets.push(socket));
     await once(silent.listen(0, '127.0.0.1'), 'listening');
@@ -642,7 +647,7 @@ describe('routes', () => {
     expect(b.transfer.stats().libp2p.receivedBytes).toBe(c.transfer.stats().libp2p.sentBytes);
   });
 
-  test('hosts without a data port exchange private packs over libp2p, until one is closed', async () => {
+  test('exchanges private packs over libp2p between hosts without a data port, until one host closes', async () => {
     const off = await startHost({ listen: [] });
     const source = await startHost({ listen: [] });
     const [pack, endless] = [newPack({ dedupScope: PROJECT }), newPack()];
@@ -658,14 +663,14 @@ describe('routes', () => {
     await source.close();
   });
 
-  test('an address that is wrong or in use is reported', async () => {
+  test('rejects a listen address that is invalid or in use', async () => {
     for (const address of ['/ip4/nonsense/tcp/1', `/ip4/127.0.0.1/tcp/${b.port}`])
       await expect(createTransfer(b.deps, { listen: [address] })).rejects.toMatchObject({
         code: 'SWARM_BAD_ADDRESS',
       });
   });
 
-  test('if the thread dies, its streams fail with their chunks present, and it returns at the same port', async () => {
+  test('fails streams but keeps their chunks if the thread dies, and restarts it on the same port', async () => {
     const pack = newPack();
     const stream = await b.receive(await stalledSource(chunks(pack, 0, 3)), pack);
     await until(() => stream.receivedBytes() > 0);
@@ -682,10 +687,10 @@ describe('routes', () => {
   });
 });
 
-describe('a probe', () => {
+describe('connectivity probes', () => {
   const abortOptions = { signal: new AbortController().signal };
 
-  test('passes on the data port, also while the quota has no bytes, and counts as no image data', async () => {
+  test('completes a probe on the data port even if the quota is exhausted, and does not count it as image data', async () => {
     const before = b.transfer.stats().receivedBytes;
     [budget.isLimited, budget.bytes] = [true, 0];
     budget.onChange();
@@ -694,13 +699,13 @@ describe('a probe', () => {
     expect(b.transfer.stats().receivedBytes).toBe(before);
   });
 
-  test('tells a closed data port from none, and finds the port again at once', async () => {
+  test('distinguishes a closed data port from an unannounced one, and rediscovers the port immediately', async () => {
     expect(await b.transfer.probe({ ...c.source, dataAddresses: ['127.0.0.1:1'] }, abortOptions)).toBe('fallback');
     expect(await b.transfer.probe({ ...c.source, dataAddresses: [] }, abortOptions)).toBe('ok');
     expect(await b.transfer.probe(c.source, abortOptions)).toBe('ok');
   });
 
-  test('finds a link that loses large packets', async () => {
+  test('detects a link that drops large packets', async () => {
     const relay = createServer((local) => {
       const remote = connect(c.port, '127.0.0.1').on('error', () => {});
       local

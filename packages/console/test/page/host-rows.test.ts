@@ -25,7 +25,7 @@ function show(members: readonly MemberSummary[], list: readonly ListedHost[]): r
   return hostRows(members, list).map((row) => `${row.host}: ${stateText(row)}; ${contactText(row)}`);
 }
 
-test('each certificate has one row, with waiting hosts first and removed hosts last', () => {
+test('returns one row per certificate, with hosts awaiting approval first and removed hosts last', () => {
   const members = [member('old', 'silent'), member('good', 'ok'), member('new', 'ok')];
   const list = [
     listed('old', 'removed'),
@@ -41,7 +41,7 @@ test('each certificate has one row, with waiting hosts first and removed hosts l
   ]);
 });
 
-test('an older list hides no ban, no end of a ban, and no new member', () => {
+test('shows bans, unbans and new members even if the host list is stale', () => {
   const members = [{ ...member('bad', 'banned'), host: '' }, member('repaired', 'ok'), member('new', 'ok')];
   const list = [listed('bad', 'waiting'), listed('repaired', 'banned')];
   expect(show(members, list)).toEqual(['bad: banned; unknown', 'repaired: ok; now', 'new: ok; now']);

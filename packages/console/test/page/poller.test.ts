@@ -35,28 +35,28 @@ function start(answers: (count: number) => number | Error | Promise<number>, eve
 
 const gone = new ApiError('gone', 'the daemon does not answer');
 
-describe('asking a daemon again and again', () => {
-  test('goes on at its pace while there are answers', async () => {
+describe('the poller', () => {
+  test('polls at the configured interval while requests succeed', async () => {
     const { requested, pass, last } = start((count) => count);
     await pass(3000);
     expect(requested).toEqual([0, 1000, 2000, 3000]);
     expect(last()).toMatchObject({ value: 4, error: undefined });
   });
 
-  test('waits twice as long after each failure, half a minute at most, and keeps what was told', async () => {
+  test('doubles the polling delay after each failure up to 30 s, and retains the last value', async () => {
     const { requested, pass, last } = start((count) => (count === 1 ? 7 : gone));
     await pass(130_000);
     expect(requested.slice(0, 8)).toEqual([0, 1000, 2000, 4000, 8000, 16_000, 32_000, 62_000]);
     expect(last()).toMatchObject({ value: 7, atMs: 0, error: gone });
   });
 
-  test('after a failure comes back to its pace with the first answer', async () => {
+  test('returns to the normal polling interval after the first success', async () => {
     const { requested, pass } = start((count) => (count <= 2 ? gone : count));
     await pass(5000);
     expect(requested).toEqual([0, 1000, 3000, 4000, 5000]);
   });
 
-  test('does not poll while the page is hidden, and polls at once when it is visible again', async () => {
+  test('does not poll while the page is hidden, and polls immediately when it becomes visible', async () => {
     const { poller, requested, pass } = start((count) => count);
     await pass(1000);
     poller.setVisible(false);
@@ -67,14 +67,14 @@ describe('asking a daemon again and again', () => {
     expect(requested).toHaveLength(3);
   });
 
-  test('without a token that counts it asks no more', async () => {
+  test('stops polling when the token is invalid', async () => {
     const { requested, pass, last } = start(() => new ApiError('unauthorized', 'the token was revoked'));
     await pass(120_000);
     expect(requested).toEqual([0]);
     expect(last()).toMatchObject({ nextAtMs: undefined });
   });
 
-  test('gives up an answer that does not come', async () => {
+  test('times out a request that receives no response, and polls again', async () => {
     const { requested, pass, last } = start((count) => (count === 1 ? new Promise<number>(() => {}) : count));
     await pass(9000);
     expect(requested).toHaveLength(1);
@@ -83,7 +83,7 @@ describe('asking a daemon again and again', () => {
     expect(last()).toMatchObject({ value: 2 });
   });
 
-  test('reports nothing after it is stopped', async () => {
+  test('reports no changes after polling is stopped', async () => {
     const { poller, told: notified, pass } = start((count) => count);
     await pass(1000);
     poller.stop();

@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest';
 import { createTokenStorage } from '../../src/page/api-client.ts';
 import { formatBytes, formatCount, formatDuration, formatPercent, parseRate } from '../../src/page/format.ts';
 
-describe('figures', () => {
-  test('have units, and as many digits as can be read', () => {
+describe('number formatting and parsing', () => {
+  test('formats sizes, durations and counts with units and readable precision', () => {
     expect([0, 999, 1024, 1.5 * 1024 ** 2, 300 * 1024 ** 3].map(formatBytes)).toEqual([
       '0\u00a0B',
       '999\u00a0B',
@@ -22,7 +22,7 @@ describe('figures', () => {
     expect(formatCount(1234567)).toBe('1\u202f234\u202f567');
   });
 
-  test('only the whole is 100 %, and only nothing is 0 %', () => {
+  test('never rounds a percentage to 0% or 100%', () => {
     expect([0, 1e-9, 0.5, 0.9999, 1, 1.2].map(formatPercent)).toEqual([
       '0\u00a0%',
       '0.1\u00a0%',
@@ -44,12 +44,12 @@ describe('figures', () => {
     ['fast', undefined],
     ['0', undefined],
     ['-3 MiB/s', undefined],
-  ] as const)('the rate %s is read as %s', ([text, rate]) => {
+  ] as const)('parses the rate %s as %s', ([text, rate]) => {
     expect(parseRate(text)).toBe(rate);
   });
 });
 
-test('a token in the address is kept for this tab, and leaves the address', () => {
+test('stores a token from the URL for this tab, and removes it from the address bar', () => {
   const kept = new Map<string, string>();
   const addresses: string[] = [];
   const browser = {

@@ -26,7 +26,7 @@ const store = (sentBytes: number[], limit: number | null, link: number | null = 
   linkBytesPerSecond: link,
 });
 
-describe('the verdict', () => {
+describe('the bottleneck verdict', () => {
   test.for([
     [95, 100, 1000, undefined, 'The store is the bottleneck', '95\u00a0% of its limit'],
     [95, 1000, 100, undefined, 'The store is the bottleneck', '95\u00a0% of its link'],
@@ -39,23 +39,23 @@ describe('the verdict', () => {
     [0, 100, null, undefined, 'No data moves', 'sends nothing'],
     [40, null, null, undefined, 'No verdict', 'no limit'],
   ] as const)(
-    'at %s B/s with limit %s and link %s, and the bottleneck %s: %s',
+    'evaluates a store at %s B/s with limit %s, link %s and reported bottleneck %s as: %s',
     ([rate, limit, link, bottleneck, ...message]) => {
       const verdict = currentVerdict(store(steady(rate), limit, link), [host({ bottleneck })]);
       expect(verdict).toMatchObject({ headline: message[0], reason: expect.stringContaining(message[1]) });
     },
   );
 
-  test('depends on the last seconds, without the time before the storm', () => {
+  test('bases the verdict on the last few seconds, excluding the time before the storm', () => {
     expect(currentVerdict(store([...steady(100), ...steady(10, 10)], 100), [host()]).kind).toBe('free');
     expect(currentVerdict(store([...steady(0), 100, 100], 100), [host({ elapsedMs: 2500 })]).kind).toBe('full');
   });
 
-  test('sees a full store also if no host reports a download', () => {
+  test('detects a saturated store even if no host reports a download', () => {
     expect(currentVerdict(store(steady(100), 100), []).kind).toBe('full');
   });
 
-  test('blames nothing without a download, and a node does not judge the store', () => {
+  test('reports idle when nothing is downloading, and makes no claim about the store on a node', () => {
     expect(currentVerdict(store([...steady(100), 0], 100), [ended()]).kind).toBe('idle');
     expect(currentVerdict(store(steady(1), 100), [host()], false).headline).toBe('This host is downloading');
   });
@@ -64,12 +64,12 @@ describe('the verdict', () => {
     [100, 'The store was the bottleneck'],
     [40, 'The store was the bottleneck for 40\u00a0% of the time'],
     [10, 'The store was not the bottleneck'],
-  ] as const)('of a storm with a full link for %i of 100 s: %s', ([seconds, headline]) => {
+  ] as const)('evaluates a load test whose store link is saturated for %i of 100 s as: %s', ([seconds, headline]) => {
     const sent = [...steady(100, seconds), ...steady(0, 100 - seconds)];
     expect(stormVerdict(store(sent, null, 100), [ended()]).headline).toBe(headline);
   });
 
-  test('has only real numbers, and never clears a store whose link is full', () => {
+  test('never prints invalid numbers, and always reports a saturated store link as the bottleneck', () => {
     const rate = fc.option(fc.nat(1000));
     const hosts = fc.array(
       fc.record({ elapsedMs: fc.nat(1e6), bottleneck: fc.constantFrom('store', 'other', undefined) }).map(host),
@@ -87,7 +87,7 @@ describe('the verdict', () => {
   });
 });
 
-test('the slowest host is the one that will finish last, and not one that has just begun', () => {
+test('ranks the host that will finish last as the slowest, not one that has just started', () => {
   const nothing = { local: 0, peer: 0, seeder: 0, origin: 0 };
   const hosts = [
     host({ host: 'stuck', bytesBySource: nothing }),
@@ -108,7 +108,7 @@ test('the slowest host is the one that will finish last, and not one that has ju
   expect(several[0]).toMatch(/^3 downloads within /);
 });
 
-test('sharing and compression add up to what did not leave the store, and neither is negative', () => {
+test('splits the avoided store reads into non-negative savings from sharing and compression', () => {
   const bytes = fc.nat(1000);
   const bytesBySource = fc.record({ local: bytes, peer: bytes, seeder: bytes, origin: bytes });
   fc.assert(

@@ -42,7 +42,7 @@ export function imageCatalogSuite(name: string, harness: ImageCatalogHarness): v
 
 /** Tests for storing and looking up records and manifests. */
 function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
-  test('a manifest is found by its id, unknown ones are undefined', async () => {
+  test('finds a manifest by its ID, and returns undefined for an unknown ID', async () => {
     const { catalog } = await subject();
     const manifest = sampleManifest(1);
     await catalog.putManifest(manifest);
@@ -51,7 +51,7 @@ function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     expect(await catalog.findManifest(manifestId('0'.repeat(64)))).toBeUndefined();
   });
 
-  test('a record is found by its ref, unknown refs have none', async () => {
+  test('finds a record by its ref, and returns no records for an unknown ref', async () => {
     const { catalog } = await subject();
     const record = sampleRecord({ ref: 'debian 12' });
     expect(await catalog.putRecord(record)).toBe(true);
@@ -60,7 +60,7 @@ function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     expect(await catalog.findRecords(imageRef('debian 12 '))).toEqual([]);
   });
 
-  test('of one publisher the latest record is kept, whatever the order in which they come', async () => {
+  test('keeps only the latest record from each publisher, regardless of arrival order', async () => {
     const { catalog } = await subject();
     const [older, latest, same] = [
       sampleRecord({ publishedAtMs: 1000, manifest: 1 }),
@@ -74,21 +74,21 @@ function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     expect(await catalog.findRecords(latest.ref)).toEqual([latest]);
   });
 
-  test('records of one ref that come at the same moment are sorted out as if one by one', async () => {
+  test('keeps the latest record when many records for one ref are stored concurrently', async () => {
     const { catalog } = await subject();
     const records = Array.from({ length: 20 }, (_, i) => sampleRecord({ publishedAtMs: 1000 + ((i * 7) % 20) }));
     await Promise.all(records.map((record) => catalog.putRecord(record)));
     expect((await catalog.findRecords(imageRef('image'))).map((r) => r.publishedAtMs)).toEqual([1019]);
   });
 
-  test('records of several publishers stand side by side, latest first', async () => {
+  test('keeps records from several publishers and returns them newest first', async () => {
     const { catalog } = await subject();
     const records = [3, 1, 2].map((n) => sampleRecord({ publisher: n, publishedAtMs: n * 1000 }));
     for (const record of records) await catalog.putRecord(record);
     expect((await catalog.findRecords(imageRef('image'))).map((r) => r.publishedAtMs)).toEqual([3000, 2000, 1000]);
   });
 
-  test('records are listed in the order of their refs as UTF-8', async () => {
+  test('lists records sorted by the UTF-8 bytes of their refs', async () => {
     const { catalog } = await subject();
     const refs = ['b', 'a', 'a b', 'ab', 'ä', '\u{1f4bf}', '\uffee'];
     for (const ref of refs) await catalog.putRecord(sampleRecord({ ref }));
@@ -106,7 +106,7 @@ function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     ]);
   });
 
-  test('listing may be left in the middle', async () => {
+  test('allows the caller to stop iterating over a listing early', async () => {
     const { catalog } = await subject();
     for (const ref of ['a', 'b', 'c']) await catalog.putRecord(sampleRecord({ ref }));
     for await (const record of catalog.listRecords()) {
@@ -118,7 +118,7 @@ function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
 
 /** Tests for removing and replacing records and manifests. */
 function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
-  test('removing a ref removes its records, and the manifests that nobody names any more', async () => {
+  test("removes a ref's records along with any manifests that are no longer referenced", async () => {
     const { catalog } = await subject();
     const [shared, own] = [sampleManifest(1), sampleManifest(2)];
     await catalog.putManifest(shared);
@@ -136,7 +136,7 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     expect(await catalog.removeRecords(imageRef('a'))).toBe(0);
   });
 
-  test('of a ref only those records may be removed that one asks for', async () => {
+  test('removes only the records that match the predicate', async () => {
     const { catalog } = await subject();
     const [shared, own] = [sampleManifest(1), sampleManifest(2)];
     await catalog.putManifest(shared);
@@ -153,7 +153,7 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     expect(await catalog.removeRecords(kept.ref, { where: isOthers })).toBe(0);
   });
 
-  test('a manifest whose last record was replaced goes too, one that never had a record stays', async () => {
+  test('removes a manifest when its last record is replaced, but keeps a manifest that never had a record', async () => {
     const { catalog } = await subject();
     const [replaced, unnamed] = [sampleManifest(1), sampleManifest(3)];
     await catalog.putManifest(replaced);
@@ -166,7 +166,7 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     expect(await catalog.findManifest(unnamed.id)).toEqual(unnamed);
   });
 
-  test('a listener hears of each change of records, with what the ref has then', async () => {
+  test("notifies listeners of each change with the ref's current records", async () => {
     const { catalog } = await subject();
     const heard: [string, number[]][] = [];
     const stop = catalog.onChange((ref, records) => heard.push([ref, records.map((r) => r.publishedAtMs)]));
@@ -188,7 +188,7 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
 }
 
 function countingLaws(subject: () => Promise<ImageCatalogSubject>): void {
-  test('the counts of records and uses fit the listed records after any changes', async () => {
+  test('keeps record counts and pack use counts consistent with the listing after random changes', async () => {
     const { catalog } = await subject();
     const step = fc.record({
       kind: fc.constantFrom('manifest', 'record', 'record', 'removal'),
@@ -216,7 +216,7 @@ function closingLaws(
   subject: () => Promise<ImageCatalogSubject>,
   { isDurable }: ImageCatalogHarness['capabilities'],
 ): void {
-  test('after close every call rejects with CACHE_CLOSED', async () => {
+  test('rejects every call with CACHE_CLOSED after close', async () => {
     const { catalog, close } = await subject();
     const record = sampleRecord({});
     await close();
@@ -228,7 +228,7 @@ function closingLaws(
     await expectCode(collect(catalog.listRecords()), 'CACHE_CLOSED');
   });
 
-  test('every call ends with the reason of a signal that has aborted', async () => {
+  test('rejects every call with the abort reason if the signal is already aborted', async () => {
     const { catalog } = await subject();
     const record = sampleRecord({});
     const reason = new Error('no longer wanted');
@@ -242,7 +242,7 @@ function closingLaws(
   });
 
   if (isDurable) {
-    test('reopening keeps manifests and records', async () => {
+    test('retains manifests and records after reopening', async () => {
       const { catalog, reopen } = await subject();
       const manifest = sampleManifest(1);
       const record = sampleRecord({ manifest: 1 });

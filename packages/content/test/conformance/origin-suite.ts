@@ -67,7 +67,7 @@ function readingLaws(
   harness: OriginHarness,
   { hasRanges, hasHashes }: OriginHarness['capabilities'],
 ): void {
-  test('returns the name and size of an image, the same each time', async () => {
+  test('returns the same name, size and version each time an image is described', async () => {
     const { origin, image } = await withImage(100_000);
     expect(image.imageBytes).toBe(100_000);
     expect(image.name).not.toBe('');
@@ -89,14 +89,14 @@ function readingLaws(
     }
   });
 
-  test.for(SIZES)('streams a whole image of %d bytes, in buffers of bounded size', async (size) => {
+  test.for(SIZES)('streams an entire image of %d bytes in buffers of bounded size', async (size) => {
     const { origin, bytes, image } = await withImage(size);
     const buffers = await buffersOf(origin.open(image));
     for (const buffer of buffers) expect(buffer.length).toBeLessThanOrEqual(MAX_BUFFER_BYTES);
     expectBytes(Buffer.concat(buffers), bytes);
   });
 
-  test('gives the reader buffers to keep and to change', async () => {
+  test('yields buffers that the reader can retain and modify', async () => {
     const { origin, bytes, image } = await withImage(400_000);
     const kept: Uint8Array[] = [];
     const spoilt: Uint8Array[] = [];
@@ -110,7 +110,7 @@ function readingLaws(
     expectBytes(Buffer.concat(await buffersOf(origin.open(image))), bytes);
   });
 
-  test('may take its buffers from a pool, gives each out once, and leaves it alone afterwards', async () => {
+  test('yields each pooled buffer once and does not touch it afterward', async () => {
     const { origin, bytes, image } = await withImage(400_000);
     const pool = createBufferAllocator({ bufferBytes: 100_000 }).openPool();
     const kept: Uint8Array[] = [];
@@ -122,7 +122,7 @@ function readingLaws(
     expectBytes(Buffer.concat(kept), bytes.subarray(1, 399_999));
   });
 
-  test('reads any part of an image', async () => {
+  test('reads arbitrary byte ranges of an image', async () => {
     const { origin, bytes, image } = await withImage(300_001);
     const range = fc
       .tuple(fc.nat(bytes.length), fc.nat(bytes.length))
@@ -142,7 +142,7 @@ function readingLaws(
     expectBytes(Buffer.concat(await buffersOf(origin.open(image, { offset: 150_000 }))), bytes.subarray(150_000));
   });
 
-  test('a range that lies outside of the image is a mistake of the programmer', async () => {
+  test('throws a TypeError for a range outside the image', async () => {
     const { origin, image } = await withImage(1000);
     for (const [offset, length] of [
       [-1, 2],
@@ -156,7 +156,7 @@ function readingLaws(
     }
   });
 
-  test('serves several readers at once', async () => {
+  test('serves several readers concurrently', async () => {
     const { origin, bytes, image } = await withImage(500_000);
     const offsets = [0, 100_000, 250_000, 499_999, 0];
     const reads = offsets.map(async (offset) => Buffer.concat(await buffersOf(origin.open(image, { offset }))));
@@ -172,7 +172,7 @@ function changingLaws(
   withImage: WithImage,
   { isReplaceable }: OriginHarness['capabilities'],
 ): void {
-  test('a removed image is not found, neither by its name nor by what it was described as', async () => {
+  test('reports a removed image as not found, both by ref and when opened from an earlier description', async () => {
     const { origin, image, remove } = await withImage(1000);
     await remove(image.ref);
     await expectCode(origin.describe(image.ref), 'ORIGIN_NOT_FOUND');
@@ -183,15 +183,18 @@ function changingLaws(
     test.for([
       ['of another size', 70_000],
       ['of the same size', 100_000],
-    ] as const)('content %s has another version, and is not read as the old one', async ([, size]) => {
-      const { origin, image, replace } = await withImage(100_000);
-      await replace?.(image.ref, sampleBytes(size, 99));
-      expect((await origin.describe(image.ref)).version).not.toBe(image.version);
-      await expectCode(buffersOf(origin.open(image)), 'ORIGIN_CHANGED');
-      await expectCode(buffersOf(origin.open(image, { offset: 1000, length: 1000 })), 'ORIGIN_CHANGED');
-    });
+    ] as const)(
+      'reports a new version and rejects reads of the old one after an image is replaced with content %s',
+      async ([, size]) => {
+        const { origin, image, replace } = await withImage(100_000);
+        await replace?.(image.ref, sampleBytes(size, 99));
+        expect((await origin.describe(image.ref)).version).not.toBe(image.version);
+        await expectCode(buffersOf(origin.open(image)), 'ORIGIN_CHANGED');
+        await expectCode(buffersOf(origin.open(image, { offset: 1000, length: 1000 })), 'ORIGIN_CHANGED');
+      },
+    );
 
-    test('an image replaced while it is read is never given as a mixture', async () => {
+    test('never returns a mix of old and new data when an image is replaced during a read', async () => {
       const { origin, bytes, image, replace } = await withImage(12 * 2 ** 20);
       const buffers: Uint8Array[] = [];
       let failure: unknown;
@@ -209,7 +212,7 @@ function changingLaws(
     });
   }
 
-  test('lists what it has, as it describes it', async () => {
+  test('lists all images with the same details that describe returns', async () => {
     const { origin, put } = await subject();
     expect(await listed(origin)).toEqual([]);
     const refs = [await put(sampleBytes(10)), await put(sampleBytes(20)), await put(sampleBytes(30))];
@@ -221,7 +224,7 @@ function changingLaws(
 
 /** Tests for aborting calls and closing the origin. */
 function endingLaws(withImage: WithImage): void {
-  test('rejects with the reason of a signal that has aborted', async () => {
+  test('rejects with the abort reason if the signal is already aborted', async () => {
     const { origin, image } = await withImage(1000);
     const reason = new Error('not wanted any more');
     const signal = AbortSignal.abort(reason);
@@ -230,7 +233,7 @@ function endingLaws(withImage: WithImage): void {
     await expect(listed(origin, signal)).rejects.toBe(reason);
   });
 
-  test('a read that is aborted in the middle rejects with the reason, and others go on', async () => {
+  test('rejects an aborted read with the abort reason, without affecting other reads', async () => {
     const { origin, bytes, image } = await withImage(12 * 2 ** 20);
     const controller = new AbortController();
     const reason = new Error('not wanted any more');
@@ -241,13 +244,13 @@ function endingLaws(withImage: WithImage): void {
     expectBytes(Buffer.concat(await buffersOf(origin.open(image))), bytes);
   });
 
-  test('a reader that leaves early leaves nothing behind', async () => {
+  test('keeps working after many readers stop early', async () => {
     const { origin, bytes, image } = await withImage(2 ** 20);
     for (let i = 0; i < 20; i += 1) for await (const _ of origin.open(image)) break;
     expectBytes(Buffer.concat(await buffersOf(origin.open(image))), bytes);
   });
 
-  test('after it is closed every call says so, and closing again changes nothing', async () => {
+  test('rejects every call with ORIGIN_CLOSED after close, and allows closing twice', async () => {
     const { origin, image } = await withImage(1000);
     await origin.close();
     await origin.close();
@@ -256,7 +259,7 @@ function endingLaws(withImage: WithImage): void {
     await expectCode(listed(origin), 'ORIGIN_CLOSED');
   });
 
-  test('closing ends a read that is going on', async () => {
+  test('aborts a read in progress when the origin is closed', async () => {
     const { origin, image } = await withImage(12 * 2 ** 20);
     const reading = (async () => {
       for await (const _ of origin.open(image)) await origin.close();

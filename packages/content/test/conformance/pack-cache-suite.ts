@@ -16,18 +16,18 @@ import { writingLaws, listeningLaws } from './pack-cache/writing-laws.ts';
 export function packCacheSuite(name: string, harness: PackCacheHarness): void {
   describe(name, () => {
     const laws = lawsOf(harness);
-    describe('its states', () => stateLaws(laws));
+    describe('lifecycle', () => stateLaws(laws));
     describe('writing', () => writingLaws(laws));
     describe('listeners and buffers', () => listeningLaws(laws));
     describe('reading', () => readingLaws(laws));
     describe('file handles', () => fileHandleLaws(laws));
-    describe('finding', () => findingLaws(laws));
+    describe('chunk lookup', () => findingLaws(laws));
     describe('staging', () => stagingLaws(laws));
-    describe('ending a stage', () => stageEndLaws(laws));
-    describe('keeping and evicting', () => evictingLaws(laws));
+    describe('finishing and discarding a stage', () => stageEndLaws(laws));
+    describe('eviction', () => evictingLaws(laws));
     describe('references and pins', () => referenceLaws(laws));
     describe('discarding', () => discardingLaws(laws));
-    describe('adding a discarded pack', () => readdingLaws(laws, harness));
+    describe('re-adding a discarded pack', () => readdingLaws(laws, harness));
     describe('dropping and verifying', () => droppingLaws(laws, harness));
     if (harness.capabilities.isDurable) describe('reopening', () => reopeningLaws(laws));
   });

@@ -45,7 +45,7 @@ export async function findPassthrough({
     if (resolve(config().control.socket) !== settings.controlSocket) return undefined;
   } catch (error) {
     const advice = 'Correct them, run "quarry config check", and restart quarry-node.';
-    return { finding: describe(`its settings are wrong (${messageOf(error)})`, advice), mayAskNode: false };
+    return { finding: describe(`its settings are invalid (${messageOf(error)})`, advice), mayAskNode: false };
   }
   return { finding: describe(...TEXTS[reason]), mayAskNode: reason !== 'frozen' };
 }

@@ -27,7 +27,9 @@ export async function probeGlance(
     if (images.status !== 401 && images.status !== 200) return describe(`HTTP ${images.status}`);
     // Every OpenStack service requires a token, so check the version list too: Nova returns it with status 200, and
     // Cinder has no version 2.
-    return versions.status === 300 && versions.body.includes('"v2.') ? undefined : describe('it is another service');
+    return versions.status === 300 && versions.body.includes('"v2.')
+      ? undefined
+      : describe('a different service responded');
   } catch (error) {
     return describe(errorCode(error) ?? messageOf(error));
   }

@@ -32,7 +32,7 @@ async function start(bases: number, maxIndexBytes?: number) {
 }
 
 test.for([1, 4, 20])(
-  'an index for one block in 80, as with 60 TiB, finds the blocks of %i base images',
+  'finds the shared blocks of %i base images with an index that holds 1 block in 80, as for a 60 TiB store',
   async (bases) => {
     const maxIndexBytes = (160 * blocksPerFile * ENTRY_BYTES) / 80;
     const { run, list, countDuplicateBytes, path } = await start(bases, maxIndexBytes);
@@ -46,7 +46,7 @@ test.for([1, 4, 20])(
   },
 );
 
-test('new snapshots go on sharing while each night’s files are deleted two nights later', async () => {
+test("keeps deduplicating new snapshots when each day's snapshots are deleted two days later", async () => {
   const { run, deleted } = await start(1);
   await run(8);
   for (let night = 1; night < 10; night += 1) {
@@ -57,7 +57,7 @@ test('new snapshots go on sharing while each night’s files are deleted two nig
   }
 });
 
-test('a deletion at any moment is no failure, and all other files get done', async () => {
+test('finishes all other files without reporting a failure if a file is deleted at any point', async () => {
   const property = fc.asyncProperty(fc.nat(3), fc.nat(300), async (victim, afterCalls) => {
     const { run, deleted, disk } = await start(1);
     let calls = 0;
@@ -76,7 +76,7 @@ test('a deletion at any moment is no failure, and all other files get done', asy
   await fc.assert(property, { numRuns: 20 });
 });
 
-test('a damaged index never leads to a request for different blocks, or to a failure', async () => {
+test('a corrupt index never causes a failure or a request to share blocks that differ', async () => {
   const { run, path } = await start(1);
   await run(2);
   const saved = await readFile(path);
@@ -91,7 +91,7 @@ test('a damaged index never leads to a request for different blocks, or to a fai
   await fc.assert(property, { numRuns: 20 });
 });
 
-test('all reads obey the rate, and a stopped run goes on in the middle of its file', async () => {
+test('applies the rate limit to all reads, and resumes a stopped run in the middle of a file', async () => {
   const { run, disk } = await start(1);
   const clock = createVirtualClock();
   const stop = new AbortController();
@@ -111,7 +111,7 @@ test('all reads obey the rate, and a stopped run goes on in the middle of its fi
   expect((await run(2)).readBytes).toBeLessThanOrEqual(FILE_BYTES);
 });
 
-test('a window gets few extents, however scattered its changes and the blocks of its source are', () => {
+test('limits the extents in a window, no matter how scattered its changes and source blocks are', () => {
   const cells = fc.array(fc.constantFrom('same', 'same', 'same', 'moved', 'changed', 'zeros'), {
     maxLength: WINDOW_BLOCKS,
     size: 'max',
@@ -137,7 +137,7 @@ test('a window gets few extents, however scattered its changes and the blocks of
   );
 });
 
-test('an NFS mount and ZFS are refused with their own remedies', () => {
+test('rejects NFS and ZFS with a fix specific to each', () => {
   expect(findObstacle(fileSystems.nfs, () => true)).toContain('on the NFS server');
   expect(findObstacle(fileSystems.zfs, () => true)).toContain('its own compression');
 });

@@ -30,8 +30,8 @@ const ATTEMPTS = `
     Promise.try(attempt).then(() => fs.writeSync(1, name + ' '), () => {});
 `;
 
-describeWith(['Landlock'], 'in the sandbox', () => {
-  test('only reading an image succeeds', async () => {
+describeWith(['Landlock'], 'compact sandbox', () => {
+  test('allows reading an image and denies every other attempted operation', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-sandbox-'));
     onTestFinished(() => rm(directory, { recursive: true }));
     await writeFile(join(directory, 'image'), 'disk');

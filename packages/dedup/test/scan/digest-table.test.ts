@@ -34,8 +34,8 @@ function cachedBy(store: readonly Image[]): string[] {
   return [...holders].map(([key, of]) => `${Number(key.split(' ')[0]) + 1} bytes in ${of.size}`).toSorted();
 }
 
-describe('the table of digests', () => {
-  test('has a public chunk once and any other once for each image, whatever the order of images, and counts who has it', () => {
+describe('digest table', () => {
+  test('counts a public chunk once and any other chunk once per image, in any image order, and tracks how many images use each', () => {
     fc.assert(
       fc.property(images, (store) => {
         const table = createDigestTable(1000, (i) => store[i]?.dedupScope ?? 0);
@@ -46,7 +46,7 @@ describe('the table of digests', () => {
     );
   });
 
-  test('tells what the border between projects costs', () => {
+  test('flags the duplicate chunks that projects are not allowed to share', () => {
     const store = [
       { dedupScope: 1, chunks: [5, 6] },
       { dedupScope: 2, chunks: [5, 7] },
@@ -59,7 +59,7 @@ describe('the table of digests', () => {
     expect(behind.map(({ bytes }) => bytes)).toEqual([6, 6]);
   });
 
-  test('stays within its memory, keeps whole chunks and is right on average when it must thin out', () => {
+  test('stays within its size limit when it has to sample, counts every use of a sampled chunk, and is unbiased', () => {
     const random = createSeededRandom(7);
     const counts: number[] = [];
     for (let run = 0; run < 200; run += 1) {

@@ -28,7 +28,7 @@ function subsets<T>(items: readonly T[], size: number): T[][] {
   return items.flatMap((item, i) => subsets(items.slice(i + 1), size - 1).map((rest) => [item, ...rest]));
 }
 
-test('a storm reads at most the estimate from the store, on average over all choices of images', () => {
+test('the estimate is an upper bound on the bytes read from the Glance store, averaged over all image selections', () => {
   fc.assert(
     fc.property(stores, fc.nat(), (images, pick) => {
       const unshelves = 1 + (pick % images.length);
@@ -42,7 +42,7 @@ test('a storm reads at most the estimate from the store, on average over all cho
   );
 });
 
-test('the slowest link decides the time', () => {
+test('the bottleneck link determines the estimated duration', () => {
   const images = [
     [10, 1],
     [10, 2],

@@ -37,8 +37,8 @@ function scan(sources: readonly ScanSource[], options: Partial<ScanOptions> = {}
   return scanImages(deps, sources, options);
 }
 
-describe('a scan', () => {
-  test('counts what a script counts that shares no code with it', async () => {
+describe('scanImages', () => {
+  test('reports the same unique size as an independent implementation', async () => {
     const sources = await sourcesOf(join(dir, 'store'));
     const report = await scan(sources);
     const paths = sources.map(({ image }) => join(dir, 'store', image.ref));
@@ -47,7 +47,7 @@ describe('a scan', () => {
     expect(report.allUniqueBytes).toEqual({ least: report.uniqueBytes, most: report.uniqueBytes });
   });
 
-  test('shares nothing between two projects, and says what that costs', async () => {
+  test('does not deduplicate across projects, and reports the resulting duplicate data', async () => {
     const [a, b] = [dedupScope('project:a'), dedupScope('project:b')];
     const store = join(dir, 'two');
     await mkdir(store);
@@ -60,7 +60,7 @@ describe('a scan', () => {
     expect(shared).toMatchObject({ uniqueBytes: once, behindBordersBytes: 0 });
   });
 
-  test('with too little memory is off by no more than it says', async () => {
+  test('stays within the reported error when limited memory forces it to sample chunks', async () => {
     const sources = await sourcesOf(join(dir, 'store'));
     const exact = await scan(sources);
     const report = await scan(sources, { maxChunks: 100 });
@@ -68,7 +68,7 @@ describe('a scan', () => {
     expect(Math.abs(report.uniqueBytes - exact.uniqueBytes)).toBeLessThan(2 * report.uniqueBytesError);
   });
 
-  test('of a sample of images has the whole store between its bounds', async () => {
+  test('reports bounds that contain the true total when it reads only a sample of the images', async () => {
     const sources = await sourcesOf(join(dir, 'store'));
     const exact = await scan(sources);
     const report = await scan(sources, { sample: 0.5 });
@@ -77,7 +77,7 @@ describe('a scan', () => {
     expect(report.allUniqueBytes.most).toBeGreaterThan(exact.uniqueBytes);
   });
 
-  test('that is stopped gives what it had read whole, as a sample', async () => {
+  test('reports the completely read images as a sample when it is stopped', async () => {
     const stop = new AbortController();
     let images = 0;
     let image: string | undefined;
@@ -94,7 +94,7 @@ describe('a scan', () => {
     expect(report.allUniqueBytes.most).toBeGreaterThan(report.uniqueBytes);
   });
 
-  test('leaves out an image that changes under it, and names it', async () => {
+  test('excludes and reports an image that changes during the scan', async () => {
     const store = join(dir, 'cut');
     await mkdir(store);
     for (const name of ['a', 'b']) await copyFile(join(dir, 'store', 'base.qcow2'), join(store, name));
@@ -105,7 +105,7 @@ describe('a scan', () => {
     expect(report.failures).toMatchObject([{ image: 'b' }]);
   });
 
-  test('of nothing readable fails with the reason', async () => {
+  test('rejects with the underlying error if no image can be read', async () => {
     const store = join(dir, 'gone');
     await mkdir(store);
     await copyFile(join(dir, 'store', 'base.qcow2'), join(store, 'a'));

@@ -22,11 +22,14 @@ function digestInPacksOf(packChunks: number, all: Uint8Array): Promise<Uint8Arra
   return digestOfContent({ findPack: async (pack) => descriptors.get(pack) }, builder.build());
 }
 
-test('the digest of a large image does not depend on its packs', async () => {
+test('the content digest of a large image is independent of how its chunks are grouped into packs', async () => {
   expect(await digestInPacksOf(3001, digests)).toEqual(await digestInPacksOf(4096, digests));
 });
 
-test.each([0, 131_071, 131_072, 139_999])('the digest of a large image depends on chunk %i', async (chunk) => {
-  const changed = Buffer.from(digests).fill(0, chunk * limits.digestBytes, (chunk + 1) * limits.digestBytes);
-  expect(await digestInPacksOf(3001, changed)).not.toEqual(await digestInPacksOf(3001, digests));
-});
+test.each([0, 131_071, 131_072, 139_999])(
+  'the content digest of a large image changes when chunk %i changes',
+  async (chunk) => {
+    const changed = Buffer.from(digests).fill(0, chunk * limits.digestBytes, (chunk + 1) * limits.digestBytes);
+    expect(await digestInPacksOf(3001, changed)).not.toEqual(await digestInPacksOf(3001, digests));
+  },
+);

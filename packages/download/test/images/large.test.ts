@@ -12,7 +12,7 @@ import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve } fr
 
 const image = imageOf('debian');
 
-test('a seeder announces 20,000 images', async () => {
+test('finds an image on a seeder that announces 20,000 images', async () => {
   const world = createImageWorld();
   await world.add('seederA');
   const catalog = createMemoryImageCatalog();
@@ -26,7 +26,7 @@ test('a seeder announces 20,000 images', async () => {
   expect(await world.run(requester.images.findRecords(image.key.ref))).toEqual([record]);
 });
 
-test('a list has more records than one page', async () => {
+test('lists records that span several pages', async () => {
   const world = createImageWorld();
   const [seeder, requester] = [await world.add('seeder'), await world.add('asks')];
   const record = await recordOf(image, seeder.signer);
@@ -36,7 +36,7 @@ test('a list has more records than one page', async () => {
   expect(await world.run(requester.images.listRecords())).toHaveLength(2100);
 });
 
-test('300 hosts that start at once get less than 2 % of an image as metadata from the seeder', async () => {
+test('the seeder sends less than 2% of the image size as metadata when 300 hosts start concurrently', async () => {
   const world = createImageWorld();
   const [seeder, nodes] = [await world.add('seeder'), await world.addNodes(300)];
   const storm = imageOf('storm', { packs: 1, chunks: 4096 });
@@ -51,7 +51,7 @@ test('300 hosts that start at once get less than 2 % of an image as metadata fro
   expect([world.networks.dials, ms < 20]).toEqual([300 - 24, true]);
 });
 
-test('a private image with a manifest of megabytes is found and tombstoned over libp2p', async () => {
+test('finds and tombstones a private image with a multi-megabyte manifest over libp2p', async () => {
   const base = { clock: systemClock, random: systemRandom, logger: silentLogger };
   const first = await createIdentity(systemRandom);
   const start = async (role: 'node' | 'seeder') => {

@@ -17,8 +17,8 @@ async function setUp() {
   return { world, seeder, holder, requester, find: () => requester.images.findRecords(image.key.ref, image.key) };
 }
 
-describe('a public image', () => {
-  test.each(['seeder', 'holder'] as const)('of a %s is found by its key and by its name', async (who) => {
+describe('public image lookup', () => {
+  test.each(['seeder', 'holder'] as const)('finds a public image on a %s by its key and by its name', async (who) => {
     const hosts = await setUp();
     const { world, requester } = hosts;
     const record = await give(hosts[who], image);
@@ -29,7 +29,7 @@ describe('a public image', () => {
     expect(await world.run(requester.images.findRecords(image.key.ref))).toEqual([record]);
   });
 
-  test('that no host has any more is reported at once, without a dial', async () => {
+  test('returns no records immediately, without dialing, if no host has the image anymore', async () => {
     const { world, holder, find } = await setUp();
     await give(holder, image);
     await world.settle();
@@ -40,7 +40,7 @@ describe('a public image', () => {
     expect([value, ms < 20, world.networks.dials]).toEqual([[], true, dials]);
   });
 
-  test('is found by a host that has no tracker yet, and during a takeover', async () => {
+  test('finds a public image during a tracker takeover, and from a host that has no tracker yet', async () => {
     const { world, seeder, holder, find } = await setUp();
     const record = await give(holder, image);
     const late = await world.add('new');
@@ -56,7 +56,7 @@ describe('a public image', () => {
   });
 });
 
-test('the list has the public records of the seeders, or those of nodes if there is none', async () => {
+test("lists the seeders' public records, or the nodes' records if there is no seeder", async () => {
   const { world, seeder, holder, requester } = await setUp();
   const record = await give(holder, image);
   await give(seeder, imageOf('secret', { isPrivate: true }));
@@ -70,23 +70,26 @@ test('the list has the public records of the seeders, or those of nodes if there
   expect(await world.run(requester.images.listRecords())).toEqual([record]);
 });
 
-describe('a trusted record wins over a quicker one', () => {
-  test.each([10, 900, 4000])('if the seeder needs %i ms', async (ms) => {
-    const world = createImageWorld();
-    const secret = imageOf('snapshot', { isPrivate: true });
-    const seeder = await world.add('seeder', { mayDownload: () => world.clock.sleep(ms).then(() => true) });
-    const requester = await world.add('asks');
-    const forger = world.addHostile('bad');
-    const record = await give(seeder, secret);
-    const forged = await recordOf(imageOf('snapshot', { isPrivate: true, content: 'forged' }), forger.signer);
-    await world.settle();
-    forger.answer('records', () => answerOf(forged));
-    forger.send({ announcements: [{ topic: imageLocator(secret.key), hasRecord: true }] });
-    await world.settle();
-    expect(await world.run(requester.images.findRecords(secret.key.ref, secret.key))).toEqual([record]);
-  });
+describe('trusted versus forged records', () => {
+  test.each([10, 900, 4000])(
+    'prefers a trusted record over a faster forged one when the seeder takes %i ms',
+    async (ms) => {
+      const world = createImageWorld();
+      const secret = imageOf('snapshot', { isPrivate: true });
+      const seeder = await world.add('seeder', { mayDownload: () => world.clock.sleep(ms).then(() => true) });
+      const requester = await world.add('asks');
+      const forger = world.addHostile('bad');
+      const record = await give(seeder, secret);
+      const forged = await recordOf(imageOf('snapshot', { isPrivate: true, content: 'forged' }), forger.signer);
+      await world.settle();
+      forger.answer('records', () => answerOf(forged));
+      forger.send({ announcements: [{ topic: imageLocator(secret.key), hasRecord: true }] });
+      await world.settle();
+      expect(await world.run(requester.images.findRecords(secret.key.ref, secret.key))).toEqual([record]);
+    },
+  );
 
-  test('if another seeder is the tracker, and many hosts announce the image', async () => {
+  test('finds the trusted record when another seeder is the tracker and many malicious hosts announce the image', async () => {
     const world = createImageWorld();
     await world.add('seederA');
     const [seeder, requester] = [await world.add('seederB'), await world.add('asks')];
@@ -101,25 +104,28 @@ describe('a trusted record wins over a quicker one', () => {
     expect(await world.run(requester.images.findRecords(image.key.ref, image.key))).toEqual([record]);
   });
 
-  test.each([1, 5, 40])('if a node has it, and %i hosts claim one but send their own', async (count) => {
-    const { world, seeder, holder, find } = await setUp();
-    const hostiles = world.addHostiles(count);
-    await world.settle();
-    for (const hostile of hostiles) {
-      const forged = await recordOf(imageOf('debian', { content: 'forged' }), hostile.signer, 5);
-      hostile.answer('records', () => answerOf(forged));
-      hostile.send({ announcements: [{ topic, hasRecord: true }] });
-    }
-    const record = await give(holder, image, await recordOf(image, seeder.signer));
-    await world.settle();
-    expect(await world.run(find())).toContainEqual(record);
-  });
+  test.each([1, 5, 40])(
+    'finds the trusted record on a node when %i malicious hosts announce it but send forged records',
+    async (count) => {
+      const { world, seeder, holder, find } = await setUp();
+      const hostiles = world.addHostiles(count);
+      await world.settle();
+      for (const hostile of hostiles) {
+        const forged = await recordOf(imageOf('debian', { content: 'forged' }), hostile.signer, 5);
+        hostile.answer('records', () => answerOf(forged));
+        hostile.send({ announcements: [{ topic, hasRecord: true }] });
+      }
+      const record = await give(holder, image, await recordOf(image, seeder.signer));
+      await world.settle();
+      expect(await world.run(find())).toContainEqual(record);
+    },
+  );
 });
 
-describe('hostile hosts that announce an image', () => {
+describe('malicious hosts that announce an image', () => {
   const delays = [0, 450, Infinity];
   test.each(delays.flatMap((ms) => [1, 40].map((count) => [count, ms] as const)))(
-    'do not hide its holder: %i that send nothing after %d ms',
+    'finds the real holder despite %i malicious hosts that send an empty response after %d ms',
     async (count, delayMs) => {
       const { world, holder, requester } = await setUp();
       const hostiles = world.addHostiles(count);
@@ -137,7 +143,7 @@ describe('hostile hosts that announce an image', () => {
     },
   );
 
-  test('with a record of their own do not hide the signed one', async () => {
+  test('finds the signed record even if a malicious host sends a self-signed one', async () => {
     const { world, holder, requester, find } = await setUp();
     const hostile = world.addHostile('bad');
     await world.settle();
@@ -157,7 +163,7 @@ describe('hostile hosts that announce an image', () => {
     ['records', () => Uint8Array.of(255, 255)],
     ['manifest', () => encodeManifest(other.manifest)],
     ['descriptor', () => encodePackDescriptor(other.descriptors[0] as never)],
-  ] as const)('are banned for wrong data in an answer for %s (%#)', async (call, lie) => {
+  ] as const)('bans a host that sends invalid data in a %s response (%#)', async (call, lie) => {
     const { world, holder, requester } = await setUp();
     const hostile = world.addHostile('bad');
     await world.settle();
@@ -171,7 +177,7 @@ describe('hostile hosts that announce an image', () => {
     expect(new Set(requester.banned)).toEqual(new Set([hostile.peer]));
   });
 
-  test('and stall after the record cost half a second for all of its 40 descriptors', async () => {
+  test('a host that stalls after sending the record delays 40 descriptor lookups by only half a second in total', async () => {
     const { world, holder, requester } = await setUp();
     const large = imageOf('large', { packs: 40 });
     const hostile = world.addHostile('bad');
@@ -187,7 +193,7 @@ describe('hostile hosts that announce an image', () => {
   });
 });
 
-test('one host cannot fill the table of the tracker', async () => {
+test("a single host cannot fill the tracker's announcement table", async () => {
   const { world, holder, find } = await setUp();
   const [first, observer] = [world.addHostile('bad'), world.addHostile('sees')];
   await world.settle();
@@ -206,7 +212,7 @@ test('one host cannot fill the table of the tracker', async () => {
   expect(observer.notices.map(({ answer }) => answer?.holders)).toEqual([[first.peer], []]);
 });
 
-test('a host that asks the tracker too often gets empty answers, and other hosts do not', async () => {
+test('the tracker sends empty responses to a host that queries too often, without affecting other hosts', async () => {
   const { world, holder, find } = await setUp();
   const hostile = world.addHostile('bad');
   const record = await give(holder, image);
@@ -218,14 +224,14 @@ test('a host that asks the tracker too often gets empty answers, and other hosts
   expect(hostile.notices.filter(({ answer }) => answer?.holders.length)).toHaveLength(128);
 });
 
-test('a tracker that never answers costs ten seconds', async () => {
+test('a record search times out after ten seconds if the tracker never responds', async () => {
   const world = createImageWorld();
   world.addHostile('seeder', {}, (tracker) => void tracker.serve(imageChannel, () => ({ update() {} })));
   const requester = await world.add('asks');
   expect(await world.timed(requester.images.findRecords(image.key.ref, image.key))).toEqual({ value: [], ms: 10_000 });
 });
 
-test('a search rejects with the reason of its signal, and with SWARM_CLOSED', async () => {
+test("a search rejects with the signal's reason when aborted, and with SWARM_CLOSED after close", async () => {
   const { world, requester, find } = await setUp();
   const stop = new AbortController();
   const stopped = requester.images.findRecords(image.key.ref, { signal: stop.signal });

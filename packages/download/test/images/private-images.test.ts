@@ -25,8 +25,8 @@ async function setUp() {
   return { world, seeder, holder, requester, curious, record };
 }
 
-describe('a private image', () => {
-  test('is found with its key, and not without it or with another one', async () => {
+describe('private image lookup', () => {
+  test('finds a private image only with its exact key', async () => {
     const { world, requester, record } = await setUp();
     const { hash } = imageOf(key.ref, { version: 1 }).key;
     for (const query of [{}, { ...key, hash }, { ...key, imageBytes: 1 }, { ...key, dedupScope: publicScope }]) {
@@ -36,7 +36,7 @@ describe('a private image', () => {
     expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
   });
 
-  test('has a manifest that is found only within a minute after its record', async () => {
+  test('finds a private manifest only within a minute of looking up its record', async () => {
     const { world, seeder, requester, record } = await setUp();
     await give(seeder, image, record);
     expect(await world.run(requester.images.findManifest(manifest.id))).toBeUndefined();
@@ -47,7 +47,7 @@ describe('a private image', () => {
 
   const noAccount = { findOwnTokens: async () => undefined };
 
-  test('needs a token with which Glance lets a seeder download it, and only seeders get that token', async () => {
+  test('needs a token that Glance accepts to find a private image, and sends that token only to seeders', async () => {
     const world = createImageWorld();
     const mayDownload = async ({ tokens }: SecretRequest) => tokens.authToken === 'right-token';
     const seeder = await world.add('seeder', { mayDownload });
@@ -66,7 +66,7 @@ describe('a private image', () => {
   });
 
   test.each([async () => false, () => Promise.reject(new Error('no Glance')), never])(
-    'is not found unless one of the seeders can confirm the token (%#)',
+    'does not find a private image unless a seeder can validate the token (%#)',
     async (mayDownload) => {
       const world = createImageWorld();
       const [seeder, requester] = [await world.add('seeder', { mayDownload }), await world.add('asks')];
@@ -79,7 +79,7 @@ describe('a private image', () => {
     },
   );
 
-  test('is found if the questions to Glance for all downloads of a host take longer than one of them may', async () => {
+  test('finds 36 private images concurrently even though their queued token checks exceed the timeout of one call', async () => {
     const world = createImageWorld();
     const seeder = await world.add('seeder', { mayDownload: () => world.clock.sleep(10_000).then(() => true) });
     const requester = await world.add('asks');
@@ -89,21 +89,24 @@ describe('a private image', () => {
     expect(await world.run(Promise.all(images.map((one) => resolve(requester, one))))).toEqual(images.map(partsOf));
   });
 
-  test.for([15_000, 59_000, 120_000])('is found if Glance takes %i ms, longer than each call', async (glanceMs) => {
-    const world = createImageWorld();
-    const seeder = await world.add('seeder', {
-      mayDownload: (_, options) => world.clock.sleep(glanceMs, options).then(() => true),
-    });
-    const requester = await world.add('asks');
-    await give(seeder, image);
-    await world.settle();
-    const call = requester.network.call.bind(requester.network);
-    requester.network.call = (peer, name, bytes, options) =>
-      within(world.clock, 10_000, options.signal, ({ signal }) => call(peer, name, bytes, { ...options, signal }));
-    expect(await world.run(resolve(requester, image), glanceMs + 10_000)).toEqual(partsOf(image));
-  });
+  test.for([15_000, 59_000, 120_000])(
+    'finds a private image when Glance takes %i ms to validate the token, longer than the RPC timeout',
+    async (glanceMs) => {
+      const world = createImageWorld();
+      const seeder = await world.add('seeder', {
+        mayDownload: (_, options) => world.clock.sleep(glanceMs, options).then(() => true),
+      });
+      const requester = await world.add('asks');
+      await give(seeder, image);
+      await world.settle();
+      const call = requester.network.call.bind(requester.network);
+      requester.network.call = (peer, name, bytes, options) =>
+        within(world.clock, 10_000, options.signal, ({ signal }) => call(peer, name, bytes, { ...options, signal }));
+      expect(await world.run(resolve(requester, image), glanceMs + 10_000)).toEqual(partsOf(image));
+    },
+  );
 
-  test('costs a seeder at most 64 waiting checks for each host, although the host cancels its calls', async () => {
+  test('a seeder queues at most 64 token checks per host, even if the host cancels its calls', async () => {
     const world = createImageWorld();
     let checks = 0;
     const mayDownload = () => world.clock.sleep(1000).then(() => (checks += 1) < 0);
@@ -121,7 +124,7 @@ describe('a private image', () => {
     expect(checks).toBe(64);
   });
 
-  test('is found without a token by a host that has its signed record, as from a pin', async () => {
+  test('finds a private image without a token if the host has its signed record, as it does with a pin', async () => {
     const { world, record } = await setUp();
     const pinning = await world.add('pins', noAccount);
     await world.settle();
@@ -134,27 +137,30 @@ describe('a private image', () => {
     ['the same chunks in other packs', true, { salt: 1 }],
     ['only the id of the signed manifest', false, undefined],
     ['other chunks', false, { content: 'other' }],
-  ] as const)('opens for a host that offers %s: %s', async (_, isOpened, content) => {
-    const world = createImageWorld();
-    const verdicts: boolean[] = [];
-    const seeder = await world.add('seeder', {
-      async onSignRequest(_request, from) {
-        verdicts.push(await from.hasSignedContent());
-        return { state: 'signed', reason: '', workedBytes: 0 };
-      },
-    });
-    const shelver = await world.add('offers', noAccount);
-    const record = await give(seeder, image);
-    const own = imageOf(key.ref, { isPrivate: true, ...content });
-    const offer = await recordOf(own, shelver.signer);
-    if (content !== undefined) await give(shelver, own, offer);
-    await world.settle();
-    await world.run(shelver.images.askSeeder(seeder.peer, { kind: 'offer', key, offer }, {}));
-    expect(await world.run(shelver.images.findRecords(key.ref, key))).toEqual(isOpened ? [record] : []);
-    expect(verdicts).toEqual([isOpened]);
-  });
+  ] as const)(
+    'grants access to a private image only with proof of its content (offer with %s: %s)',
+    async (_, isOpened, content) => {
+      const world = createImageWorld();
+      const verdicts: boolean[] = [];
+      const seeder = await world.add('seeder', {
+        async onSignRequest(_request, from) {
+          verdicts.push(await from.hasSignedContent());
+          return { state: 'signed', reason: '', workedBytes: 0 };
+        },
+      });
+      const shelver = await world.add('offers', noAccount);
+      const record = await give(seeder, image);
+      const own = imageOf(key.ref, { isPrivate: true, ...content });
+      const offer = await recordOf(own, shelver.signer);
+      if (content !== undefined) await give(shelver, own, offer);
+      await world.settle();
+      await world.run(shelver.images.askSeeder(seeder.peer, { kind: 'offer', key, offer }, {}));
+      expect(await world.run(shelver.images.findRecords(key.ref, key))).toEqual(isOpened ? [record] : []);
+      expect(verdicts).toEqual([isOpened]);
+    },
+  );
 
-  test('is never named in what the tracker or a false holder receives', async () => {
+  test("never reveals a private image's identifiers or secrets to the tracker or to a host that pretends to have it", async () => {
     const { world, seeder, holder, requester, curious, record } = await setUp();
     const heard: Uint8Array[] = [];
     await world.run(resolve(requester, image)); // only this first request contacts the seeder in its seeder role
@@ -177,9 +183,9 @@ describe('a private image', () => {
   });
 });
 
-describe('a host without the secret', () => {
+describe('host without the image secret', () => {
   test.each(['holder', 'requester'] as const)(
-    'gets from the %s what it gets for an unknown image, as quickly',
+    'the %s treats a request without the secret like one for an unknown image, including its timing',
     async (who) => {
       const hosts = await setUp();
       const { world, curious, record } = hosts;
@@ -224,7 +230,7 @@ describe('a host without the secret', () => {
     ['curious', manifest.dedupScope],
     ['seeder', publicScope],
   ] as const)(
-    'gets no manifest with a record that the %s host has signed for another image in %s',
+    'does not serve a private manifest through a record that the %s host signed for another image in scope %s',
     async (who, dedupScope) => {
       const hosts = await setUp();
       const { world, holder, curious } = hosts;
@@ -241,7 +247,7 @@ describe('a host without the secret', () => {
     },
   );
 
-  test('gets no descriptor from a host to which it has named the pack with a secret of its own', async () => {
+  test('does not serve a private descriptor that the serving host has also looked up with an incorrect secret', async () => {
     const { world, requester, curious } = await setUp();
     await world.run(requester.images.findDescriptor(pack.id, pack));
     for (const secret of [undefined, new Uint8Array(32).fill(1)]) {

@@ -38,7 +38,7 @@ async function start() {
   return { world, seeder, node, peer, search, find };
 }
 
-test.each([false, true])('a raw image is found for its own key and domain only (private: %s)', async (isPrivate) => {
+test.each([false, true])('finds a raw image only for its own key and dedup scope (private: %s)', async (isPrivate) => {
   const { world, seeder, node, find } = await start();
   const rawImage = rawImageOf('debian', { isPrivate });
   await give(seeder, rawImage);
@@ -60,7 +60,7 @@ test.each([false, true])('a raw image is found for its own key and domain only (
 });
 
 test.each([false, true])(
-  'the signature of a node does not count, not even its own (private: %s)',
+  'ignores a raw image signed by a node, even on that node itself (private: %s)',
   async (isPrivate) => {
     const { world, seeder, node, peer, find } = await start();
     const [real, forged] = [
@@ -76,7 +76,7 @@ test.each([false, true])(
   },
 );
 
-test('an ordinary image that an earlier seeder published under the name of a raw image is no raw image', async () => {
+test('does not mistake a regular image that an earlier seeder published under a raw image name for a raw image', async () => {
   const { world, seeder, node, find } = await start();
   const image = imageOf('raw-image:debian');
   await give(seeder, image);
@@ -84,22 +84,25 @@ test('an ordinary image that an earlier seeder published under the name of a raw
   expect(await find(node, { ...image, source: { ...image.key, ref: imageRef('debian') } })).toBeUndefined();
 });
 
-test.each([0, 4, 40])('the search for a missing raw image ends although %i silent hosts announce it', async (count) => {
-  const { world, node, search } = await start();
-  const rawImage = rawImageOf('debian');
-  const hostiles = world.addHostiles(count);
-  await world.settle();
-  for (const hostile of hostiles) {
-    hostile.answer('records', () => new Promise(() => {}));
-    hostile.send({ announcements: [{ topic: imageLocator(rawImage.key), hasRecord: true }] });
-  }
-  await world.settle(20_000);
-  const { value, ms } = await search(node, rawImage);
-  expect(value).toBeUndefined();
-  expect(ms).toBeLessThan(count === 0 ? 200 : 6000);
-});
+test.each([0, 4, 40])(
+  'the search for a missing raw image terminates even if %i unresponsive hosts announce it',
+  async (count) => {
+    const { world, node, search } = await start();
+    const rawImage = rawImageOf('debian');
+    const hostiles = world.addHostiles(count);
+    await world.settle();
+    for (const hostile of hostiles) {
+      hostile.answer('records', () => new Promise(() => {}));
+      hostile.send({ announcements: [{ topic: imageLocator(rawImage.key), hasRecord: true }] });
+    }
+    await world.settle(20_000);
+    const { value, ms } = await search(node, rawImage);
+    expect(value).toBeUndefined();
+    expect(ms).toBeLessThan(count === 0 ? 200 : 6000);
+  },
+);
 
-test('the manifest of a raw image may be much larger than its compressed image', async () => {
+test('accepts a raw image whose manifest is much larger than the compressed source image', async () => {
   const { world, seeder, node, find } = await start();
   const rawImage = rawImageOf('debian', { packs: 4, chunks: 4096 });
   await give(seeder, rawImage);
@@ -107,7 +110,7 @@ test('the manifest of a raw image may be much larger than its compressed image',
   expect(await find(node, rawImage)).toBe(rawImage.manifest.id);
 });
 
-test('a raw image is not listed, and the tombstone of its image reaches a host that has only the raw image', async () => {
+test("omits raw images from listings, and relays the source image's tombstone to a host that has only the raw image", async () => {
   const { world, seeder, node, peer, find } = await start();
   const rawImage = rawImageOf('debian');
   await give(peer, rawImage, await give(seeder, rawImage));

@@ -9,7 +9,7 @@ import { createImageWorld, give, imageOf, partsOf, recordOf, resolve } from './i
 const SEEDERS = ['seederA', 'seederB', 'seederC'];
 const waiting = { stallMs: 30_000 };
 
-describe.each([false, true])('an offer (private: %s)', (isPrivate) => {
+describe.each([false, true])('offer (private: %s)', (isPrivate) => {
   const image = imageOf('snapshot', { isPrivate });
   const topic = imageLocator(image.key);
 
@@ -24,7 +24,7 @@ describe.each([false, true])('an offer (private: %s)', (isPrivate) => {
     return { world, seeder, shelver, node, curious, offer };
   }
 
-  test('is not announced, found or listed', async () => {
+  test('an offer is not announced, found or listed', async () => {
     const { world, seeder, node, curious } = await setUp();
     const topics = [topic, topicOfRef(image.key.ref)];
     curious.send({ lookups: topics.map((each, id) => ({ id, topic: each, wants: 'many' })) });
@@ -35,7 +35,7 @@ describe.each([false, true])('an offer (private: %s)', (isPrivate) => {
     expect(await world.run(node.images.listRecords())).toEqual([]);
   });
 
-  test('is not served to a node, even with the secret of the offer', async () => {
+  test("an offer is not served to a node, even one that has the offer's secret", async () => {
     const { world, shelver, node, curious, offer } = await setUp();
     const proof = makeImageProof(offer.secret ?? new Uint8Array(), curious.peer, shelver.peer);
     const request = { topic, id: manifestName(offer), proof };
@@ -45,7 +45,7 @@ describe.each([false, true])('an offer (private: %s)', (isPrivate) => {
     expect(await world.run(node.images.requestManifest(shelver.peer, offer, { signal }))).toBeUndefined();
   });
 
-  test('is served to a seeder, and to all hosts once that has signed it', async () => {
+  test('an offer is served to seeders, and to all hosts once a seeder has signed it', async () => {
     const { world, seeder, shelver, node, offer } = await setUp();
     const { signal } = new AbortController();
     const manifest = await world.run(seeder.images.requestManifest(shelver.peer, offer, { signal }));
@@ -76,7 +76,7 @@ async function startSeeders(state: 'signed' | 'refused', reason = '') {
   return { world, seeders, nodes, asked };
 }
 
-test('all hosts ask the seeders in one order for an image, and each seeder is the first for some', async () => {
+test('all hosts try the seeders in the same order for an image, and each seeder comes first for some images', async () => {
   const { world, seeders, nodes, asked } = await startSeeders('refused', 'its cache is full');
   const firsts = new Set<PeerId | undefined>();
   for (let at = 0; at < 12; at += 1) {
@@ -95,13 +95,13 @@ test('all hosts ask the seeders in one order for an image, and each seeder is th
   expect(firsts.size).toBe(SEEDERS.length);
 });
 
-test('only one seeder is asked if it signs', async () => {
+test('hosts contact only one seeder if that seeder signs the image', async () => {
   const { world, nodes, asked } = await startSeeders('signed');
   await world.run(Promise.all(nodes.map(({ images }) => images.awaitSignature(imageOf('image').key, waiting))));
   expect([asked.length, new Set(asked).size]).toEqual([nodes.length, 1]);
 });
 
-test('a host asks a seeder that has left the tracker as long as it is connected', async () => {
+test("a host keeps using a seeder that dropped out of the tracker's member list while it is still connected", async () => {
   const { world, seeders, nodes, asked } = await startSeeders('signed');
   const { key } = imageOf('image');
   for (const seeder of seeders) seeder.stall();
@@ -116,7 +116,7 @@ test('a host asks a seeder that has left the tracker as long as it is connected'
   for (const { images } of nodes) expect(images.seedersFor(key.ref)).toEqual([]);
 });
 
-test('each seeder learns once in two seconds that a signed manifest has no source, and nothing of others', async () => {
+test('reports a missing source to each seeder at most once every two seconds, and seeders ignore reports for untrusted records', async () => {
   const { world, seeders, asked } = await startSeeders('signed');
   const node = await world.add('asks');
   await world.settle();

@@ -23,7 +23,7 @@ test.each([
   [40, false],
   [40, true],
 ])(
-  'of %i hosts that start at once, 24 ask the seeder and each other one dials once (private: %s)',
+  'when %i hosts start concurrently, 24 fetch descriptors from the seeder and the others dial once each (private: %s)',
   async (hosts, isPrivate) => {
     const { world, seeder, nodes, sent } = await setUp(hosts);
     const image = imageOf('debian', { packs: 3, chunks: CHUNKS, isPrivate });
@@ -36,7 +36,7 @@ test.each([
   },
 );
 
-test('an image that only a node has reaches 60 hosts with one dial each, and 24 of them dial that node', async () => {
+test('an image held by a single node reaches 60 hosts with one dial each, only 24 of them to that node', async () => {
   const { world, nodes } = await setUp(60);
   const [holder, image] = [await world.add('has'), imageOf('snapshot', { isPrivate: true })];
   await give(holder, image);
@@ -48,7 +48,7 @@ test('an image that only a node has reaches 60 hosts with one dial each, and 24 
   expect([world.networks.dials, holder.network.peers().length]).toEqual([60, 24 + 1]);
 });
 
-test('a slow seeder does not make the children ask it too', async () => {
+test('a slow seeder serves only a limited number of hedged requests from child hosts', async () => {
   const { world, seeder, nodes, sent } = await setUp(60);
   const image = imageOf('debian', { packs: 1, chunks: CHUNKS });
   await give(seeder, image);
@@ -62,7 +62,7 @@ test('a slow seeder does not make the children ask it too', async () => {
   expect(sent.descriptors).toBe(24 + 12);
 });
 
-test('a parent that stalls costs its children half a second', async () => {
+test('a stalled parent delays its children in the distribution tree by half a second', async () => {
   const { world, seeder, nodes } = await setUp(40);
   const image = imageOf('debian', { packs: 20 });
   const hostile = world.addHostile('bad');
@@ -78,7 +78,7 @@ test('a parent that stalls costs its children half a second', async () => {
 });
 
 test.each([false, true])(
-  'packs that are requested without a manifest use one tree (private: %s)',
+  'descriptors requested without a manifest share one distribution tree (private: %s)',
   async (isPrivate) => {
     const { world, seeder, nodes, sent } = await setUp(60);
     const { descriptors } = imageOf('new', { packs: 3, chunks: CHUNKS, isPrivate });
@@ -92,14 +92,14 @@ test.each([false, true])(
   },
 );
 
-test('a pack is found although the tracker learns of it a moment later', async () => {
+test('finds a pack descriptor even if the tracker learns of the pack shortly after the request', async () => {
   const { world, nodes } = await setUp(2);
   const descriptor = imageOf('new').descriptors[0] as PackDescriptor;
   world.clock.after(300, () => void nodes[0]?.cache.addPack(descriptor));
   expect((await world.run(Promise.resolve(nodes[1]?.images.findDescriptor(descriptor.id))))?.id).toBe(descriptor.id);
 });
 
-test('a seeder whose link is full may take half a minute', async () => {
+test('waits half a minute for a descriptor from a seeder with a saturated link', async () => {
   const { world, seeder, nodes } = await setUp(1);
   const image = imageOf('debian');
   await give(seeder, image);

@@ -24,11 +24,11 @@ async function setUp(image: TestImage) {
   return { world, seeder, other, holder, requester, hostile, record, report, sign };
 }
 
-describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => {
+describe.each([true, false])('tombstoned image (private: %s)', (isPrivate) => {
   const image = imageOf('image', { isPrivate });
   const { key } = image;
 
-  test('is deleted on each host that has it', async () => {
+  test('deletes a tombstoned image on every host that has it', async () => {
     const { world, seeder, other, holder, requester, hostile, record, report } = await setUp(image);
     for (let times = 0; times < 2; times += 1) {
       await seeder.images.publishTombstone(key);
@@ -42,7 +42,7 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
     expect(await world.run(resolve(requester, image))).toEqual(NOT_FOUND);
   });
 
-  test('is not served to a host that found its record before', async () => {
+  test('does not serve a tombstoned image, even to a host that found its record earlier', async () => {
     const { world, seeder, other, requester, hostile } = await setUp(image);
     await world.run(requester.images.findRecords(key.ref, key));
     await seeder.images.publishTombstone(key);
@@ -53,7 +53,7 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
       expect(await world.run(hostile.sendQuery(other, call, request))).toHaveLength(0);
   });
 
-  test('is not accepted from a host that still serves it', async () => {
+  test('rejects a tombstoned image from a host that still serves it', async () => {
     const { world, seeder, requester, hostile, record } = await setUp(image);
     hostile.answer('records', () => recordsAnswer.encode({ records: [record] }));
     hostile.send({
@@ -64,7 +64,7 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
     expect(await world.run(requester.images.findRecords(key.ref, isPrivate ? key : {}))).toEqual([]);
   });
 
-  test('is deleted on a host that was away, or gets it later, even if the tracker has restarted', async () => {
+  test('applies a tombstone on hosts that were offline or receive the image later, even after a tracker restart', async () => {
     const { world, seeder, holder, requester, record, report } = await setUp(image);
     holder.kill();
     await seeder.images.publishTombstone(key);
@@ -78,7 +78,7 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
     expect([back.tombstoned, requester.tombstoned]).toEqual([[report], [report]]);
   });
 
-  test('can be published again by a seeder', async () => {
+  test('allows a seeder to republish a tombstoned image', async () => {
     const { world, seeder, requester } = await setUp(image);
     await seeder.images.publishTombstone(key);
     await world.settle();
@@ -88,7 +88,7 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
   });
 
   if (isPrivate)
-    test('is not brought back by a later offer', async () => {
+    test('does not revive a tombstoned private image because of a later offer', async () => {
       const { world, seeder, holder } = await setUp(image);
       await seeder.images.publishTombstone(key);
       await world.settle();
@@ -97,14 +97,14 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
       );
     });
 
-  test('does not affect another image with the same reference', async () => {
+  test('a tombstone does not affect a different image with the same reference', async () => {
     const { world, seeder, holder } = await setUp(image);
     await seeder.images.publishTombstone(imageOf('image', { isPrivate, version: 1 }).key);
     await world.settle();
     expect(holder.tombstoned).toEqual([]);
   });
 
-  test('by a node stays on all hosts, also on that node', async () => {
+  test('ignores a tombstone signed by a node, even on that node itself', async () => {
     const { world, other, holder, requester, hostile, sign } = await setUp(image);
     await holder.catalog.putRecord(await recordOf(image, hostile.signer));
     hostile.send({ tombstones: [await sign(hostile.signer)] });
@@ -115,11 +115,11 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
   });
 });
 
-describe('a tombstone', () => {
+describe('tombstone', () => {
   const image = imageOf('image');
   const locator = imageLocator(image.key);
 
-  test('reports all records of an image in one call', async () => {
+  test('reports all records of a tombstoned image in a single callback', async () => {
     const { world, seeder, holder } = await setUp(image);
     await give(holder, image, await recordOf(image, holder.signer));
     await seeder.images.publishTombstone(image.key);
@@ -127,41 +127,44 @@ describe('a tombstone', () => {
     expect(holder.tombstoned.map(({ publishers }) => publishers.length)).toEqual([2]);
   });
 
-  test.each(['host', 'tracker'])('that a %s relays counts only with the right signature', async (relay) => {
-    const { world, seeder, holder, hostile, sign, report } = await setUp(image);
-    let send = (tombstone: Awaited<ReturnType<typeof sign>>): void => hostile.send({ tombstones: [tombstone] });
-    if (relay === 'tracker') {
-      seeder.kill();
-      const tracker = world.addHostile('a', {}, (own) =>
-        own.serve(imageChannel, (context) => {
-          send = (tombstone) => context.send(holder.peer, { tombstones: [tombstone], answer: undefined });
-          return { update() {} };
-        }),
-      );
-      // The hosts must learn about the new member before they lose the seeder again.
-      const again = await world.add('seeder');
-      await world.settle(8000);
-      again.kill();
-      await world.settle(5000);
-      expect(holder.client.current()?.peer).toBe(tracker.peer);
-    }
-    const real = await sign(seeder.signer);
-    const ofOther = await signTombstone(imageOf('other').key, Math.floor(world.clock.wallMs()), seeder.signer);
-    const forged = [
-      (await sign({ ...hostile.signer, publicKey: seeder.signer.publicKey })).signed,
-      ofOther.signed,
-      real.signed.subarray(0, -1),
-      ...Array.from(real.signed, (_, at) => real.signed.map((byte, i) => (i === at ? byte ^ 1 : byte))),
-    ];
-    for (const signed of forged) send({ locator, signed });
-    await world.settle();
-    expect(holder.tombstoned).toEqual([]);
-    send(real);
-    await world.settle();
-    expect(holder.tombstoned).toEqual([report]);
-  });
+  test.each(['host', 'tracker'])(
+    'accepts a tombstone relayed by a %s only if its signature is valid',
+    async (relay) => {
+      const { world, seeder, holder, hostile, sign, report } = await setUp(image);
+      let send = (tombstone: Awaited<ReturnType<typeof sign>>): void => hostile.send({ tombstones: [tombstone] });
+      if (relay === 'tracker') {
+        seeder.kill();
+        const tracker = world.addHostile('a', {}, (own) =>
+          own.serve(imageChannel, (context) => {
+            send = (tombstone) => context.send(holder.peer, { tombstones: [tombstone], answer: undefined });
+            return { update() {} };
+          }),
+        );
+        // The hosts must learn about the new member before they lose the seeder again.
+        const again = await world.add('seeder');
+        await world.settle(8000);
+        again.kill();
+        await world.settle(5000);
+        expect(holder.client.current()?.peer).toBe(tracker.peer);
+      }
+      const real = await sign(seeder.signer);
+      const ofOther = await signTombstone(imageOf('other').key, Math.floor(world.clock.wallMs()), seeder.signer);
+      const forged = [
+        (await sign({ ...hostile.signer, publicKey: seeder.signer.publicKey })).signed,
+        ofOther.signed,
+        real.signed.subarray(0, -1),
+        ...Array.from(real.signed, (_, at) => real.signed.map((byte, i) => (i === at ? byte ^ 1 : byte))),
+      ];
+      for (const signed of forged) send({ locator, signed });
+      await world.settle();
+      expect(holder.tombstoned).toEqual([]);
+      send(real);
+      await world.settle();
+      expect(holder.tombstoned).toEqual([report]);
+    },
+  );
 
-  test('counts for a day, also if it is sent again', async () => {
+  test('a tombstone expires after one day, even if it is resent', async () => {
     const { world, seeder, holder, hostile, record, sign } = await setUp(image);
     const dayAgoMs = Math.floor(world.clock.wallMs()) - TOMBSTONE_MS;
     hostile.send({ tombstones: [await sign(seeder.signer, dayAgoMs)] });
@@ -174,7 +177,7 @@ describe('a tombstone', () => {
     expect([holder.images.hasTombstone(record), holder.images.stats().tombstones]).toEqual([false, 0]);
   });
 
-  test('is not displaced by those of a hostile host, whose own are bounded', async () => {
+  test('limits the tombstones stored for a malicious host, so that they cannot displace a valid one', async () => {
     const { world, seeder, requester, hostile, record, report } = await setUp(image);
     const locatorOf = (at: number) => String(at).padStart(64, '0') as typeof locator;
     const flood = (each: (at: number) => typeof locator): void => {

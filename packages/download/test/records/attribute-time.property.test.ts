@@ -38,7 +38,7 @@ const under = (kinds: Partial<Pressure>) => ({
 const starved = under({ streamCpu: 1, anyCpu: 1 });
 const always = (more: Partial<StreamEvent>): StreamEvent => streamEvent(0, DURATION_MS, more);
 
-test('whatever happened, the causes add up to the duration, none is negative, and the parts have no gaps', () => {
+test('the times per cause are non-negative and sum to the duration, and the timeline has no gaps', () => {
   const partArb = fc.nat(100).map((percent) => percent / 100);
   const factsArb = fc.record({
     readerMs: fc.nat(20_000),
@@ -64,7 +64,7 @@ test('whatever happened, the causes add up to the duration, none is negative, an
   );
 });
 
-test('the order of the streams does not matter', () => {
+test('time attribution does not depend on the order of the streams', () => {
   fc.assert(
     fc.property(fc.array(streamArb, { maxLength: 20 }), (streams) => {
       const [one, other] = [attribute(streams).waits, attribute(streams.toReversed()).waits];
@@ -73,7 +73,7 @@ test('the order of the streams does not matter', () => {
   );
 });
 
-describe('a planted cause is the one that most time goes to', () => {
+describe('main cause attribution', () => {
   const cases: readonly (readonly [string, Cause, readonly StreamEvent[], Partial<AttributionFacts>?])[] = [
     ['streams wait for the disk', 'disk', [always({ writeMs: 8000 }), always({ writeMs: 6000, source: 'seeder' })]],
     ['streams take turns at the disk', 'disk', [1, 2, 3, 4].map(() => always({ writeMs: 2000 }))],
@@ -99,7 +99,7 @@ describe('a planted cause is the one that most time goes to', () => {
     ['the whole image is read from the origin', 'origin', [], { isDirect: true }],
     ['the rest of the image is read from the origin', 'origin', [streamEvent(100, 2000)], { isDirect: true }],
   ];
-  test.for(cases)('%s', ([, cause, streams, facts]) => {
+  test.for(cases)('identifies the bottleneck when %s', ([, cause, streams, facts]) => {
     const { waits } = attribute(streams, facts);
     expect(causes.reduce((most, one) => (waits[one] > waits[most] ? one : most))).toBe(cause);
   });

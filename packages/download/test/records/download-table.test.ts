@@ -41,7 +41,7 @@ async function recordOf(
   return record;
 }
 
-test('of several peers the slow one is named', async () => {
+test('identifies the slow peer among several peers', async () => {
   const slow = Array.from({ length: 9 }, (_, i) => received('12D3slow', i * 1000, i * 1000 + 1000));
   const quick = Array.from({ length: 90 }, (_, i) => received('12D3quick', i * 100, i * 100 + 2));
   const notified = explainDownload(await recordOf([...slow, ...quick], 9000), place);
@@ -50,7 +50,7 @@ test('of several peers the slow one is named', async () => {
   expect(notified.timeline.at(-1)?.toMs).toBe(9000);
 });
 
-test('a running download has a cause before any of its streams has ended', async () => {
+test('reports a cause for a running download before any of its streams has finished', async () => {
   const clock = createVirtualClock();
   await clock.advance(9000);
   const causeOf = (streams: readonly StreamEvent[], streamCpu: number) => {
@@ -63,14 +63,14 @@ test('a running download has a cause before any of its streams has ended', async
   expect(causeOf([], 0)).toBe('waiting for a host that can send the data');
 });
 
-test('a liar is named although it cost little', async () => {
+test('reports a peer that sent corrupt data even if it cost little time', async () => {
   const lie = received('12D3liar', 10, 30, { outcome: 'corrupt' });
   const notified = explainDownload(await recordOf([lie, received('12D3good', 40, 4900)], 5000), place);
   expect(notified.cause).toBe('wrong data from 12D3liar');
   expect(notified.words.join(' ')).toContain('12D3liar sent wrong data');
 });
 
-test('a failed download has the reason that the command reported, and no reason for its duration', async () => {
+test('explains a failed download with the error that the command reported instead of a cause for its duration', async () => {
   const message = 'no host has image image. "quarry images" lists the images';
   const notified = explainDownload(await recordOf([], 5000, { reason: 'IMAGE_NOT_FOUND', message }), place);
   expect(notified).toMatchObject({ error: 'IMAGE_NOT_FOUND', cause: 'no host has image image' });
@@ -94,7 +94,7 @@ async function openSaved(path: string) {
   return { downloads, download, close: writer.close };
 }
 
-test('records survive a restart and an incomplete line, and the size of the file is limited', async () => {
+test('download records survive a restart and a partial line, and the file size stays bounded', async () => {
   const path = join(directory, 'fetches.jsonl');
   const first = await openSaved(path);
   const summary = first.download('first');
@@ -114,14 +114,14 @@ test('records survive a restart and an incomplete line, and the size of the file
   expect((await openSaved(path)).downloads.recent()).toEqual(second.downloads.recent());
 });
 
-test('a disk that takes no records costs only them', async () => {
+test('keeps download records in memory if they cannot be written to disk', async () => {
   const { downloads, download, close } = await openSaved(join(directory, 'missing', 'fetches.jsonl'));
   const summary = download('one');
   await close();
   expect(downloads.explain(summary.fetch)).toMatchObject(summary);
 });
 
-test('wrong data from before a download is not its cause', async () => {
+test('does not attribute corrupt data from before a download started to that download', async () => {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
   downloads.observe(received('liar', 0, 10, { outcome: 'corrupt' }));
@@ -130,7 +130,7 @@ test('wrong data from before a download is not its cause', async () => {
   expect(downloads.records()).toMatchObject([{ peers: [], durationMs: 2000 }]);
 });
 
-test('a running download has the rate of its last seconds, and keeps its id when it ends', async () => {
+test("reports a running download's recent throughput, and keeps its ID when it finishes", async () => {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
   const download = downloads.begin({ image: 'image', via: 'gateway', totalBytes: 1500 });
@@ -148,7 +148,7 @@ test('a running download has the rate of its last seconds, and keeps its id when
   expect(downloads.running()).toEqual([]);
 });
 
-test('a download that fails or is cancelled keeps the bytes that it has received, and has saved none', async () => {
+test('a failed or canceled download counts the bytes it received, but no local bytes', async () => {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
   const totals = createDailyTotals({ clock, records: () => downloads.records(), onChange() {} });
@@ -166,7 +166,7 @@ test('a download that fails or is cancelled keeps the bytes that it has received
   expect(downloads.bytesByVia().get('lazy')).toEqual(totals.today().bytesBySource);
 });
 
-test('the totals of a host survive a crash, and cover seven days', async () => {
+test("a host's daily totals survive a crash and cover seven days", async () => {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
   const download = (totalBytes: number) =>

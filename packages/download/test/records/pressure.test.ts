@@ -17,7 +17,7 @@ const inOneSecond = (...threads: Partial<ThreadTime>[]) =>
   pressureBetween(sampleOf(...threads.map(() => idle)), sampleOf(...threads), 0, 1000);
 const between = (min: number, max: number) => fc.integer({ min, max });
 
-test('a thread that always has work lacks CPU time, however little of a processor it gets', () => {
+test('an always-runnable thread counts as CPU-starved, however little CPU time it receives', () => {
   fc.assert(
     fc.property(between(2, 1000), fc.constantFrom('main', 'transfer'), (runMs, role) => {
       expect(inOneSecond({}, { role, runMs, queuedMs: 1000 - runMs }).streamCpu).toBe(1);
@@ -25,7 +25,7 @@ test('a thread that always has work lacks CPU time, however little of a processo
   );
 });
 
-test('a thread that finds little work at each turn lacks none, however long it waits for a processor', () => {
+test('a thread with little work per wakeup is not CPU-starved, however long it waits for a CPU', () => {
   fc.assert(
     fc.property(between(1, 500), between(1, 20), (runMs, turnsPerMs) => {
       expect(inOneSecond({ runMs, queuedMs: 1000 - runMs, sleeps: runMs * turnsPerMs }).anyCpu).toBe(0);
@@ -33,19 +33,19 @@ test('a thread that finds little work at each turn lacks none, however long it w
   );
 });
 
-test('with much work at each turn, waiting half of the time delays streams only in the transfer thread', () => {
+test('waiting for a CPU half of the time with a backlog delays streams only in the transfer thread', () => {
   const times = { runMs: 50, queuedMs: 500, sleeps: 15 };
   expect(inOneSecond(times).streamCpu).toBe(1);
   expect(inOneSecond({ ...times, role: 'main' })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
 });
 
-test('one saturated thread is a limit, and several half idle ones are not', () => {
+test('one saturated thread is a bottleneck, but several half-idle threads are not', () => {
   expect(inOneSecond({ runMs: 950, sleeps: 300 }, {}).streamCpu).toBe(1);
   expect(inOneSecond({ runMs: 500 }, { runMs: 500 }, { runMs: 500 }).anyCpu).toBe(0);
   expect(inOneSecond({}, { runMs: 950, role: 'worker' })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
 });
 
-test('the log keeps only periods with pressure, a limited number of them, and includes the last moments', async () => {
+test('the pressure log retains a bounded number of periods, only those with pressure, up to the present moment', async () => {
   const clock = createVirtualClock();
   let runMs = 0;
   const log = createPressureLog(clock, () => sampleOf({ runMs }));
@@ -59,7 +59,7 @@ test('the log keeps only periods with pressure, a limited number of them, and in
   expect(log.since(clock.now() - 1)).toMatchObject([{ toMs: clock.now(), streamCpu: 1 }]);
 });
 
-test('threads are found by their names, also if they get them late', async () => {
+test('identifies threads by name, even if the name is set after the thread starts', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-threads-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const write = async (id: string, name: string): Promise<void> => {
@@ -76,12 +76,12 @@ test('threads are found by their names, also if they get them late', async () =>
   expect(read().get('b')?.role).toBe('worker');
 });
 
-test.runIf(existsSync('/proc/self/schedstat'))('Linux reports the times of the main thread', () => {
+test.runIf(existsSync('/proc/self/schedstat'))("reads the main thread's scheduler statistics on Linux", () => {
   const main = createThreadReader()().get(String(process.pid));
   expect(main?.runMs).toBeGreaterThan(0);
   expect(main?.sleeps).toBeGreaterThan(0);
 });
 
-test('without /proc the run time of this thread is known', () => {
+test("falls back to the current thread's run time without /proc", () => {
   expect([...createThreadReader('/no/such/directory')().values()].map(({ runMs }) => runMs > 0)).toEqual([true]);
 });

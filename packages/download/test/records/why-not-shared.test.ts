@@ -14,7 +14,7 @@ test.each([
   ['seeder', undefined, undefined, 'no other node had the image'],
   ['seeder', undefined, 'reaches-no-node', 'could not connect to other nodes'],
   ['peer', 'IMAGE_STALLED', undefined, undefined],
-])('a download from %s with the trouble %s on a host that is %s names its reason', (source, reason, state, text) => {
+])('explains why a download was not shared (source: %s, reason: %s, host state: %s)', (source, reason, state, text) => {
   const downloads = createDownloadTable({ clock: createVirtualClock(), trouble: () => state });
   const download = downloads.begin({ image: 'one', via: 'gateway' });
   download.follow({ progress: () => ({ peer: 0, seeder: 0, origin: 0, missingBytes: 0, [source]: 1000 }) });

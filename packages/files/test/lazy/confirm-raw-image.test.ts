@@ -26,23 +26,26 @@ async function changeKey(host: LazyHost) {
   return { bytes: rawImage.bytes, read };
 }
 
-test.for([false, true])('a lazy file goes on when a new key signs the same disk. Other packs: %s', async (isOther) => {
-  await using host = await createLazyHost(createTestNode());
-  const { world } = host;
-  const { bytes, read } = await changeKey(host);
-  if (isOther) await publishRawImage(world.seeder, 'earlier', [9, 4, 2]);
-  world.signed = await publishRawImage(world.seeder, 'disk', SEEDS);
-  await expect.poll(read).toEqual(bytes.subarray(0, 100));
-  await expect.poll(() => world.requested.has(world.signed?.manifest.id ?? '')).toBe(true);
-  world.mayFill = true;
-  await expect.poll(async () => (await readFile(join(host.root, 'base'))).equals(bytes)).toBe(true);
-});
+test.for([false, true])(
+  'resumes a lazy file once a new cluster key signs the same disk (different packs: %s)',
+  async (isOther) => {
+    await using host = await createLazyHost(createTestNode());
+    const { world } = host;
+    const { bytes, read } = await changeKey(host);
+    if (isOther) await publishRawImage(world.seeder, 'earlier', [9, 4, 2]);
+    world.signed = await publishRawImage(world.seeder, 'disk', SEEDS);
+    await expect.poll(read).toEqual(bytes.subarray(0, 100));
+    await expect.poll(() => world.requested.has(world.signed?.manifest.id ?? '')).toBe(true);
+    world.mayFill = true;
+    await expect.poll(async () => (await readFile(join(host.root, 'base'))).equals(bytes)).toBe(true);
+  },
+);
 
 test.for([
   { what: 'another chunk', seeds: [1, 2, 0, 3, 5] },
   { what: 'its zeros elsewhere', seeds: [1, 0, 2, 3, 4] },
   { what: 'another size', seeds: [...SEEDS, 0] },
-])('a lazy file is never read again, and loses its link, if the true disk has $what', async ({ seeds }) => {
+])('stops serving a lazy file and removes its link if the newly signed disk has $what', async ({ seeds }) => {
   await using host = await createLazyHost(createTestNode());
   const { world } = host;
   const { read } = await changeKey(host);

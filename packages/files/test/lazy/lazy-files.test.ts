@@ -41,21 +41,24 @@ async function expectNothingKept({ daemon, directory, world }: LazyHost): Promis
   expect((await readdir(directory)).filter((name) => /\.(json|link|head|state)$/.test(name))).toEqual([]);
 }
 
-test.for([false, true])('after a crash before NAME.json, an owner stays only if it has a link: %s', async (hasLink) => {
-  await using host = await createLazyHost(seeder);
-  const name = await open(host, rawImage);
-  host.world.hasLink = hasLink;
-  await host.restart({ whileStopped: () => rm(join(host.directory, `${name}.json`)) });
-  if (hasLink) {
-    await until(async () => expect(host.world.isFilling).toBe(true));
-    host.world.mayFill = true;
-  }
-  await untilGone(host);
-  expect((await readdir(host.root)).includes('base')).toBe(hasLink);
-  await expectNothingKept(host);
-});
+test.for([false, true])(
+  'keeps an owner after a crash before NAME.json was written only if the owner has a link (link: %s)',
+  async (hasLink) => {
+    await using host = await createLazyHost(seeder);
+    const name = await open(host, rawImage);
+    host.world.hasLink = hasLink;
+    await host.restart({ whileStopped: () => rm(join(host.directory, `${name}.json`)) });
+    if (hasLink) {
+      await until(async () => expect(host.world.isFilling).toBe(true));
+      host.world.mayFill = true;
+    }
+    await untilGone(host);
+    expect((await readdir(host.root)).includes('base')).toBe(hasLink);
+    await expectNothingKept(host);
+  },
+);
 
-test('each read has the bytes of the raw image, and each owner gets the file, whatever happens in between', async () => {
+test('returns correct data for every read and delivers the file to every owner despite restarts, deletions and failures', async () => {
   const read = fc.record({ offset: fc.nat(rawImage.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
   const trouble = fc.constantFrom(
     'restart',
@@ -97,7 +100,7 @@ test('each read has the bytes of the raw image, and each owner gets the file, wh
   await fc.assert(check, { numRuns: Number(process.env.QUARRY_LAZY_RUNS ?? propertyRuns(4)) });
 });
 
-test('zeros and chunks that were read need no source, also after a deletion, an eviction and a restart', async () => {
+test('serves zeros and previously read chunks without a source, even after a deletion, an eviction and a restart', async () => {
   await using host = await createLazyHost(seeder);
   const name = await open(host, rawImage);
   await host.read(name, 0, CHUNK);
@@ -120,7 +123,7 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   expect(await host.daemon.catalog.findRecords(rawImage.record.ref)).toEqual([]);
 });
 
-test.for([false, true])('an idle file is filled only if its link is used: %s', async (isLinkUsed) => {
+test.for([false, true])('fills an idle lazy file only if its link is used (used: %s)', async (isLinkUsed) => {
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
   Object.assign(world, { mayFill: true, freeBytes: 0 });
@@ -144,7 +147,7 @@ test.for([false, true])('an idle file is filled only if its link is used: %s', a
   else expect([world.fetches, host.daemon.cache.usage().presentBytes]).toEqual([[], 0]);
 });
 
-test('an idle file whose owner brings the chunks needs no seeder, also if it is used after a deletion', async () => {
+test('does not need a seeder for an idle file whose owner supplies the chunks, even if the file is used after a deletion', async () => {
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
   Object.assign(world, { mayFill: true, isKept: false });
@@ -167,7 +170,7 @@ test('an idle file whose owner brings the chunks needs no seeder, also if it is 
   expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
 });
 
-test('a snapshot that the seeder has evicted is lazy only if its changes arrive, and its base image is kept', async () => {
+test('opens a lazy file for a snapshot that the seeder evicted only if its changed blocks arrive and its base image is retained', async () => {
   const snapshot = await publishRawImage(seeder, 'snapshot', [...numbers(100, 78), 501, 502], 'project:a');
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
@@ -201,7 +204,7 @@ test('a snapshot that the seeder has evicted is lazy only if its changes arrive,
 });
 
 test.for([false, true])(
-  'a snapshot is filled from a deleted base image with other packs. The host has it: %s',
+  'fills a snapshot from a deleted base image with different packs (base image cached: %s)',
   async (isHere) => {
     const source = createTestNode();
     const { bytes, ...baseImage } = await publishRawImage(source, 'baseImage', numbers(1, 6), 'project:b');
@@ -228,28 +231,31 @@ test.for([false, true])(
   },
 );
 
-test.for([false, true])('an idle file takes what a local copy has. That is damaged: %s', async (isDamaged) => {
-  await using host = await createLazyHost(seeder);
-  const { world, directory } = host;
-  world.mayFill = true;
-  const copy = join(host.root, 'baseImage');
-  const changedBytes = isDamaged ? rawImage.bytes.length : CHUNK;
-  await writeFile(copy, Buffer.from(rawImage.bytes).fill(7, 0, changedBytes));
-  const idle = { copy };
-  const { name } = await host.daemon.files.open(rawImage, { directory, label: 'base', timeoutMs: 1000, idle });
-  await host.read(name, 0, CHUNK);
-  await host.restart();
-  world.linkChecks = 0;
-  await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
-  await until(async () => expect(world.references, 'Nova may delete the copy').toBe(1));
+test.for([false, true])(
+  'fills an idle file from a local raw file where the data matches (local file corrupt: %s)',
+  async (isDamaged) => {
+    await using host = await createLazyHost(seeder);
+    const { world, directory } = host;
+    world.mayFill = true;
+    const copy = join(host.root, 'baseImage');
+    const changedBytes = isDamaged ? rawImage.bytes.length : CHUNK;
+    await writeFile(copy, Buffer.from(rawImage.bytes).fill(7, 0, changedBytes));
+    const idle = { copy };
+    const { name } = await host.daemon.files.open(rawImage, { directory, label: 'base', timeoutMs: 1000, idle });
+    await host.read(name, 0, CHUNK);
+    await host.restart();
+    world.linkChecks = 0;
+    await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
+    await until(async () => expect(world.references, 'Nova may delete the copy').toBe(1));
 
-  Object.assign(world, { isSeederAway: !isDamaged, isLinkUsed: true });
-  await removeImage(host.daemon, rawImage.record.ref);
-  await untilGone(host);
-  expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
-});
+    Object.assign(world, { isSeederAway: !isDamaged, isLinkUsed: true });
+    await removeImage(host.daemon, rawImage.record.ref);
+    await untilGone(host);
+    expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
+  },
+);
 
-test('any read of an idle file is served from its local copy, although no other host has the chunks', async () => {
+test('serves any read of an idle file from the local raw file when no other host has the chunks', async () => {
   await using host = await createLazyHost(seeder);
   const copy = join(host.root, 'baseImage');
   await writeFile(copy, rawImage.bytes);
@@ -263,7 +269,7 @@ test('any read of an idle file is served from its local copy, although no other 
 });
 
 test.for(['missing', 'short', 'damaged'])(
-  'a read of an idle file asks other hosts if its copy is %s',
+  'reads an idle file from other hosts if the local raw file is %s',
   async (fault) => {
     await using host = await createLazyHost(seeder);
     const copy = join(host.root, 'baseImage');
@@ -276,7 +282,7 @@ test.for(['missing', 'short', 'damaged'])(
   },
 );
 
-test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
+test('fails a pending read when its file is released, so that the FUSE server switches to the complete file', async () => {
   await using host = await createLazyHost(seeder);
   const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: {} };
   const { name } = await host.daemon.files.open(rawImage, owner);
@@ -287,7 +293,7 @@ test('a read that still waits when its file is released fails, so that its serve
   await refused;
 });
 
-test('each owner gets a copy if the complete file cannot get a second name', async () => {
+test('gives each owner a copy if the complete file cannot be hard-linked', async () => {
   await using host = await createLazyHost(seeder);
   for (const label of ['one', 'two']) await open(host, rawImage, label);
   Object.assign(host.world, { refusesLinks: true, mayFill: true });
@@ -297,7 +303,7 @@ test('each owner gets a copy if the complete file cannot get a second name', asy
   await expectNothingKept(host);
 });
 
-test('a damaged state is set aside, and the other files become complete', async () => {
+test('moves a corrupt state file aside and completes the other lazy files', async () => {
   await using host = await createLazyHost(seeder);
   const state = `${await open(host, rawImage, 'one')}.state`;
   await open(host, plain, 'two');
@@ -308,7 +314,7 @@ test('a damaged state is set aside, and the other files become complete', async 
   expect((await readFile(join(host.root, 'two'))).equals(plain.bytes)).toBe(true);
 });
 
-test('no chunk comes twice', async () => {
+test('fetches each chunk of a lazy file only once', async () => {
   await using host = await createLazyHost(seeder);
   host.world.mayFill = true;
   await open(host, plain);
@@ -316,7 +322,7 @@ test('no chunk comes twice', async () => {
   expect(host.world.fetches.flat().toSorted((a, b) => a - b)).toEqual(numbers(0, 80));
 });
 
-test('the scattered reads of a boot fetch only their own chunks', async () => {
+test('fetches only the requested chunks for the scattered reads of a guest boot', async () => {
   await using host = await createLazyHost(seeder);
   const name = await open(host, plain);
   // Read in descending order so that no read triggers readahead.
@@ -329,7 +335,7 @@ test.each([
   ['LAZY_DRAINING', { isDraining: true }],
   ['LAZY_NO_SPACE', { freeBytes: CHUNK }],
   ['LAZY_NO_PEERS', { isKept: false }],
-])('a file that is refused with %s leaves nothing behind', async (code, change) => {
+])('leaves no state behind when a lazy file is rejected with %s', async (code, change) => {
   await using host = await createLazyHost(seeder);
   Object.assign(host.world, change);
   const onChange = vi.fn();
@@ -341,7 +347,7 @@ test.each([
   await expectNothingKept(host);
 });
 
-test('a complete file that an earlier guest still reads goes to no new owner, because it may be damaged', async () => {
+test('does not give a new owner a completed file that an existing guest still reads, because it may be corrupt', async () => {
   await using host = await createLazyHost(seeder);
   host.world.mayFill = true;
   const name = await open(host, rawImage);
@@ -352,7 +358,7 @@ test('a complete file that an earlier guest still reads goes to no new owner, be
   expect(await readdir(host.directory)).toContain(`${name}.raw`);
 });
 
-test('a file is read and filled if its disk is mounted after the start of the daemon', async () => {
+test('reads and fills a lazy file whose disk is mounted after the daemon has started', async () => {
   await using host = await createLazyHost(seeder);
   const { directory } = host;
   const name = await open(host, rawImage);
@@ -365,7 +371,7 @@ test('a file is read and filled if its disk is mounted after the start of the da
   await expectNothingKept(host);
 });
 
-test.for(['the download', 'a read'])('the seeders get a report when %s finds no source', async (waiter) => {
+test.for(['the download', 'a read'])('notifies the seeders when %s of a lazy file finds no source', async (waiter) => {
   await using host = await createLazyHost(seeder);
   const { world } = host;
   const name = await open(host, rawImage);
@@ -379,7 +385,7 @@ test.for(['the download', 'a read'])('the seeders get a report when %s finds no 
   await reading;
 });
 
-test('a file is read and filled after the host has lost its cache', async () => {
+test('reads and fills a lazy file after the host has lost its cache', async () => {
   await using host = await createLazyHost(seeder);
   const { directory } = host;
   const { name } = await host.daemon.files.open(rawImage, {
@@ -398,7 +404,7 @@ test('a file is read and filled after the host has lost its cache', async () => 
 });
 
 test.for(['Nova fetches it', 'the source returns', 'no disk names it'])(
-  'a file without a source loses its link after 15 minutes, and ends when %s',
+  'removes the link of a lazy file that has had no source for 15 minutes, and releases the file when %s',
   async (end) => {
     await using host = await createLazyHost(seeder);
     const { world } = host;
@@ -419,7 +425,7 @@ test.for(['Nova fetches it', 'the source returns', 'no disk names it'])(
   },
 );
 
-test('a file becomes complete although a chmod has taken the right to write it', async () => {
+test("completes a lazy file after a chmod has revoked the daemon's write permission", async () => {
   await using host = await createLazyHost(seeder);
   await open(host, plain);
   Object.assign(host.world, { isClosedToDaemon: true, mayFill: true });

@@ -9,7 +9,7 @@ import { CHUNK, numbers } from './sample-raw-image.ts';
 
 const { signal } = new AbortController();
 
-test('the idle connections of busy files do not lock out the next file', async () => {
+test('idle connections of busy lazy files do not block connections for another file', async () => {
   const root = await mkdtemp(join(tmpdir(), 'quarry-lazy-'));
   const socket = join(root, 'lazy.sock');
   const close = await serveLazyReads({ listen: listenAt(socket) }, () => ({

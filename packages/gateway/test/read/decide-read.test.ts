@@ -22,7 +22,7 @@ const details = (change: Partial<GlanceMetadata> = {}): ImageDetails => ({
 });
 
 describe('decideRead', () => {
-  it('asks for permission where the image is bound and the request is plain', () => {
+  it('probes for authorization if the image has a size and hash and the request is ordinary', () => {
     const step = decideRead(plain, details(), 1);
     expect(step).toMatchObject({ kind: 'probe', range: { offset: 0, length: 1000, isWhole: true } });
     expect(step.kind === 'probe' && probeRange(step.image)).toBe('bytes=1000-');
@@ -40,13 +40,13 @@ describe('decideRead', () => {
     ['the range is spelled the old way', { ...plain, hasContentRange: true }, details(), 'content-range'],
     ['there are two ranges', { ...plain, range: 'bytes=0-1,3-4' }, details(), 'odd-range'],
     ['the range is behind the end', { ...plain, range: 'bytes=1000-' }, details(), 'odd-range'],
-  ] as const)('leaves it to Glance where %s', (_, request, what, reason) => {
+  ] as const)('forwards the download to Glance if %s', (_, request, what, reason) => {
     expect(decideRead(request, what, 100)).toEqual({ kind: 'pass', reason });
   });
 });
 
 describe('decideByProbe', () => {
-  it('takes 416 alone for a yes', () => {
+  it('treats a 416 as authorized, a 401, 403 or 404 as denied, and other statuses as inconclusive', () => {
     expect(decideByProbe({ status: 416, header: () => undefined })).toEqual({ kind: 'allowed' });
     for (const status of [401, 403, 404])
       expect(decideByProbe({ status, header: () => undefined })).toEqual({ kind: 'refused' });
@@ -63,7 +63,7 @@ describe('findRange', () => {
     ['bytes=-100', 900, 100],
     ['bytes=-5000', 0, 1000],
     ['bytes=999-999', 999, 1],
-  ])('%s of 1000 bytes is %i and %i more', (header, offset, length) => {
+  ])('resolves %s in a 1000-byte image to offset %i and length %i', (header, offset, length) => {
     expect(findRange(header, 1000)).toEqual({ offset, length, isWhole: false });
   });
 
@@ -77,11 +77,11 @@ describe('findRange', () => {
     'bytes = 0-1',
     'bytes=0-1,2-3',
     '',
-  ])('%j is for Glance to validate', (header) => {
+  ])('leaves validation of the range %j to Glance', (header) => {
     expect(findRange(header, 1000)).toBeUndefined();
   });
 
-  it('never leaves the image', () => {
+  it('never returns a range that is empty or outside the image', () => {
     const number = fc.oneof(fc.nat(2000).map(String), fc.constant(''), fc.bigInt({ min: 0n }).map(String));
     fc.assert(
       fc.property(number, number, fc.integer({ min: 1, max: 1500 }), (first, last, imageBytes) => {
@@ -102,7 +102,7 @@ describe('servedHead', () => {
     return servedHead(step, { requestId: 'req-1', date: new Date(0) });
   };
 
-  it('is what Glance sends with a whole image', () => {
+  it('builds the same headers as Glance for a full download', () => {
     expect(headOf(undefined)).toEqual({
       status: 200,
       message: 'OK',
@@ -116,7 +116,7 @@ describe('servedHead', () => {
     });
   });
 
-  it('names the range, and the MD5 of the whole image, with a part', () => {
+  it('includes Content-Range and the MD5 of the entire image in a partial response', () => {
     expect(headOf('bytes=10-19')).toMatchObject({
       status: 206,
       headers: [

@@ -42,7 +42,7 @@ const FAULTS: readonly (readonly [string, Fault])[] = [
   ...['queued', 'saving', 'active'].map((state) => [`${state} without a hash`, lagging(state)] as const),
 ];
 
-test('an upload uses the record that Nova has just read, also with a new service token', async () => {
+test('reuses the metadata that Nova just fetched for an upload, even if the service token was renewed', async () => {
   const { record, call, put, uploaded, methods } = await start();
   await call('GET');
   await put(record.id, BYTES, { ...NOVA, 'X-Service-Token': 'new' });
@@ -53,7 +53,7 @@ test.for([
   ['another user', { 'X-Auth-Token': 'his' }, 0],
   ['another action', { 'X-OpenStack-Request-ID': 'req-2' }, 0],
   ['more than a minute ago', {}, 60_001],
-] as const)('an upload does not use the record of %s', async ([, changes, ageMs]) => {
+] as const)('does not reuse metadata for an upload if it was fetched %s', async ([, changes, ageMs]) => {
   const { record, call, put, uploaded, methods, time } = await start({});
   await call('GET', { ...NOVA, ...changes });
   time.nowMs += ageMs;
@@ -61,7 +61,7 @@ test.for([
   expect([(await uploaded()).seeded, methods()]).toEqual(['seeded', ['GET', 'GET', 'PUT', 'GET']]);
 });
 
-test.for(FAULTS)('a snapshot is kept although Glance answers ten times with %s', async ([, fault]) => {
+test.for(FAULTS)('caches a snapshot even if ten metadata requests after the upload end with %s', async ([, fault]) => {
   const { glance, images, record, call, put, uploaded } = await start();
   await call('GET');
   let faults = 10;
@@ -75,24 +75,30 @@ test.for(FAULTS)('a snapshot is kept although Glance answers ten times with %s',
   expect(images.published.get(record.id)?.hash.value).toBe(record.os_hash_value);
 });
 
-test.for(FAULTS)('a snapshot is given up if Glance always answers with %s', async ([, fault]) => {
-  const { glance, images, record, call, put, uploaded } = await start();
-  await call('GET');
-  glance.onShow = (response) => Boolean(fault(response, record) ?? true);
-  expect((await put(record.id, BYTES, NOVA)).status).toBe(204);
-  expect([(await uploaded()).reason, images.published.size]).toEqual(['GATEWAY_UPLOAD_REJECTED', 0]);
-});
+test.for(FAULTS)(
+  'gives up caching a snapshot if every metadata request after the upload ends with %s',
+  async ([, fault]) => {
+    const { glance, images, record, call, put, uploaded } = await start();
+    await call('GET');
+    glance.onShow = (response) => Boolean(fault(response, record) ?? true);
+    expect((await put(record.id, BYTES, NOVA)).status).toBe(204);
+    expect([(await uploaded()).reason, images.published.size]).toEqual(['GATEWAY_UPLOAD_REJECTED', 0]);
+  },
+);
 
 test.for([
   ['reads it with a new token', 'GET', 'seeded'],
   ['deletes it', 'DELETE', 'not-seeded'],
-] as const)('if the service token has expired in the upload, the wait ends when Nova %s', async ([, method, end]) => {
-  const { glance, record, call, put, uploaded, time } = await start();
-  await call('GET');
-  time.isStopped = true;
-  glance.onShow = (response) =>
-    response.req.headers['x-service-token'] === 'old' && Boolean(response.writeHead(401).end());
-  await put(record.id, BYTES, NOVA);
-  await call(method, { ...NOVA, 'X-Service-Token': 'new' });
-  expect((await uploaded()).seeded).toBe(end);
-});
+] as const)(
+  'after the service token expires during an upload, stops waiting for metadata when Nova %s',
+  async ([, method, end]) => {
+    const { glance, record, call, put, uploaded, time } = await start();
+    await call('GET');
+    time.isStopped = true;
+    glance.onShow = (response) =>
+      response.req.headers['x-service-token'] === 'old' && Boolean(response.writeHead(401).end());
+    await put(record.id, BYTES, NOVA);
+    await call(method, { ...NOVA, 'X-Service-Token': 'new' });
+    expect((await uploaded()).seeded).toBe(end);
+  },
+);

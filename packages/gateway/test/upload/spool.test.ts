@@ -21,8 +21,8 @@ function open(options: Partial<SpoolOptions> = {}): ReturnType<typeof openSpool>
   return openSpool({ logger: silentLogger }, { directory, ...limits, ...options });
 }
 
-describe('a spool', () => {
-  test('is for its user alone, and shows nothing of what it holds', async () => {
+describe('Spool', () => {
+  test('creates a private directory and unlinks its files while they are in use', async () => {
     const spool = await open();
     const file = (await spool.create()) ?? expect.fail('the spool is full');
     await file.append([Buffer.alloc(MIB)]);
@@ -32,7 +32,7 @@ describe('a spool', () => {
     expect(spool.usedBytes).toBe(0);
   });
 
-  test('removes what a process left that was killed while it opened a file, and nothing else', async () => {
+  test('removes spool files left behind by a killed process, and leaves other files alone', async () => {
     await mkdir(directory);
     await writeFile(join(directory, 'upload-4711-0.spool'), 'left over');
     await writeFile(join(directory, 'notes.txt'), 'not ours');
@@ -40,7 +40,7 @@ describe('a spool', () => {
     expect(await readdir(directory)).toEqual(['notes.txt']);
   });
 
-  test('has files that return each byte once', async () => {
+  test('returns each byte of a spool file exactly once', async () => {
     const into = Buffer.alloc(MIB);
     const file = (await (await open()).create()) ?? expect.fail('the spool is full');
     for (const text of ['first', 'second']) {
@@ -52,7 +52,7 @@ describe('a spool', () => {
     await file.release();
   });
 
-  test('that is full has room again when a file is released', async () => {
+  test('allows a new file in a full spool once another file is released', async () => {
     const spool = await open();
     for (let round = 0; round < 2; round += 1) {
       const [file, other] = await Promise.all([spool.create(), spool.create()]);
@@ -62,13 +62,16 @@ describe('a spool', () => {
     }
   });
 
-  test.for([{ reserveBytes: Number.MAX_SAFE_INTEGER }, { minFree: 1 }])('leaves free space: %o', async (limit) => {
-    const spool = await open(limit);
-    expect(await spool.create()).toBeUndefined();
-    expect(spool.usedBytes).toBe(0);
-  });
+  test.for([{ reserveBytes: Number.MAX_SAFE_INTEGER }, { minFree: 1 }])(
+    'does not create a file that would violate the free space limit %o',
+    async (limit) => {
+      const spool = await open(limit);
+      expect(await spool.create()).toBeUndefined();
+      expect(spool.usedBytes).toBe(0);
+    },
+  );
 
-  test('that cannot be made says so', async () => {
+  test('fails with GATEWAY_NO_SPOOL if the directory cannot be created', async () => {
     await writeFile(join(parent, 'file'), '');
     await expect(open({ directory: join(parent, 'file', 'spool') })).rejects.toMatchObject({
       code: 'GATEWAY_NO_SPOOL',

@@ -5,7 +5,7 @@ const SENDING = { hasBegun: true, canRenewToken: false };
 const SENDING_WITH_SERVICE_TOKEN = { hasBegun: true, canRenewToken: true };
 const WAITING = { hasBegun: false, canRenewToken: true };
 
-describe('the answer to an upload', () => {
+describe('uploadResponseStatus', () => {
   test.for([
     // Columns: Glance's status, then the expected status for a client that has started sending, for the same client
     // with a service token, and for a client that is still waiting for 100 Continue.
@@ -25,10 +25,13 @@ describe('the answer to an upload', () => {
     [502, 502, 502, 502],
     [503, 502, 502, 503],
     [504, 504, 504, 504],
-  ] as const)('Glance says %i: %i for who sends, %i with a service token, %i for who waits', (row) => {
-    const [status, sending, withServiceToken, waiting] = row;
-    expect(uploadAnswer(status, SENDING)).toBe(sending);
-    expect(uploadAnswer(status, SENDING_WITH_SERVICE_TOKEN)).toBe(withServiceToken);
-    expect(uploadAnswer(status, WAITING)).toBe(waiting);
-  });
+  ] as const)(
+    "maps Glance's %i to %i for a sending client, %i if it has a service token, and %i for a waiting client",
+    (row) => {
+      const [status, sending, withServiceToken, waiting] = row;
+      expect(uploadAnswer(status, SENDING)).toBe(sending);
+      expect(uploadAnswer(status, SENDING_WITH_SERVICE_TOKEN)).toBe(withServiceToken);
+      expect(uploadAnswer(status, WAITING)).toBe(waiting);
+    },
+  );
 });

@@ -17,8 +17,8 @@ async function open(options: Parameters<typeof startUploadGateway>[0] = {}): Pro
 
 afterEach(() => running.close());
 
-describe('an upload', () => {
-  test('goes to Glance and, once Glance shows the same size, into the chunks of this host', async () => {
+describe('image upload', () => {
+  test('forwards an upload to Glance, and publishes it in the cache once Glance reports the same size', async () => {
     const { glance, images, uploaded, put } = await open();
     const base = '9a4d0f8e-0d53-4a86-8d1e-6a1f4a2f9b77';
     const { id } = glance.add({ base_image_ref: base, instance_uuid: 'i-1' });
@@ -49,7 +49,7 @@ describe('an upload', () => {
     for (const one of glance.requests) expect(one.headers['x-auth-token']).toBe('secret');
   });
 
-  test('with a length is sent with that length', async () => {
+  test('preserves the Content-Length of an upload', async () => {
     const { glance, images, url } = await open();
     const { id } = glance.add();
     const request = http.request(`${url}/v2/images/${id}/file`, {
@@ -64,7 +64,7 @@ describe('an upload', () => {
     expect(images.published.get(id)?.bytes.length).toBe(70_000);
   });
 
-  test('that Nova aborts leaves nothing, and Glance sees that it broke off', async () => {
+  test('caches nothing and aborts the Glance request when Nova aborts an upload', async () => {
     const { glance, images, url, uploaded } = await open();
     const record = glance.add();
     const { id } = record;
@@ -81,7 +81,7 @@ describe('an upload', () => {
     expect([record.status, images.published.size, images.ingesting]).toEqual(['queued', 0, 0]);
   });
 
-  test('whose client sends no more data is ended, and leaves nothing', async () => {
+  test('aborts an upload and caches nothing when the client stops sending data', async () => {
     const { glance, images, url, uploaded } = await open({ clientIdleMs: 50 });
     const record = glance.add();
     glance.puts = [(scene) => scene.take().catch(() => {})];
@@ -95,7 +95,7 @@ describe('an upload', () => {
   });
 
   test.for([401, 403, 404, 409, 415] as const)(
-    'that Glance refuses on its headers with %i ends so, with nothing read',
+    'relays a %i and caches nothing when Glance rejects an upload based on its headers',
     async (status) => {
       const { glance, images, uploaded, put } = await open();
       const { id } = glance.add();
@@ -121,40 +121,40 @@ describe('an upload', () => {
     ['503', 503, {}],
     ['401 to one who has a service token', 401, { 'X-Service-Token': 'secret' }],
     ['a redirect', 307, {}],
-  ] as const)(
-    'that Glance refuses with %s, which would make Nova send its file again, ends with 502',
-    async ([, status, headers]) => {
-      const { glance, put } = await open();
-      const { id } = glance.add();
-      glance.puts = [(scene) => scene.answer(status)];
-      const answer = await put(id, 4 * MIB, headers);
-      expect([answer.status, answer.headers['content-type']]).toEqual([502, 'text/plain; charset=UTF-8']);
-      expect(answer.body).toContain(`${status}`);
-      expect(answer.body).not.toContain('secret');
-    },
-  );
+  ] as const)('returns 502 instead of %s, which would make Nova retry the upload', async ([, status, headers]) => {
+    const { glance, put } = await open();
+    const { id } = glance.add();
+    glance.puts = [(scene) => scene.answer(status)];
+    const answer = await put(id, 4 * MIB, headers);
+    expect([answer.status, answer.headers['content-type']]).toEqual([502, 'text/plain; charset=UTF-8']);
+    expect(answer.body).toContain(`${status}`);
+    expect(answer.body).not.toContain('secret');
+  });
 
   test.for([
     ['410 after the body', 410, undefined],
     ['400 after the body', 400, undefined],
     ['413 in the middle', 413, 2 * MIB],
     ['500 in the middle', 500, 2 * MIB],
-  ] as const)('that Glance refuses with %s ends so, and nothing remains', async ([, status, afterBytes]) => {
-    const { glance, images, uploaded, put } = await open();
-    const { id } = glance.add();
-    glance.puts = [
-      async (scene) => {
-        await scene.read(afterBytes);
-        scene.answer(status);
-        scene.request.resume(); // Glance's server discards the rest
-      },
-    ];
-    expect((await put(id, 16 * MIB)).status).toBe(status);
-    expect(await uploaded()).toMatchObject({ status, seeded: 'not-seeded', reason: 'GATEWAY_UPLOAD_REJECTED' });
-    expect([images.published.size, images.ingesting]).toEqual([0, 0]);
-  });
+  ] as const)(
+    'relays the status and caches nothing when Glance rejects an upload with %s',
+    async ([, status, afterBytes]) => {
+      const { glance, images, uploaded, put } = await open();
+      const { id } = glance.add();
+      glance.puts = [
+        async (scene) => {
+          await scene.read(afterBytes);
+          scene.answer(status);
+          scene.request.resume(); // Glance's server discards the rest
+        },
+      ];
+      expect((await put(id, 16 * MIB)).status).toBe(status);
+      expect(await uploaded()).toMatchObject({ status, seeded: 'not-seeded', reason: 'GATEWAY_UPLOAD_REJECTED' });
+      expect([images.published.size, images.ingesting]).toEqual([0, 0]);
+    },
+  );
 
-  test('that Glance refuses in the middle with 413, and does not read on, ends so', async () => {
+  test('relays a 413 when Glance rejects an upload mid-body and stops reading', async () => {
     const { glance, put } = await open();
     const { id } = glance.add();
     glance.puts = [
@@ -166,7 +166,7 @@ describe('an upload', () => {
     expect((await put(id, 32 * MIB)).status).toBe(413);
   });
 
-  test('that Glance breaks off in the middle ends with 502, never with a reset', async () => {
+  test('returns 502 instead of resetting the client connection when Glance resets an upload mid-body', async () => {
     const { glance, images, uploaded, put } = await open();
     const { id } = glance.add();
     glance.puts = [
@@ -181,14 +181,14 @@ describe('an upload', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('that nobody can take, because Glance is down, ends with 502 and not with what Nova tries again on', async () => {
+  test('returns 502, which Nova does not retry, for an upload while Glance is down', async () => {
     const { glance, put } = await open();
     const { id } = glance.add();
     await glance.stop();
     expect((await put(id, 4 * MIB)).status).toBe(502);
   });
 
-  test('that Glance reads slowly goes on, however long a download may stall', async () => {
+  test('does not apply the download stall timeout to an upload that Glance reads slowly', async () => {
     const clock = createVirtualClock();
     const { glance, put } = await open({ clock, stallMs: 1 });
     const { id } = glance.add();
@@ -203,7 +203,7 @@ describe('an upload', () => {
     expect((await put(id, 32 * MIB)).status).toBe(204);
   });
 
-  test('that Glance does not go on reading ends with 504', async () => {
+  test('returns 504 when Glance stops reading an upload', async () => {
     const { glance, images, put } = await open({ acceptMs: 200 });
     const { id } = glance.add();
     glance.puts = [async (scene) => void (await scene.read(MIB))];
@@ -211,7 +211,7 @@ describe('an upload', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('that Glance has and does not answer ends with 504', async () => {
+  test('returns 504 when Glance receives an entire upload but never responds', async () => {
     const { glance, uploaded, put } = await open({ uploadAnswerMs: 100 });
     const { id } = glance.add();
     glance.puts = [async (scene) => void (await scene.read())];
@@ -219,7 +219,7 @@ describe('an upload', () => {
     expect(await uploaded()).toMatchObject({ reason: 'GATEWAY_STALLED' });
   });
 
-  test('that Glance says it took before it had it all is no success', async () => {
+  test('returns 502 when Glance reports success before it has received the entire upload', async () => {
     const { glance, images, put } = await open();
     const { id } = glance.add();
     glance.puts = [
@@ -232,7 +232,7 @@ describe('an upload', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('reaches a Glance that does not know 100-continue all the same', async () => {
+  test('retries an upload without the Expect header when Glance responds with 417', async () => {
     const { glance, images, put } = await open();
     const { id } = glance.add();
     glance.puts = [(scene) => scene.answer(417), takes];
@@ -244,7 +244,7 @@ describe('an upload', () => {
     expect(images.published.size).toBe(1);
   });
 
-  test('reaches a Glance that never says 100 Continue', async () => {
+  test('sends the upload anyway if Glance never sends 100 Continue', async () => {
     const { glance, put } = await open({ continueMs: 20 });
     const { id } = glance.add();
     glance.puts = [
@@ -256,7 +256,7 @@ describe('an upload', () => {
     expect((await put(id, MIB)).status).toBe(204);
   });
 
-  test('of an image that Glance does not show goes through, and is not seeded', async () => {
+  test('forwards an upload without caching it if Glance denies the metadata request', async () => {
     const { glance, images, put } = await open();
     const { id } = glance.add();
     glance.onShow = (response) => {
@@ -267,7 +267,7 @@ describe('an upload', () => {
     expect([glance.data.get(id)?.length, images.begun.length]).toEqual([MIB, 0]);
   });
 
-  test('goes through where Glance does not say in time what the image is', async () => {
+  test('forwards an upload without caching it if the metadata request times out', async () => {
     const { glance, images, put } = await open({ answerMs: 50 });
     const { id } = glance.add();
     glance.onShow = () => true;
@@ -276,13 +276,13 @@ describe('an upload', () => {
   });
 });
 
-describe('the ingest of an upload', () => {
+describe('upload ingest', () => {
   test.for([
     ['another size', { size: 1 }],
     ['another status', { status: 'deactivated' }],
     ['only a checksum', { os_hash_value: null, checksum: 'ab'.repeat(16) }],
     ['another owner', { owner: 'project-2' }],
-  ] as const)('is not published where Glance shows %s', async ([, fields]) => {
+  ] as const)('does not publish an uploaded image if Glance then reports %s', async ([, fields]) => {
     const { glance, images, uploaded, put } = await open();
     const record = glance.add();
     glance.onShow = (response) => {
@@ -295,7 +295,7 @@ describe('the ingest of an upload', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('gets the hash that Glance has made, whatever its algorithm', async () => {
+  test("publishes an uploaded image with Glance's hash, whichever algorithm Glance used", async () => {
     const { glance, images, uploaded, put } = await open();
     glance.puts = [
       async (scene) => {
@@ -311,7 +311,7 @@ describe('the ingest of an upload', () => {
     expect(images.published.get(record.id)?.hash).toEqual({ algorithm: 'sha256', value: record.os_hash_value });
   });
 
-  test('that fails harms nobody', async () => {
+  test('completes the upload even if the ingest fails', async () => {
     const { glance, images, uploaded, put } = await open();
     const { id } = glance.add();
     images.onBlock = (seenBytes) => {
@@ -322,7 +322,7 @@ describe('the ingest of an upload', () => {
     expect(await uploaded()).toMatchObject({ status: 204, seeded: 'not-seeded' });
   });
 
-  test('that hangs is left behind', async () => {
+  test('abandons a hung ingest and completes the upload', async () => {
     const { glance, images, uploaded, put } = await open({ teeBytes: MIB, stallMs: 2000, publishMs: 50 });
     const { id } = glance.add();
     let resume = (): void => {};
@@ -340,7 +340,7 @@ describe('the ingest of an upload', () => {
   test.for([
     ['needs longer than the answer may wait', { publishMs: 20 }],
     ['is too far behind for the answer to wait', { publishMs: 3_600_000, publishBytes: 1000 }],
-  ] as const)('that %s is published after it', async ([, options]) => {
+  ] as const)('publishes the image after the upload response if the ingest %s', async ([, options]) => {
     const { glance, images, uploaded, put } = await open(options);
     const { id } = glance.add();
     let resume = (): void => {};
@@ -356,7 +356,7 @@ describe('the ingest of an upload', () => {
   });
 });
 
-describe('a client that waits for 100 Continue', () => {
+describe('uploads with Expect: 100-continue', () => {
   function waiting(url: string, id: string): http.ClientRequest {
     const headers = { 'Content-Length': MIB, Expect: '100-continue' };
     const request = http.request(`${url}/v2/images/${id}/file`, { method: 'PUT', headers });
@@ -364,7 +364,7 @@ describe('a client that waits for 100 Continue', () => {
     return request;
   }
 
-  test('is told to go on when Glance is', async () => {
+  test('sends 100 Continue to the client when Glance does', async () => {
     const { glance, url } = await open();
     const { id } = glance.add();
     const request = waiting(url, id);
@@ -374,21 +374,24 @@ describe('a client that waits for 100 Continue', () => {
     expect([answer.statusCode, glance.data.get(id)?.length]).toEqual([204, MIB]);
   });
 
-  test.for([401, 503] as const)('gets a %i as it is: it still has its file', async (status) => {
-    const { glance, url } = await open();
-    const { id } = glance.add();
-    glance.puts = [(scene) => scene.answer(status)];
-    const request = waiting(url, id);
-    request.flushHeaders();
-    const [answer] = (await once(request, 'response')) as [http.IncomingMessage];
-    answer.resume();
-    expect(answer.statusCode).toBe(status);
-    request.destroy();
-  });
+  test.for([401, 503] as const)(
+    'relays a %i unchanged to a client that is waiting for 100 Continue and has not consumed its file',
+    async (status) => {
+      const { glance, url } = await open();
+      const { id } = glance.add();
+      glance.puts = [(scene) => scene.answer(status)];
+      const request = waiting(url, id);
+      request.flushHeaders();
+      const [answer] = (await once(request, 'response')) as [http.IncomingMessage];
+      answer.resume();
+      expect(answer.statusCode).toBe(status);
+      request.destroy();
+    },
+  );
 });
 
-describe('a gateway that closes', () => {
-  test('does not wait for a client that has its answer and leaves', async () => {
+describe('gateway shutdown during an upload', () => {
+  test('does not wait for an uploading client that has disconnected', async () => {
     const { glance, images, gateway, url } = await open();
     const { id } = glance.add();
     const request = http.request(`${url}/v2/images/${id}/file`, { method: 'PUT' });
@@ -400,7 +403,7 @@ describe('a gateway that closes', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('lets an upload end', async () => {
+  test('lets an upload finish within the grace period', async () => {
     const { glance, images, gateway, put } = await open();
     const { id } = glance.add();
     const answer = put(id, 8 * MIB);
@@ -410,7 +413,7 @@ describe('a gateway that closes', () => {
     expect(images.published.size).toBe(1);
   });
 
-  test('answers 502 to one that takes too long, and hears its client out', async () => {
+  test('returns 502 and drains the request body if an upload outlasts the grace period', async () => {
     const { glance, images, gateway, put } = await open();
     const { id } = glance.add();
     glance.puts = [async (scene) => void (await scene.read(MIB))];

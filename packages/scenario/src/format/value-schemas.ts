@@ -18,17 +18,17 @@ const inUnit = <const Unit>(unit: Unit, schema: Schema<number>) =>
     v.transform((amount) => ({ unit, amount })),
   );
 
-export const text: Schema<string> = described('a string that is not empty', v.pipe(v.string(), v.nonEmpty()));
+export const text: Schema<string> = described('a non-empty string', v.pipe(v.string(), v.nonEmpty()));
 
 export const flag: Schema<boolean> = described('true or false', v.boolean());
 
 export function integer(least: number, most: number): Schema<number> {
   const schema = v.pipe(v.number(), v.integer(), v.minValue(least), v.maxValue(most));
-  return described(`a whole number from ${least} to ${most}`, schema);
+  return described(`an integer from ${least} to ${most}`, schema);
 }
 
 /** Excludes 0, because a scenario with a rate of 0 would never finish. */
-export const positive: Schema<number> = described('a number above 0', v.pipe(finite, v.gtValue(0)));
+export const positive: Schema<number> = described('a positive number', v.pipe(finite, v.gtValue(0)));
 
 export const percent: Schema<number> = described(
   'a percentage such as "90%"',
@@ -45,17 +45,17 @@ export const linkRate: Schema<number> = described(
 );
 
 export const rate: Schema<Rate> = described(
-  'a rate such as "1Gbit/s", "4x" (four times the node link) or "unlimited"',
+  'a rate such as "1Gbit/s", "4x" (four times the host link rate) or "unlimited"',
   v.union([inUnit('links', v.pipe(before('x'), v.gtValue(0))), inUnit('bytesPerSecond', parsed(parseRate))]),
 );
 
 export const span: Schema<Span> = described(
-  'a time such as "2s" or "0.5F" (half of what the largest image takes on a node link)',
+  'a duration such as "2s" or "0.5F" (half the time that the largest image takes over one host link)',
   v.union([inUnit('downloads', before('F')), inUnit('ms', parsed(parseDuration))]),
 );
 
 export const lateSpan: Schema<Span> = described(
-  'a time such as "2s", "0.5F" (half of what the largest image takes on a node link) or "0.5T" (half of T*)',
+  'a duration such as "2s", "0.5F" (half the time that the largest image takes over one host link) or "0.5T" (half of the lower bound T*)',
   v.union([inUnit('bounds', before('T')), span]),
 );
 
@@ -71,7 +71,7 @@ const pieceBytes = v.pipe(
 );
 /** Parses a size into a number of chunks. */
 export const size: Schema<number> = described(
-  'a size such as "1024 pieces" (of 1 MiB), "64MiB" or "1GiB", in whole chunks of 64 KiB',
+  'a size that is a multiple of 64 KiB, such as "64MiB", "1GiB" or "1024 pieces" (1 MiB each)',
   v.pipe(
     v.union([pieceBytes, parsed(parseBytes)]),
     v.transform((bytes) => bytes / limits.fixedChunkBytes),
@@ -81,11 +81,11 @@ export const size: Schema<number> = described(
 );
 
 export const hostShare: Schema<HostShare> = described(
-  'a part of the hosts such as "25%", or how many of them, such as 3',
+  'a percentage of the hosts such as "25%", or a host count such as 3',
   v.union([inUnit('part', v.pipe(percent, v.gtValue(0))), inUnit('hosts', integer(1, 100_000))]),
 );
 
 export const imageCount: Schema<number | 'perHost'> = described(
-  'a whole number from 1 to 100000, or "perHost"',
+  'an integer from 1 to 100000, or "perHost"',
   v.union([v.literal('perHost'), integer(1, 100_000)]),
 );

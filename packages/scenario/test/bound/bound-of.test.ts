@@ -8,7 +8,7 @@ const allAtOnce = (count: number, image = 0): Storm['unshelves'] =>
   Array.from({ length: count }, (_, i) => ({ host: i, image, atMs: 0 }));
 
 describe('boundOf', () => {
-  test('of one image is max(F/u_origin, F/d_node, N·F/(u_origin + Σ u_node))', () => {
+  test('computes the lower bound for a single image as max(F/u_origin, F/d_node, N·F/(u_origin + Σ u_node))', () => {
     const rate = fc.integer({ min: 1, max: 1000 });
     const nodes = fc.array(fc.record({ up: rate, down: rate }), { minLength: 1, maxLength: 12 });
     fc.assert(
@@ -31,7 +31,7 @@ describe('boundOf', () => {
     );
   });
 
-  test('counts what images share once at the origin and once at each host', () => {
+  test('counts data shared by several images only once at the origin and once per host', () => {
     const storm = stormOf({
       hosts: [host(20), host(20)],
       packs: [{ chunks: 100 }, { chunks: 10 }, { chunks: 30 }],
@@ -48,7 +48,7 @@ describe('boundOf', () => {
     expect(boundMs).toBe(14_000);
   });
 
-  test('takes the hottest holder: what others need and it alone has, each chunk once', () => {
+  test('bounds the time by the busiest host that is the only source of some chunks, counting each chunk once', () => {
     const held = (holder: number, pack: number): Storm['holdings'][number] => ({
       host: holder,
       run: { pack, firstChunk: 0, chunkCount: 40 },
@@ -68,7 +68,7 @@ describe('boundOf', () => {
     expect(boundOf({ ...storm, faults: both }).parts.holderMs).toBe(0);
   });
 
-  test('lets through a zone’s downlink once what nobody inside holds', () => {
+  test("counts chunks that no host in a zone has cached once against that zone's downlink", () => {
     const zone = (down: number): Storm['zones'][number] => ({
       name: 'z',
       upBytesPerSecond: Infinity,
@@ -85,7 +85,7 @@ describe('boundOf', () => {
     expect(boundOf(storm).parts.zoneMs).toBe(20_000); // zone 0: 10 chunks at 2/s; zone 1: 100 chunks at 5/s
   });
 
-  test('does not count what nobody has asked for yet', () => {
+  test('assumes that no data is transferred before it is requested', () => {
     const storm = stormOf({
       hosts: [host(10), host(10)],
       packs: [{ chunks: 100 }, { chunks: 10 }],
@@ -100,7 +100,7 @@ describe('boundOf', () => {
     expect(boundMs).toBe(71_000);
   });
 
-  test('what a host shelves needs no origin from then on, and no bound counts on its coming later', () => {
+  test('needs no origin reads for a shelved image, and does not raise the lower bound if the shelve happens after the request', () => {
     const storm = stormOf({
       hosts: [host(10), host(10)],
       packs: [{ chunks: 100 }],
@@ -113,7 +113,7 @@ describe('boundOf', () => {
     expect(shelvedAt(5001)).toMatchObject({ uniqueBytes: 100 * chunkBytes, parts: { originMs: 0 }, boundMs: 15_000 });
   });
 
-  test('waits neither for liars nor for those whose host dies meanwhile, whether it starts again or not', () => {
+  test('excludes unshelves from the lower bound if their host is malicious or crashes after the request, even if it restarts', () => {
     const storm = stormOf({
       hosts: [host(10, 1), host(10, 2), host(10, 3), host(10, 4), host(10, 8)],
       packs: [{ chunks: 8 }],
@@ -132,7 +132,7 @@ describe('boundOf', () => {
     expect(boundOf(storm).parts.nodeMs).toBe(2030);
   });
 
-  test('counts Glance’s link where no seeder is, up to the budget, and is Infinity where nobody has the bytes', () => {
+  test("uses Glance's link, capped by the rate limit, when there is no seeder, and returns Infinity if the data has no source", () => {
     const storm = stormOf({
       hosts: [host(100)],
       packs: [{ chunks: 100 }],

@@ -41,7 +41,7 @@ const tinyStorm: fc.Arbitrary<Storm> = fc
     });
   });
 
-test('no schedule that keeps to the links ends before any part of the bound', () => {
+test('no component of the lower bound exceeds the completion time of a feasible schedule', () => {
   fc.assert(
     fc.property(tinyStorm, fc.nat(), (storm, seed) => {
       const makespanMs = greedyMakespanMs(storm, createSeededRandom(seed));
@@ -53,7 +53,7 @@ test('no schedule that keeps to the links ends before any part of the bound', ()
   );
 });
 
-test('an unshelve’s own bound never ends after what all on its host and at the origin take together', () => {
+test('the lower bound of a single unshelve never exceeds the overall bounds for the host links and the origin link', () => {
   fc.assert(
     fc.property(tinyStorm, (storm) => {
       const { parts, ownMs } = boundOf(storm);

@@ -11,10 +11,10 @@ function stormFrom(toml: string, options: Partial<ExpandOptions> = {}, top = '')
 }
 const chunks = (runs: readonly StormRun[]): number => runs.reduce((sum, { chunkCount }) => sum + chunkCount, 0);
 
-describe('links', () => {
+describe('link expansion', () => {
   const mixed = `${image}${all}[origin]\nrate = "500Mbit/s"\nbudget = "100MB/s"\n[zones]\nhostsPerZone = 15\noversubscription = 3\n[[groups]]\nhosts = "9%"\nlink = "0.25x"\n`;
 
-  test('follow another node link in proportion, and budgets stay', () => {
+  test('scales all links in proportion to an overridden host link rate, but not an absolute rate limit', () => {
     const storm = stormFrom(mixed, { link: 1e9 });
     expect(storm.origin).toMatchObject({ bytesPerSecond: 500e6, budgetBytesPerSecond: 100e6 });
     expect(storm.zones.map((zone) => zone.downBytesPerSecond)).toEqual([5e9, 5e9, 5e9]);
@@ -23,7 +23,7 @@ describe('links', () => {
     expect(links.filter((rate) => rate === 1e9)).toHaveLength(36);
   });
 
-  test('zones are filled one after the other, whatever the number of hosts', () => {
+  test('fills zones with hosts sequentially, for any host count', () => {
     expect(
       stormFrom(mixed)
         .hosts.map(({ zone }) => zone)
@@ -33,10 +33,10 @@ describe('links', () => {
   });
 });
 
-describe('images', () => {
+describe('image expansion', () => {
   const snapshots = `${image}[[images]]\nname = "big"\ncount = "perHost"\nsize = "300 pieces"\nmaxSize = "900 pieces"\nbase = "image"\ncommon = "15%"\n[[unshelves]]\nimages = "big"\nchoose = "own"\n`;
 
-  test('share whole pieces of their base, and keep their own in packs of their own of 4,096 chunks at most', () => {
+  test('shares whole 1 MiB pieces with the base image, and puts unique chunks in separate packs of at most 4,096 chunks', () => {
     const storm = stormFrom(snapshots);
     const sizes = storm.images.slice(1).map(({ runs }) => chunks(runs));
     expect(storm.images).toHaveLength(41);
@@ -51,7 +51,7 @@ describe('images', () => {
     expect(storm.unshelves.every(({ host, image: wanted }) => wanted === host + 1)).toBe(true);
   });
 
-  test('at a part of their size keep what they share, in whole chunks, and T* shrinks alike', () => {
+  test('preserves the shared fraction when scaling images down, and scales the lower bound by the same factor', () => {
     const [full, part] = [stormFrom(snapshots, { link: 1e6 }), stormFrom(snapshots, { link: 1e6, scale: 1 / 32 })];
     for (const [i, { runs }] of part.images.entries()) {
       const whole = chunks(full.images[i]?.runs ?? []);
@@ -63,7 +63,7 @@ describe('images', () => {
     expect(() => stormFrom(snapshots, { scale: 0 })).toThrow('scaled by a number above 0');
   });
 
-  test('are as popular as Zipf has it', () => {
+  test('selects images according to a Zipf distribution with choose = "zipf"', () => {
     const many = `${image.replace('size', 'count = 50\nsize')}${all}choose = "zipf"\ncount = 5000\n`;
     const counts = new Map<number, number>();
     for (const { image: wanted } of stormFrom(many).unshelves) counts.set(wanted, (counts.get(wanted) ?? 0) + 1);
@@ -74,8 +74,8 @@ describe('images', () => {
   });
 });
 
-describe('arrivals', () => {
-  test('are dealt out evenly and lie within their span', () => {
+describe('request arrivals', () => {
+  test('spreads requests evenly across the hosts and within the configured period', () => {
     const storm = stormFrom(`${image}${all}count = 100\nat = "1s"\nover = "2F"\n`);
     const times = storm.unshelves.map(({ atMs }) => atMs);
     const spanMs = ((100 * 2 ** 20) / 125e6) * 2000;
@@ -87,7 +87,7 @@ describe('arrivals', () => {
     expect(new Set(perHost)).toEqual(new Set([2, 3]));
   });
 
-  test('of a Poisson stream have exponential gaps', () => {
+  test('generates exponentially distributed intervals for Poisson arrivals', () => {
     const storm = stormFrom(`${image}${all}count = 4000\nover = "400s"\narrival = "poisson"\n`);
     const gaps = storm.unshelves.map(({ atMs }, i) => atMs - (storm.unshelves[i - 1]?.atMs ?? 0));
     expect(storm.unshelves.at(-1)?.atMs).toBeGreaterThan(360_000);
@@ -96,10 +96,10 @@ describe('arrivals', () => {
   });
 });
 
-describe('what is cached', () => {
+describe('initial cache contents', () => {
   const cached = (rest: string): string => `${image}${all}[[cached]]\nimages = "image"\n${rest}\n`;
 
-  test('scattered segments have as many holders as copies, each segment its own', () => {
+  test('places each scattered segment on the configured number of hosts, independently of other segments', () => {
     const storm = stormFrom(cached('where = "scattered"\ncopies = 3'));
     const holders = Array.from({ length: 1600 }, (_, chunk) =>
       storm.holdings.filter(({ run }) => run.firstChunk <= chunk && chunk < run.firstChunk + run.chunkCount),
@@ -114,7 +114,7 @@ describe('what is cached', () => {
 
   const shelved = `${image.replace('size', 'count = "perHost"\nstate = "shelved"\nsize')}${all}choose = "each"\n`;
 
-  test('a shelved image is on one host that does not unshelve it, and the hosts have shelved equally many', () => {
+  test('places each shelved image on one host that does not unshelve it, balanced across the hosts', () => {
     const { images, holdings, unshelves } = stormFrom(shelved);
     expect(images.map(({ shelvedOn }) => shelvedOn)).toEqual(
       images.map((_, pack) => holdings.find(({ run }) => run.pack === pack)?.host),
@@ -124,7 +124,7 @@ describe('what is cached', () => {
     expect(new Set(holdings.map(({ host }) => host)).size).toBeGreaterThanOrEqual(39);
   });
 
-  test('dead hosts have shelved images, the others unshelve all, and only that data is unique', () => {
+  test('assigns all unshelves to surviving hosts, and requires only the images shelved on dead hosts from the origin', () => {
     const storm = stormFrom(`dead = "25%"\n${shelved}`);
     const lost = storm.images.filter(({ shelvedOn = 0 }) => shelvedOn >= 30).length;
     expect(storm.faults).toEqual(Array.from({ length: 10 }, (_, at) => ({ kind: 'kill', host: 30 + at, atMs: 0 })));
@@ -135,7 +135,7 @@ describe('what is cached', () => {
     expect(shelvedBytesOf(storm)).toMatchObject({ changedBytes: 40 * imageBytes, lostBytes: lost * imageBytes });
   });
 
-  test('what takes more hosts than there are is refused with the numbers', () => {
+  test('rejects scenarios with too few hosts, an invalid link rate or no data source', () => {
     const scattered = cached('where = "scattered"\ncopies = 3');
     expect(() => stormFrom(scattered, { nodes: 2 })).toThrow(
       /mine\.toml: "image" .* 3 copies, but the storm has only 2 hosts/,
@@ -147,8 +147,8 @@ describe('what is cached', () => {
   });
 });
 
-describe('faults', () => {
-  test('kill no host twice, and come when the bound of the calm storm says', () => {
+describe('fault expansion', () => {
+  test('never kills a host twice, and schedules faults relative to the fault-free lower bound', () => {
     const kill = (rest: string): string => `[[faults]]\nkind = "kill"\nhosts = "40%"\nat = "0.5T"\n${rest}\n`;
     const calm = stormFrom(image + all);
     const storm = stormFrom(`${image}${all}${kill('')}${kill('over = "1T"\nrestartAfter = "2s"\ntornChunks = 7')}`);
@@ -168,7 +168,7 @@ describe('faults', () => {
     );
   });
 
-  test('leave time after the last of them before a storm counts as hung', () => {
+  test('counts the default time limit from the last fault', () => {
     const stall = '[[faults]]\nkind = "stall"\nhosts = 1\nat = "90s"\nuntil = "100s"\n';
     expect(stormFrom(image + all + stall).limitMs).toBe(160_000);
     expect(stormFrom(image + all + stall.replace('"100s"', '"forever"')).limitMs).toBe(150_000);
@@ -176,7 +176,7 @@ describe('faults', () => {
   });
 });
 
-test('chance follows the seed', () => {
+test('expands a scenario identically for the same seed, and differently for another seed', () => {
   const toml = `${image}${all}over = "1F"\n[[faults]]\nkind = "partition"\nhosts = "50%"\nuntil = "1s"\n`;
   expect(stormFrom(toml, { seed: 5 })).toEqual(stormFrom(toml, { seed: 5 }));
   expect(stormFrom(toml, { seed: 5 }).unshelves).not.toEqual(stormFrom(toml, { seed: 6 }).unshelves);

@@ -25,7 +25,7 @@ function refusal(toml: string): ScenarioError {
 }
 
 describe('loadScenario', () => {
-  test('fills in what the smallest file leaves out', () => {
+  test('applies defaults to a minimal scenario file', () => {
     const scenario = scenarioFrom(smallest, 'dir/mine.toml');
     expect(scenario.name).toBe('mine');
     expect(scenario.hosts.link).toBe(125e6);
@@ -34,7 +34,7 @@ describe('loadScenario', () => {
     expect(scenario.images[0]).toMatchObject({ size: 16, count: 1, base: undefined });
   });
 
-  test('reads a file by its path', () => {
+  test('loads a scenario file by path', () => {
     const directory = mkdtempSync(join(tmpdir(), 'quarry-scenario-'));
     try {
       writeFileSync(join(directory, 'mine.toml'), smallest);
@@ -45,7 +45,7 @@ describe('loadScenario', () => {
     }
   });
 
-  test('lists what there is when a name is not known', () => {
+  test('lists the built-in scenarios when given an unknown name', () => {
     expect(() => loadScenario('same-imge')).toThrow(/no scenario "same-imge".*same-image/);
     expect(() => loadScenario('../scenarios/same-image')).toThrow(/cannot read/);
   });
@@ -155,7 +155,7 @@ describe('loadScenario', () => {
       /groups make up 120%/,
     ],
     ['what is not TOML', 'about = ', 'SCENARIO_UNREADABLE', /mine\.toml is not TOML/],
-  ])('refuses %s', (_, toml, code, message) => {
+  ])('rejects a scenario file with %s', (_, toml, code, message) => {
     const error = refusal(toml);
     expect(error.code).toBe(code);
     expect(error.message).toMatch(message);

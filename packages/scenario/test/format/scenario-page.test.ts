@@ -6,13 +6,13 @@ import { expectSound } from '../sound-storm.ts';
 const page = readFileSync(new URL('../../../../docs/load-harness.md', import.meta.url), 'utf8');
 const [first = '', second = ''] = page.match(/(?<=```toml\n).*?(?=```)/gs) ?? [];
 
-test('the first example in docs/load-harness.md has the bound that the page shows', () => {
+test('the first example scenario in docs/load-harness.md has the lower bound shown on that page', () => {
   const storm = expandScenario(scenarioFrom(first, 'example.toml'), { seed: 1, scale: 1 / 100, link: 100e6 / 8 });
   expectSound(storm);
   expect(page).toContain(`bound ${(boundOf(storm).boundMs / 1000).toFixed(2)} s`);
 });
 
-test('the second example in docs/load-harness.md is a storm', () => {
+test('the second example in docs/load-harness.md is a valid scenario', () => {
   const storm = expandScenario(scenarioFrom(second, 'example.toml'), { seed: 1 });
   expectSound(storm);
   expect(storm.hosts).toHaveLength(200);

@@ -48,7 +48,7 @@ const withRawImages = async (...names: string[]): Promise<string[]> => {
   return names.filter((_, index) => rawImages[index]);
 };
 
-describeWith(['Landlock'], 'while qemu-img never ends', () => {
+describeWith(['Landlock'], 'raw image scheduling while qemu-img hangs', () => {
   const countRuns = async (): Promise<number> => (await findHanging()).length;
   /** Seeds three images per owner, and waits until `runs` conversions are hanging. */
   const keepBusy = async (owners: readonly (string | undefined)[], runs: number): Promise<void> => {
@@ -62,14 +62,14 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
     await expect.poll(countRuns).toBe(runs);
   };
 
-  test('the community images of one user delay no other project, and not the operator', async () => {
+  test("does not let one tenant's community images delay other projects or the operator", async () => {
     await keepBusy(['eve'], 1);
     await seedAndConvert('of-operator', 1);
     await seedAndConvert('of-alice', 2, 'alice');
     expect(await countRuns()).toBe(1);
   });
 
-  test('many users do not delay the operator, and delay another project by one turn', async () => {
+  test('never delays the operator when tenants fill all slots, and delays another project by only one conversion', async () => {
     await keepBusy(['eve', 'mallory'], 2);
     await seeder.seed('of-alice', noise(2), { format: 'raw', owner: 'alice' });
     await seedAndConvert('of-operator', 1);
@@ -79,14 +79,14 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
     expect(seeder.lines.filter(([message]) => message.includes('gets no raw image'))).toHaveLength(2);
   });
 
-  test('a snapshot gets its raw image from its tables, even one of the same project', async () => {
+  test("builds a snapshot's raw image from its qcow2 tables even while conversions of the same project hang", async () => {
     await keepBusy([undefined, 'eve', 'mallory'], 4);
     const snapshot = writeQcow2({ virtualBytes: BYTES, clusters: new Map([[1, noise(1, 65_536)]]) });
     await seeder.seed('vm-shelved', snapshot, { format: 'qcow2', dedupScope: dedupScope('project:eve') });
     expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
   });
 
-  test('a snapshot waits only for its own base image, and for that of a user only while it is converted', async () => {
+  test("makes a snapshot wait only for its own base image, and for a tenant's base image only during its conversion", async () => {
     await keepBusy([undefined, 'eve'], 3);
     const waits = async (baseName: string | undefined, isOfUser: boolean): Promise<boolean> => {
       const baseImage = baseName === undefined ? undefined : imageRef(baseName);
@@ -99,7 +99,7 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
     expect(await Promise.all(baseImages.map((name) => waits(name, false)))).toEqual([false, false, true, false, false]);
   });
 
-  test('a conversion of a user gives its room to a raw image of the operator', async () => {
+  test("cancels a tenant's conversion to free space for an operator's raw image", async () => {
     await keepBusy(['eve'], 1);
     seeder.limits.maxBytes = seeder.cache.usage().cachedBytes + 2 * BYTES;
     await seedAndConvert('of-operator', 1);
@@ -107,8 +107,8 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
   });
 });
 
-describe('in a full cache', () => {
-  test('no image of a user evicts a raw image of the operator or of a smaller project', async () => {
+describe('raw image eviction in a full cache', () => {
+  test("never evicts a raw image of the operator or of a project that uses less space for a tenant's image", async () => {
     await seedAndConvert('of-operator', 1);
     await seedAndConvert('of-alice', 2, 'alice');
     for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');
@@ -119,7 +119,7 @@ describe('in a full cache', () => {
     expect(await withRawImages('of-operator', 'of-alice', 'of-eve-3', 'of-eve-4')).toEqual(['of-operator', 'of-alice']);
   });
 
-  test('a raw image of the operator evicts the raw images of users first, and then their images', async () => {
+  test("makes space for an operator's raw image by evicting tenant raw images first, then tenant images", async () => {
     const image = await seeder.seed('of-eve', noise(1), { format: 'raw', owner: 'eve' });
     expect(await seeder.outcome('of-eve')).toBe(PUBLISHED);
     const table = createWatchTable(emptyState, selectAll);
@@ -139,7 +139,7 @@ describe('in a full cache', () => {
     ]);
   });
 
-  test('a raw image that was evicted never evicts the one that took its place', () => {
+  test('never lets an evicted raw image evict the one that replaced it', () => {
     const bytes = fc.integer({ min: 1, max: 20 });
     const holding = fc.record({
       project: fc.constantFrom(undefined, 'a', 'b', 'c'),

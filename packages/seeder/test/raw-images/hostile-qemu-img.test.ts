@@ -57,7 +57,7 @@ async function attack({ hasSandbox }: { readonly hasSandbox: boolean }): Promise
   }
 }
 
-describeWith(['Landlock', 'perl-base'], 'a hostile qemu-img', () => {
+describeWith(['Landlock', 'perl-base'], 'sandboxed hostile qemu-img', () => {
   let unconfined: Record<string, boolean>;
   let confined: Record<string, boolean>;
   beforeAll(async () => {
@@ -65,17 +65,20 @@ describeWith(['Landlock', 'perl-base'], 'a hostile qemu-img', () => {
     confined = await attack({ hasSandbox: true });
   });
 
-  test('can read its input', () => {
+  test('lets a sandboxed qemu-img read its input', () => {
     expect(confined['read its input']).toBe(true);
   });
 
-  test.for(Object.keys({ ...ATTACKS, ...ATTACKS_OF_SOME_MACHINES }))('cannot %s', (name, { skip }) => {
-    expect(confined[name]).toBe(false);
-    skip(name in ATTACKS_OF_SOME_MACHINES && !unconfined[name], 'this machine prevents it without the sandbox');
-    expect(unconfined[name]).toBe(true);
-  });
+  test.for(Object.keys({ ...ATTACKS, ...ATTACKS_OF_SOME_MACHINES }))(
+    'blocks an attempt by qemu-img to %s',
+    (name, { skip }) => {
+      expect(confined[name]).toBe(false);
+      skip(name in ATTACKS_OF_SOME_MACHINES && !unconfined[name], 'this machine prevents it without the sandbox');
+      expect(unconfined[name]).toBe(true);
+    },
+  );
 
-  test.for(['STDOUT', 'STDERR'])('is ended if it floods %s', async (stream) => {
+  test.for(['STDOUT', 'STDERR'])('kills a qemu-img that floods %s', async (stream) => {
     const { root, input } = await makeFiles();
     await fakeQemuImg(root, `#!/usr/bin/perl\nprint ${stream} 'x' x ${2 * MIB}; sleep 600`);
     await expect(measureImage(input, options)).rejects.toMatchObject({ code: 'SEEDER_IMAGE_REFUSED' });
@@ -84,7 +87,7 @@ describeWith(['Landlock', 'perl-base'], 'a hostile qemu-img', () => {
   test.for([
     ['goes on', 'sleep 600'],
     ['exits', 'exit'],
-  ])('is refused if it writes much more than it has measured, and %s', async ([, ending]) => {
+  ])('rejects the image if qemu-img writes far more than it measured and then %s', async ([, ending]) => {
     const { root, input, output } = await makeFiles();
     // The data is random, because a file system may compress it.
     const write = `open(R, '<', '/dev/urandom'); read(R, $_, ${20 * MIB}); open(F, '+<', $ARGV[-1]); syswrite(F, $_)`;
@@ -96,20 +99,20 @@ describeWith(['Landlock', 'perl-base'], 'a hostile qemu-img', () => {
     expect(await outcome).toMatchObject({ message: expect.stringContaining('writes more than') });
   });
 
-  test('cannot pretend that the sandbox does not work', async () => {
+  test('rejects the image if qemu-img fakes the exit code of a sandbox failure', async () => {
     const { root, input } = await makeFiles();
     await fakeQemuImg(root, '#!/bin/sh\nexit 125');
     await expect(measureImage(input, options)).rejects.toMatchObject({ code: 'SEEDER_IMAGE_REFUSED' });
   });
 
-  test.for(['-1', '"many"', 'null'])('cannot reserve %s bytes', async (required) => {
+  test.for(['-1', '"many"', 'null'])('rejects an invalid size of %s reported by qemu-img', async (required) => {
     const { root, input } = await makeFiles();
     await fakeQemuImg(root, `#!/bin/sh\necho '{"required": ${required}}'`);
     await expect(measureImage(input, options)).rejects.toThrow('a size that is not valid');
   });
 });
 
-describeWith(['perl-base'], 'without Landlock', () => {
+describeWith(['perl-base'], 'qemu-img on a kernel without Landlock', () => {
   /** Runs Node.js under a seccomp filter that fails landlock_create_ruleset (444) with ENOSYS (38). */
   const nodeOfOldKernel = [
     '#!/usr/bin/perl',
@@ -119,7 +122,7 @@ describeWith(['perl-base'], 'without Landlock', () => {
     `exec '${process.execPath}', @ARGV;`,
   ].join('\n');
 
-  test('qemu-img does not run, and the warning names the remedy', async () => {
+  test('refuses to run qemu-img without Landlock, and reports the fix in a warning', async () => {
     const { root } = await makeFiles();
     const notes = join(root, 'notes');
     await fakeQemuImg(root, `#!/bin/sh\necho > ${notes}`);
@@ -134,7 +137,7 @@ describeWith(['perl-base'], 'without Landlock', () => {
   });
 });
 
-describeWith(['Landlock', 'qemu-utils'], 'the real qemu-img', () => {
+describeWith(['Landlock', 'qemu-utils'], 'real qemu-img', () => {
   test('converts a compressed image in the sandbox', async () => {
     const { root, input, output } = await makeFiles();
     const disk = Buffer.from(createSeededRandom(1).bytes(MIB)).fill('a', MIB / 2);

@@ -22,7 +22,7 @@ test.for([
   ['one partition', [LINUX]],
   ['only a second partition', [UNUSED, LINUX]],
   ['a GPT', [PROTECTIVE]],
-] as const)('a disk with %s is accepted', ([, entries]) => {
+] as const)('accepts a disk with %s', ([, entries]) => {
   expect(() => inspectConverted(diskWith(entries))).not.toThrow();
 });
 
@@ -33,7 +33,7 @@ test.for([
   ['a GPT in the second entry', [UNUSED, PROTECTIVE]],
   ['a GPT with another first sector as CHS', [PROTECTIVE.replace('000200', '000100')]],
   ['a GPT with another first sector as LBA', [PROTECTIVE.replace('01000000', '02000000')]],
-] as const)('a disk with %s is refused', ([, entries]) => {
+] as const)('rejects a disk with %s', ([, entries]) => {
   const head = diskWith(entries);
   expect(() => inspectConverted(head)).toThrow('partition table');
 });

@@ -44,21 +44,24 @@ const expectRawImage = async (name: string, bytes: Buffer): Promise<void> => {
 const recordOf = async (ref: string): Promise<ImageRecord> =>
   (await seeder.catalog.findRecords(imageRef(ref)))[0] as ImageRecord;
 
-test.each([publicScope, dedupScope('project:a')])('the raw image of a raw disk in %s takes no space', async (owner) => {
-  const { manifest } = await seeder.seed('a', disk(1), { format: 'raw', dedupScope: owner });
-  await expectRawImage('a', disk(1));
-  expect(await rawImageOf('a')).toMatchObject({ dedupScope: owner, packs: manifest.packs, hash: undefined });
-  expect(seeder.cache.usage().presentBytes).toBe(BYTES);
-});
+test.each([publicScope, dedupScope('project:a')])(
+  'uses no extra space for the raw image of a raw-format disk in dedup scope %s',
+  async (owner) => {
+    const { manifest } = await seeder.seed('a', disk(1), { format: 'raw', dedupScope: owner });
+    await expectRawImage('a', disk(1));
+    expect(await rawImageOf('a')).toMatchObject({ dedupScope: owner, packs: manifest.packs, hash: undefined });
+    expect(seeder.cache.usage().presentBytes).toBe(BYTES);
+  },
+);
 
-test('the raw image of a private image has only private packs', async () => {
+test('stores the raw image of a private image only in private packs', async () => {
   await seeder.seed('a', noise(1), { format: 'raw', dedupScope: dedupScope('project:a') });
   await expectRawImage('a', noise(1));
   const { packs, secrets } = await rawImageOf('a');
   expect([...secrets.keys()]).toEqual(packs);
 });
 
-test('a replaced image never keeps its old raw image, and an image without a hash gets none', async () => {
+test('discards the old raw image when an image is replaced, and builds none for an image without a hash', async () => {
   const keys = [];
   for (const seed of [1, 2]) {
     await seeder.seed('a', disk(seed));
@@ -72,7 +75,7 @@ test('a replaced image never keeps its old raw image, and an image without a has
   await expect.poll(() => seeder.rawImageOf('a')).toBeUndefined();
 });
 
-test('a raw image is made once, also across a restart, and is not evicted while its image is seeded', async () => {
+test('builds a raw image only once, even across a restart, and retains it while its image is seeded', async () => {
   const before = await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
   await seeder.restart();
@@ -89,7 +92,7 @@ test('a raw image is made once, also across a restart, and is not evicted while 
 });
 
 test.each([0, 1, 2, 5, 10, 20, 50, 200])(
-  'nothing stays of an image that is deleted %i turns after it was read',
+  'leaves nothing behind when an image is deleted %i event loop iterations after it was read',
   async (turns) => {
     const reference = await seeder.seed('a', noise(1), { format: 'raw' });
     for (let turn = 0; turn < turns; turn += 1) await new Promise(setImmediate);
@@ -101,7 +104,7 @@ test.each([0, 1, 2, 5, 10, 20, 50, 200])(
   },
 );
 
-test('a raw image that loses a chunk is made again', async () => {
+test('rebuilds a raw image that loses a chunk', async () => {
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
   const lost = createChunkSet(BYTES / 65_536);
@@ -111,7 +114,7 @@ test('a raw image that loses a chunk is made again', async () => {
   await expectRawImage('a', noise(1));
 });
 
-test('a raw image is evicted for an image that then fits, and comes back when there is room', async () => {
+test('evicts a raw image only if that lets an image fit, and rebuilds it when space is available', async () => {
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
@@ -123,7 +126,7 @@ test('a raw image is evicted for an image that then fits, and comes back when th
   await expectRawImage('a', noise(1));
 });
 
-test('a raw image does not take back the room of an image that is still being read', async () => {
+test('does not rebuild a raw image in space needed by an image that is still being read', async () => {
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
@@ -135,7 +138,7 @@ test('a raw image does not take back the room of an image that is still being re
   expect(await seeder.rawImageOf('a')).toBeUndefined();
 });
 
-test('a raw image waits for room, and evicts only chunks that no image keeps', async () => {
+test('waits for space to build a raw image, evicting only chunks that no image retains', async () => {
   seeder.limits.maxBytes = 2.5 * BYTES;
   const other = await seeder.seed('b', disk(2), { format: 'raw' });
   await seeder.seed('a', noise(1), { format: 'raw' });
@@ -146,7 +149,7 @@ test('a raw image waits for room, and evicts only chunks that no image keeps', a
   await expectRawImage('a', noise(1));
 });
 
-test('a refusal is logged once with its reason', async () => {
+test('logs a rejected image once, with the reason', async () => {
   await seeder.seed('a', qcow2(), { format: 'raw' });
   expect(await seeder.outcome('a')).toContain('declared as "raw", but its content is qcow2');
   await seeder.clock.advance(DAY_MS);
@@ -155,7 +158,7 @@ test('a refusal is logged once with its reason', async () => {
   expect(seeder.lines).toHaveLength(2);
 });
 
-test('without qemu-img there is one warning, and images of the format raw still get their raw images', async () => {
+test('warns once if qemu-img is missing, and still builds raw images for raw-format images', async () => {
   vi.stubEnv('PATH', root);
   for (const name of ['a', 'b']) await seeder.seed(name, qcow2(), { format: 'qcow2' });
   expect(await seeder.outcome('a')).toContain('cannot run qemu-img');
@@ -164,8 +167,8 @@ test('without qemu-img there is one warning, and images of the format raw still 
   expect(seeder.lines).toHaveLength(2);
 });
 
-describeWith(['Landlock'], 'a qemu-img that hangs', () => {
-  test('is ended. It has limits, private files, no capabilities and no secrets', async () => {
+describeWith(['Landlock'], 'hanging qemu-img', () => {
+  test('runs qemu-img with resource limits, private files and no capabilities or secrets, and kills it on timeout', async () => {
     const program = await fakeQemuImg(root, HANGING);
     vi.stubEnv('OS_PASSWORD', 'secret');
     await seeder.seed('a', qcow2(), { format: 'qcow2' });
@@ -185,7 +188,7 @@ describeWith(['Landlock'], 'a qemu-img that hangs', () => {
   });
 });
 
-test('a snapshot can wait until the raw image of its base image exists, or has failed', async () => {
+test('lets a snapshot wait until the raw image of its base image has been built or has failed', async () => {
   await seeder.seed('a', noise(1), { format: 'raw' });
   await seeder.seed('b', qcow2(), { format: 'raw' });
   const snapshot = { ref: imageRef('s'), name: 's', imageBytes: 1, hash: undefined, format: 'qcow2', version: '' };
@@ -195,7 +198,7 @@ test('a snapshot can wait until the raw image of its base image exists, or has f
   expect(await seeder.rawImageOf('b')).toBeUndefined();
 });
 
-test('the raw image of another seeder replaces a conversion, but no raw image that needs none', async () => {
+test("adopts another seeder's raw image only if a conversion would otherwise be needed", async () => {
   const asked: unknown[] = [];
   const adopting = createSeederWithRawImages(join(root, 'adopting'), {
     async adoptRawImage(rawImage) {

@@ -24,7 +24,7 @@ afterEach(async () => {
   await seeder.close();
 });
 
-test('the raw image of a snapshot caches nothing, and reads only the header, the tables and the first chunk', async () => {
+test("builds a snapshot's raw image without caching new data, reading only the header, the tables and the first chunk", async () => {
   await seeder.seed('baseImage', writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(0, 1, 2, 3) }));
   expect(await seeder.outcome('baseImage')).toBe(PUBLISHED);
   const reads = vi.spyOn(seeder.cache, 'readChunks');
@@ -42,21 +42,24 @@ test('the raw image of a snapshot caches nothing, and reads only the header, the
   expect((await readImage(seeder, rawImage)).equals(disk)).toBe(true);
 });
 
-test.each([publicScope, dedupScope('project:a')])('all seeders make the same last chunk in %s', async (owner) => {
-  const other = createSeederWithRawImages('/nonexistent/converting');
-  onTestFinished(() => other.close());
-  const file = writeQcow2({ virtualBytes: CHUNK + 512, clusters: clustersAt(1) });
-  const rawImages: Manifest[] = [];
-  for (const one of [seeder, other]) {
-    await one.seed('a', file, { dedupScope: owner });
-    expect(await one.outcome('a')).toBe(PUBLISHED);
-    rawImages.push((await one.rawImageOf('a')) as Manifest);
-  }
-  expect(rawImages[0]).toEqual(rawImages[1]);
-  expect(rawImages[0]?.secrets.size).toBe(owner === publicScope ? 0 : 1);
-});
+test.each([publicScope, dedupScope('project:a')])(
+  'generates an identical final partial chunk on all seeders in dedup scope %s',
+  async (owner) => {
+    const other = createSeederWithRawImages('/nonexistent/converting');
+    onTestFinished(() => other.close());
+    const file = writeQcow2({ virtualBytes: CHUNK + 512, clusters: clustersAt(1) });
+    const rawImages: Manifest[] = [];
+    for (const one of [seeder, other]) {
+      await one.seed('a', file, { dedupScope: owner });
+      expect(await one.outcome('a')).toBe(PUBLISHED);
+      rawImages.push((await one.rawImageOf('a')) as Manifest);
+    }
+    expect(rawImages[0]).toEqual(rawImages[1]);
+    expect(rawImages[0]?.secrets.size).toBe(owner === publicScope ? 0 : 1);
+  },
+);
 
-test('a disk of 16 TiB costs no more than its tables, and a larger one is refused', async () => {
+test('builds a 16 TiB raw image at no more cost than its qcow2 tables, and rejects a larger disk', async () => {
   const clusterBytes = 2 ** 18;
   await seeder.seed('a', writeQcow2({ virtualBytes: 2 ** 44, clusterBytes, clusters: clustersAt(1, 2 ** 26 - 1) }));
   await seeder.seed('b', writeQcow2({ virtualBytes: 2 ** 45, clusterBytes, clusters: clustersAt(1) }));
@@ -71,7 +74,7 @@ test.each([
   ['all L1 entries name the L1 table', 2 * CHUNK, 2 * CHUNK],
   ['all L2 entries name one cluster', 3 * CHUNK, 4 * CHUNK],
   ['all L2 entries name their table', 3 * CHUNK, 3 * CHUNK],
-])('no more than the file is read if %s', async (_, tableAt, named) => {
+])('rejects a qcow2 file before reading more than its size if %s', async (_, tableAt, named) => {
   const file = writeQcow2({ virtualBytes: 2 ** 42, clusters: clustersAt(1) });
   const entry = Buffer.alloc(8);
   entry.writeUInt32BE(named, 4);

@@ -108,10 +108,10 @@ async function signWith(offered: readonly Kind[], chunkCount: number, at: number
   }
 }
 
-describe('a seeder', () => {
-  test.for(kinds)('signs the true image after an offer with %s', (kind) => signWith([kind], 5, 2));
+describe('signing with forged offers', () => {
+  test.for(kinds)('signs the correct image after an offer with %s', (kind) => signWith([kind], 5, 2));
 
-  test('signs the true image after any three offers', async () => {
+  test('signs the correct image after any three forged or stalled offers', async () => {
     const anyKinds = fc.array(fc.constantFrom(...kinds), { minLength: 3, maxLength: 3 });
     await fc.assert(
       fc.asyncProperty(anyKinds, fc.integer({ min: 3, max: 20 }), fc.nat(), (...drawn) => signWith(...drawn)),
@@ -119,7 +119,7 @@ describe('a seeder', () => {
     );
   });
 
-  test('signs a true offer that comes after a false one', async () => {
+  test('signs a valid offer that follows a forged one', async () => {
     const seeder = await openDiskSeeder({});
     onTestFinished(seeder.close);
     const chunks = diskChunks(5, 1);
@@ -133,7 +133,7 @@ describe('a seeder', () => {
 });
 
 test.for(kinds)(
-  'a full seeder signs no offer with %s, keeps nothing of it, and then signs a true one',
+  'with a full cache, rejects an offer with %s, retains none of it, and then signs a valid offer',
   async (kind) => {
     const seeder = await openDiskSeeder({});
     onTestFinished(seeder.close);
@@ -154,7 +154,7 @@ test.for(kinds)(
 test.for([
   { what: 'a chunk of zeros', chunk: Buffer.alloc(CHUNK_BYTES), at: 2, reason: 'chunk of zeros' },
   { what: 'another chunker', chunk: Buffer.alloc(CHUNK_BYTES, 'no disk'), at: 0, reason: 'never cuts' },
-])('a true offer with $what is refused, because no host would make it', async ({ chunk, at, reason }) => {
+])('rejects an offer with correct data but $what, which no host would generate', async ({ chunk, at, reason }) => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   // The larger image is hashed on a separate thread.
@@ -171,7 +171,7 @@ test.for([
 });
 
 // A host that knows only the digests must not obtain the chunks, or learn whether the seeder has them.
-test.for([BLUE, RED])('offered chunks are never taken from another private image of %s', async (owner) => {
+test.for([BLUE, RED])('never fills an offer with chunks from another private image of %s', async (owner) => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   const chunks = diskChunks(5, 1);
@@ -185,7 +185,7 @@ test.for([BLUE, RED])('offered chunks are never taken from another private image
   expect(signed).toMatchObject({ method: 'chunked', newBytes: chunks.length * CHUNK_BYTES });
 });
 
-test('a false offer deletes no pack whose record the catalog has lost', async () => {
+test('keeps packs whose catalog record was lost when it cleans up after a forged offer', async () => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   const earlier = await putImage(seeder, 'earlier', Buffer.concat(diskChunks(2, 1)));

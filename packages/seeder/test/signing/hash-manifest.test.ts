@@ -40,7 +40,7 @@ async function cut(bytes: Uint8Array): Promise<Manifest> {
 describe.for([
   { where: 'on another thread', isThreaded: true },
   { where: 'on the main thread', isThreaded: false },
-])('the hash of a manifest $where', ({ isThreaded }) => {
+])('hashManifest $where', ({ isThreaded }) => {
   async function hash(manifest: Manifest, { onBytes = () => {}, files = seeder.cache.chunkFiles }: Options = {}) {
     const { cache, logger, compute } = seeder;
     const { signal } = new AbortController();
@@ -55,7 +55,7 @@ describe.for([
   }
   const sha256 = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex');
 
-  test('is that of the image, whichever chunks are zeros, in the cache, or only on hosts', async () => {
+  test("returns the image's hash for any mix of zero, cached and remote chunks", async () => {
     const [pack] = (await cut(Buffer.concat(chunks))).packs as [PackId];
     const anyRun = fc.record({ first: fc.nat(199), count: fc.nat(150), isZeros: fc.boolean() });
     await fc.assert(
@@ -77,13 +77,13 @@ describe.for([
     );
   });
 
-  test('is the same if the cache lends no file', async () => {
+  test('returns the same hash if the cache cannot provide direct file access', async () => {
     const image = Buffer.concat(chunks);
     const files = { ...seeder.cache.chunkFiles, read: async () => false } as PackCache['chunkFiles'];
     expect(await hash(await cut(image), { files })).toBe(sha256(image));
   });
 
-  test('fails for a damaged chunk in the cache, and takes that from a host the next time', async () => {
+  test('fails on a corrupt cached chunk, and fetches that chunk from a host on the next attempt', async () => {
     const image = Buffer.concat(chunks);
     const manifest = await cut(image);
     const [pack] = manifest.packs as [PackId];

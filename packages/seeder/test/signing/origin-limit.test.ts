@@ -16,7 +16,7 @@ function putImage(origin: ReturnType<typeof createMemoryOrigin>, name: string) {
 }
 
 test.for(['a slot', 'bytes', 'the raw image of its base image', 'a silent origin'])(
-  'an image that waits counts as progress, unless the origin is silent: %s',
+  'reports a waiting image as queued unless the origin is unresponsive (waiting for %s)',
   async (cause) => {
     const reached = Promise.withResolvers<void>();
     const gate = Promise.withResolvers<void>();
@@ -45,7 +45,7 @@ test.for(['a slot', 'bytes', 'the raw image of its base image', 'a silent origin
   },
 );
 
-test('an awaited image waits for a slot behind one other image at most', async () => {
+test('queues an image that a host is waiting for behind at most one other image for an origin slot', async () => {
   const { signing, clock } = createTestSeeder();
   const demand = { reads: new Set<Read>() } as Demand;
   const gate = Promise.withResolvers<void>();

@@ -6,7 +6,7 @@ import { createReadTurns } from '../../src/signing/read-turns.ts';
 const time = fc.integer({ min: 0, max: 20_000 });
 const read = fc.record({ askedAtMs: time, lastsMs: time, downloadAtMs: fc.option(time, { nil: Infinity, freq: 2 }) });
 
-test('one read without a download runs at a time, and no download waits for it', async () => {
+test('runs background reads one at a time, and never makes a download wait for them', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(read, { maxLength: 8 }), async (reads) => {
       const clock = createVirtualClock();

@@ -10,27 +10,30 @@ test.for([
   { dedupScope: RED, hasData: false },
   { dedupScope: publicScope, hasData: true },
   { dedupScope: publicScope, hasData: false },
-])('an image of $domain is signed without the origin and its packs. The host has the base: $hasData', async (given) => {
-  const { dedupScope, hasData } = given;
-  const seeder = await openDiskSeeder({});
-  onTestFinished(seeder.close);
-  const host = seeder.addHost();
-  const base = diskChunks(4, 1);
-  const changes = diskChunks(2, 2);
-  const baseImage = await putImage(seeder, 'base', Buffer.concat(base), publicScope);
-  if (!hasData) await seeder.signing.signImage(seeder.origin, baseImage, {});
-  const bytes = Buffer.concat([...base, Buffer.alloc(65_536), ...changes]);
-  const image = await putImage(seeder, 'snapshot', bytes, dedupScope);
-  const withGuess = await writePack(host, publicScope, [...diskChunks(1, 3), ...base], { hasData });
-  const [unknown] = Array.from(host.cache.inventory(), ({ pack }) => pack);
-  const places = [...withGuess.slice(1), 'zeros' as const, ...(await writePack(host, dedupScope, changes))];
-  const offers = [await forgeOffer(host, image, places)];
-  seeder.originUse.readBytes = 0;
+])(
+  'rechunks an offer in $dedupScope without reading the origin or adopting unknown packs (host has base image: $hasData)',
+  async (given) => {
+    const { dedupScope, hasData } = given;
+    const seeder = await openDiskSeeder({});
+    onTestFinished(seeder.close);
+    const host = seeder.addHost();
+    const base = diskChunks(4, 1);
+    const changes = diskChunks(2, 2);
+    const baseImage = await putImage(seeder, 'base', Buffer.concat(base), publicScope);
+    if (!hasData) await seeder.signing.signImage(seeder.origin, baseImage, {});
+    const bytes = Buffer.concat([...base, Buffer.alloc(65_536), ...changes]);
+    const image = await putImage(seeder, 'snapshot', bytes, dedupScope);
+    const withGuess = await writePack(host, publicScope, [...diskChunks(1, 3), ...base], { hasData });
+    const [unknown] = Array.from(host.cache.inventory(), ({ pack }) => pack);
+    const places = [...withGuess.slice(1), 'zeros' as const, ...(await writePack(host, dedupScope, changes))];
+    const offers = [await forgeOffer(host, image, places)];
+    seeder.originUse.readBytes = 0;
 
-  const { manifest, method } = await seeder.signing.signImage(seeder.origin, image, { offers });
+    const { manifest, method } = await seeder.signing.signImage(seeder.origin, image, { offers });
 
-  expect([method, seeder.originUse.readBytes]).toEqual(['offered', 0]);
-  expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
-  expect(manifest.packs).not.toContain(unknown);
-  expect(await strayPacks(seeder)).toEqual([]);
-});
+    expect([method, seeder.originUse.readBytes]).toEqual(['offered', 0]);
+    expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+    expect(manifest.packs).not.toContain(unknown);
+    expect(await strayPacks(seeder)).toEqual([]);
+  },
+);

@@ -43,7 +43,7 @@ async function startServing() {
   return { ...started, other };
 }
 
-test('the seeder serves both manifests from its own chunks, for an hour, and signs only its own', async () => {
+test("serves an alternate manifest from the seeder's own chunks for an hour, without signing it", async () => {
   const { seeder, own, other, requests } = await startServing();
   expect(other.manifest.packs).not.toEqual(own.manifest.packs);
   expect(requests).toHaveLength(1);
@@ -57,7 +57,7 @@ test('the seeder serves both manifests from its own chunks, for an hour, and sig
   expect((await seeder.read(ref)).equals(bytes)).toBe(true);
 });
 
-test('the seeder serves each manifest that a host reports at the same moment', async () => {
+test('serves all alternate manifests that a host reports at the same time', async () => {
   const { seeder, host, report } = await start();
   const records = [];
   for (let image = 2; image < 10; image += 1) {
@@ -69,7 +69,7 @@ test('the seeder serves each manifest that a host reports at the same moment', a
   await expect.poll(() => seeder.logged(SERVED), { interval: 1 }).toHaveLength(records.length);
 });
 
-test('the copy is not kept after its image is deleted', async () => {
+test('releases the chunks copied for an alternate manifest when the image is deleted', async () => {
   const { seeder } = await startServing();
   await removeImage(seeder, ref);
   await removeUnnamedPacks(seeder);
@@ -80,7 +80,7 @@ test.for([
   ['of another project', bytes, BLUE, ref],
   ['with another hash', Buffer.concat(chunks.slice(0, 4)), RED, ref],
   ['with another name', bytes, RED, imageRef('other')],
-] as const)('no private chunk is copied for an image %s', async ([, content, dedupScope, name]) => {
+] as const)('does not copy private chunks into the manifest of an image %s', async ([, content, dedupScope, name]) => {
   const { seeder, host, report, requests } = await start();
   report((await cut(host, content, dedupScope, name)).record);
   // Reports from one host are processed in order, so once this one is handled, the first one has finished.

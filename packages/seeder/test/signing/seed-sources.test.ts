@@ -30,7 +30,7 @@ function seeder() {
   return { clock, cache, catalog, origin, seeding, loseChunk, presentBytes };
 }
 
-test('an image that has lost chunks is read again, each time after a longer pause', async () => {
+test('rereads an image that lost chunks, with exponential backoff', async () => {
   const { clock, origin, seeding, loseChunk, presentBytes, catalog } = seeder();
   origin.put(a, bytesOf(1));
   await seeding.seed([{ origin, ref: a }], {});
@@ -51,7 +51,7 @@ test('an image that has lost chunks is read again, each time after a longer paus
   await expect.poll(async () => (await catalog.findRecords(a))[0]?.hash?.value).toBe(value);
 });
 
-test('an image that was purged is not read again', async () => {
+test('does not reread a purged image', async () => {
   const { clock, cache, catalog, origin, seeding, presentBytes } = seeder();
   origin.put(a, bytesOf(1));
   let reads = 0;
@@ -69,7 +69,7 @@ test('an image that was purged is not read again', async () => {
   expect(presentBytes()).toBe(0);
 });
 
-test('a seeded image survives eviction, and its packs leave the cache as soon as it is purged', async () => {
+test('protects a seeded image from eviction, and removes its packs as soon as it is purged', async () => {
   const { cache, catalog, origin, seeding, presentBytes } = seeder();
   for (const [i, ref] of ['kept', 'purged'].entries()) {
     origin.put(imageRef(ref), bytesOf(i));
@@ -84,7 +84,7 @@ test('a seeded image survives eviction, and its packs leave the cache as soon as
   expect(presentBytes()).toBe(2 ** 20);
 });
 
-test('an image that is purged while it is read again stays away', async () => {
+test('does not restore an image that is purged while it is being reread', async () => {
   const { clock, cache, catalog, origin, seeding, loseChunk, presentBytes } = seeder();
   origin.put(a, bytesOf(1));
   const reading = Promise.withResolvers<void>();
@@ -113,7 +113,7 @@ test('an image that is purged while it is read again stays away', async () => {
   expect(opened).toBe(2);
 });
 
-test('of two files with the same name the second is reported, and does not replace the first', async () => {
+test('reports a second file with the same name as a failure instead of replacing the first', async () => {
   const [first, second] = [seeder(), createMemoryOrigin()];
   first.origin.put(a, bytesOf(1));
   second.put(a, bytesOf(2));

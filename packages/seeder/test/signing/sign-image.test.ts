@@ -28,14 +28,14 @@ function addSeeder(seeder: DiskSeeder): Host {
   return other;
 }
 
-describe('a seeder', () => {
+describe('signImage', () => {
   const start = async (): Promise<DiskSeeder> => {
     const seeder = await openDiskSeeder({});
     onTestFinished(seeder.close);
     return seeder;
   };
 
-  test('signs a true offer unchanged, without a read of the origin', async () => {
+  test('signs a valid offer unchanged, without reading the origin', async () => {
     const images = anyImage.filter(({ length }) => length > 0);
     const property = fc.asyncProperty(images, fc.constantFrom(RED, publicScope), async (bytes, whose) => {
       const seeder = await start();
@@ -54,7 +54,7 @@ describe('a seeder', () => {
     { hasSpace: true, isBaseOnHost: true },
     { hasSpace: true, isBaseOnHost: false },
     { hasSpace: false, isBaseOnHost: true },
-  ])('signs snapshots without another read of their base image: %o', async ({ hasSpace, isBaseOnHost }) => {
+  ])('signs offered snapshots without rereading their base image: %o', async ({ hasSpace, isBaseOnHost }) => {
     const seeder = await start();
     const host = seeder.addHost();
     const base = await putImage(seeder, 'base', disk, publicScope);
@@ -73,7 +73,7 @@ describe('a seeder', () => {
     expect(seeder.traffic.receivedBytes).toBe(4 * CHUNK_BYTES);
   });
 
-  test('signs any true offer without room, and keeps only its descriptors', async () => {
+  test('signs any valid offer with a full cache, retaining only its descriptors', async () => {
     const property = fc.asyncProperty(
       anyImage.filter(({ length }) => length > 0),
       async (bytes) => {
@@ -89,7 +89,7 @@ describe('a seeder', () => {
     await fc.assert(property, { numRuns: 10 });
   });
 
-  test('delivers an awaited private image without a second read of its file', async () => {
+  test('serves a private image to a waiting host without reading its file twice', async () => {
     const seeder = await start();
     const image = await putImage(seeder, 'snapshot', disk);
     await seeder.signing.signImage(seeder.origin, image, { demand: () => 'awaited', isAwaited: () => true });
@@ -98,7 +98,7 @@ describe('a seeder', () => {
     expect(seeder.originUse.readBytes).toBe(disk.length);
   });
 
-  test('adopts a private image with its descriptors, and without a chunk', async () => {
+  test("adopts a private image's descriptors without fetching any chunks", async () => {
     const seeder = await start();
     const image = await putImage(seeder, 'image', disk);
     await signOn(addSeeder(seeder), image, disk);
@@ -108,7 +108,7 @@ describe('a seeder', () => {
     expect(seeder.traffic.receivedBytes + seeder.originUse.readBytes).toBe(0);
   });
 
-  test('signs the offer of a file with large holes', async () => {
+  test('signs an offer for a sparse file with large holes', async () => {
     const seeder = await start();
     const bytes = Buffer.alloc(140 * MIB);
     await using file = await open(join(seeder.directory, 'sparse'), 'w');
@@ -128,7 +128,7 @@ describe('a seeder', () => {
   test.for([
     ['has all chunks', {}],
     ['sends no chunks', { stallsAt: 'chunks' }],
-  ] as const)('adopts the manifest of a seeder that %s, and neither hashes nor cuts', async ([, traits]) => {
+  ] as const)('adopts the manifest of a seeder that %s, without hashing or chunking the image', async ([, traits]) => {
     const seeder = await start();
     // The hash does not match the data, so the seeder would fail if it computed the hash.
     const image = {
@@ -145,7 +145,7 @@ describe('a seeder', () => {
     expect(seeder.originUse.readBytes).toBe('stallsAt' in traits ? disk.length : 0);
   });
 
-  test('adopts nothing that only a node has signed', async () => {
+  test('does not adopt a manifest that was signed only by a node', async () => {
     const seeder = await start();
     const image = await putImage(seeder, 'image', disk);
     await signOn(seeder.addHost(), image, Buffer.concat(diskChunks(6, 2)));
@@ -153,7 +153,7 @@ describe('a seeder', () => {
     expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
   });
 
-  test('cuts a file without a hash, if another seeder has other bytes under its name', async () => {
+  test('chunks a file without a hash if another seeder has signed different content under the same name', async () => {
     const seeder = await start();
     const image = { ...(await putImage(seeder, 'image', disk)), hash: undefined };
     const bytes = streamOf(new Uint8Array(Buffer.concat(diskChunks(6, 2))));
@@ -162,7 +162,7 @@ describe('a seeder', () => {
     expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
   });
 
-  test('signs no offer of an image that was withdrawn meanwhile', async () => {
+  test('does not sign an offer for an image that was withdrawn during verification', async () => {
     const seeder = await start();
     const image = await putImage(seeder, 'image', disk);
     const offers = [await trueOffer(seeder.addHost(), image, disk)];

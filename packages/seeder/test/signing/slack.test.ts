@@ -29,7 +29,7 @@ async function receive(hosts: readonly (readonly (number | 'queued')[])[], isAwa
   return { tookMs: clock.now(), receivedBytes, codes };
 }
 
-test('all hosts together cost at most the slack, plus the time of their bytes at the minimum speed', async () => {
+test('limits the total wait for all hosts to the budget plus their transfer time at the minimum rate', async () => {
   const seconds = fc.array(fc.oneof(fc.constant(0), fc.nat(MIB), fc.nat(9 * MIB)), { maxLength: 40, size: 'max' });
   const property = fc.asyncProperty(fc.array(seconds, { maxLength: 3 }), fc.boolean(), async (hosts, isAwaited) => {
     const { tookMs, receivedBytes } = await receive(hosts, isAwaited);
@@ -39,7 +39,7 @@ test('all hosts together cost at most the slack, plus the time of their bytes at
   await fc.assert(property, { numRuns: 30 });
 });
 
-test('a fast start buys no longer silence', async () => {
+test('does not extend the wait budget beyond its maximum after a fast start', async () => {
   const seconds = [1000 * MIB, ...Array.from({ length: 60 }, () => 0)];
   expect(await receive([seconds], false)).toMatchObject({
     tookMs: SECOND_MS + MAX_SLACK_MS,
@@ -47,6 +47,9 @@ test('a fast start buys no longer silence', async () => {
   });
 });
 
-test.for([MIB, 'queued'] as const)('a transfer may take any time, if each second brings: %s', async (each) => {
-  expect(await receive([Array.from({ length: 100 }, () => each)], false)).toMatchObject({ codes: [] });
-});
+test.for([MIB, 'queued'] as const)(
+  'never times out a transfer that stays queued or sustains the minimum rate (each second: %s)',
+  async (each) => {
+    expect(await receive([Array.from({ length: 100 }, () => each)], false)).toMatchObject({ codes: [] });
+  },
+);

@@ -10,42 +10,48 @@ const PUBLIC = { visibility: 'public', owner: 'admin' };
 const UNAVAILABLE = new CodedError('ORIGIN_UNAVAILABLE', 'HTTP 503');
 const bytesOf = (seed: number): Uint8Array => createSeededRandom(seed).bytes(IMAGE_BYTES);
 
-test.for([0, 2])('a fault of Glance of two seconds refuses no host, after %i earlier failures', async (failures) => {
-  const { glance, watcher, ask, clock } = await startGlanceSeeder();
-  const key = glance.add(bytesOf(1), PUBLIC);
-  glance.faults.read = UNAVAILABLE;
-  for (let i = 0; i < failures; i += 1) {
-    await clock.advance(10_000);
-    await watcher.passNow();
-    await idle(watcher);
-  }
-  expect(glance.use.opened).toHaveLength(failures);
-  const states = new Set<string>();
-  for (let ms = 0; ms < 5000; ms += 100) {
-    if (ms === 2000) delete glance.faults.read;
-    states.add((await ask({ kind: 'await', key })).state);
-    await idle(watcher);
-    await clock.advance(100);
-  }
-  expect([...states]).toEqual(['working', 'signed']);
-});
+test.for([0, 2])(
+  'keeps hosts waiting through a two-second Glance outage after %i earlier failures',
+  async (failures) => {
+    const { glance, watcher, ask, clock } = await startGlanceSeeder();
+    const key = glance.add(bytesOf(1), PUBLIC);
+    glance.faults.read = UNAVAILABLE;
+    for (let i = 0; i < failures; i += 1) {
+      await clock.advance(10_000);
+      await watcher.passNow();
+      await idle(watcher);
+    }
+    expect(glance.use.opened).toHaveLength(failures);
+    const states = new Set<string>();
+    for (let ms = 0; ms < 5000; ms += 100) {
+      if (ms === 2000) delete glance.faults.read;
+      states.add((await ask({ kind: 'await', key })).state);
+      await idle(watcher);
+      await clock.advance(100);
+    }
+    expect([...states]).toEqual(['working', 'signed']);
+  },
+);
 
-test.for([10, 70, 600])('one broken read after an outage of %i s refuses no host', async (outageSeconds) => {
-  const { glance, watcher, ask, clock } = await startGlanceSeeder();
-  const key = glance.add(bytesOf(1), PUBLIC);
-  Object.assign(glance.link, { hasRanges: false, breaksAfter: [IMAGE_BYTES / 2] });
-  glance.faults.read = UNAVAILABLE;
-  const states = new Set<string>();
-  for (let seconds = 0; seconds < outageSeconds + 60; seconds += 1) {
-    if (seconds === outageSeconds) delete glance.faults.read;
-    states.add((await ask({ kind: 'await', key })).state);
-    await idle(watcher);
-    await clock.advance(1000);
-  }
-  expect([...states]).toEqual(['working', 'signed']);
-});
+test.for([10, 70, 600])(
+  'keeps hosts waiting through an interrupted read that follows a %i s outage',
+  async (outageSeconds) => {
+    const { glance, watcher, ask, clock } = await startGlanceSeeder();
+    const key = glance.add(bytesOf(1), PUBLIC);
+    Object.assign(glance.link, { hasRanges: false, breaksAfter: [IMAGE_BYTES / 2] });
+    glance.faults.read = UNAVAILABLE;
+    const states = new Set<string>();
+    for (let seconds = 0; seconds < outageSeconds + 60; seconds += 1) {
+      if (seconds === outageSeconds) delete glance.faults.read;
+      states.add((await ask({ kind: 'await', key })).state);
+      await idle(watcher);
+      await clock.advance(1000);
+    }
+    expect([...states]).toEqual(['working', 'signed']);
+  },
+);
 
-test.for(['leave', 'fall silent'])('the reads for hosts that %s take turns', async (how) => {
+test.for(['leave', 'fall silent'])('reads images one at a time after the hosts waiting for them %s', async (how) => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const keys = [1, 2, 3, 4].map((seed) => glance.add(bytesOf(seed), PUBLIC));
   glance.faults.read = UNAVAILABLE;
@@ -63,7 +69,7 @@ test.for(['leave', 'fall silent'])('the reads for hosts that %s take turns', asy
   expect(opened).toBe(1);
 });
 
-test('hosts wait for a read that runs, however many have failed before', async () => {
+test('keeps hosts waiting for a read in progress, no matter how many earlier reads failed', async () => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1), PUBLIC);
   glance.faults.read = new CodedError('ORIGIN_FORBIDDEN', 'HTTP 403');
@@ -79,7 +85,7 @@ test('hosts wait for a read that runs, however many have failed before', async (
   expect(answer).toMatchObject({ state: 'working' });
 });
 
-test('an offer is still used after other images have made room for it', async () => {
+test('still uses an offer after evicting other images to make space for it', async () => {
   const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ cacheMaxBytes: IMAGE_BYTES }));
   const ofUser = glance.add(bytesOf(1));
   await ask({ kind: 'await', key: ofUser });
@@ -92,7 +98,7 @@ test('an offer is still used after other images have made room for it', async ()
   expect(glance.use.opened).toEqual([ofUser.ref]);
 });
 
-test('a host that repeats its offer does not shorten the pause after a failure', async () => {
+test('does not shorten the backoff after a failure when a host resends its offer', async () => {
   const { glance, watcher, ask, addHost } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   glance.faults.read = UNAVAILABLE;
@@ -104,7 +110,7 @@ test('a host that repeats its offer does not shorten the pause after a failure',
   expect(glance.use.opened).toEqual([key.ref]);
 });
 
-test('reads that run at the same time do not overfill the cache', async () => {
+test('does not overfill the cache with concurrent reads', async () => {
   const { glance, watcher, ask, cache } = await startGlanceSeeder(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
@@ -117,7 +123,7 @@ test('reads that run at the same time do not overfill the cache', async () => {
   expect(cache.usage().presentBytes).toBe(IMAGE_BYTES);
 });
 
-test('an offer needs room only for its new chunks', async () => {
+test('reserves space only for the new chunks of an offer', async () => {
   const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ cacheMaxBytes: 8 * CHUNK_BYTES }));
   const host = addHost();
   const disk = Buffer.concat(diskChunks(6, 1));

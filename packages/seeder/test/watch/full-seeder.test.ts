@@ -42,24 +42,27 @@ async function start(cacheMaxBytes: number) {
   };
 }
 
-test.for([0, 0.5, 1, 2.5])('with room for %d snapshots, each offer is signed and stays signed', async (images) => {
-  const { glance, watcher, ask, addHost, cache, shelved, list, wait } = await start(images * IMAGE_BYTES);
-  const host = addHost();
-  const keys = [];
-  for (const seed of [1, 2, 3, 4, 5]) {
-    const key = glance.add(diskOf(seed), shelved());
-    const { record } = await trueOffer(host, { ...key, dedupScope: RED }, diskOf(seed));
-    await ask({ kind: 'offer', key, offer: record }, host.peer);
-    await idle(watcher);
-    keys.push(key);
-  }
-  await list();
-  for (const key of keys) expect(await wait(key)).toBe('signed');
-  expect(cache.usage()).toMatchObject({ packs: 5, cachedBytes: Math.floor(images) * IMAGE_BYTES });
-  expect(glance.use.opened).toEqual([]);
-});
+test.for([0, 0.5, 1, 2.5])(
+  'signs every offer, and keeps it signed, with cache space for %d snapshots',
+  async (images) => {
+    const { glance, watcher, ask, addHost, cache, shelved, list, wait } = await start(images * IMAGE_BYTES);
+    const host = addHost();
+    const keys = [];
+    for (const seed of [1, 2, 3, 4, 5]) {
+      const key = glance.add(diskOf(seed), shelved());
+      const { record } = await trueOffer(host, { ...key, dedupScope: RED }, diskOf(seed));
+      await ask({ kind: 'offer', key, offer: record }, host.peer);
+      await idle(watcher);
+      keys.push(key);
+    }
+    await list();
+    for (const key of keys) expect(await wait(key)).toBe('signed');
+    expect(cache.usage()).toMatchObject({ packs: 5, cachedBytes: Math.floor(images) * IMAGE_BYTES });
+    expect(glance.use.opened).toEqual([]);
+  },
+);
 
-test('a host that is silent for minutes after its offer causes no read of the store', async () => {
+test('does not read the Glance store when a host stalls for minutes after its offer', async () => {
   const { glance, watcher, ask, addHost, clock, shelved } = await start(Infinity);
   const host = addHost({ stallsAt: 'chunks' });
   const key = glance.add(diskOf(1), shelved());
@@ -72,7 +75,7 @@ test('a host that is silent for minutes after its offer causes no read of the st
   expect([watcher.summary().counts.seeded, glance.use.opened]).toEqual([1, []]);
 });
 
-test('a full seeder checks a false offer once, however often its host repeats it', async () => {
+test('checks a forged offer only once when the cache is full, no matter how often the host resends it', async () => {
   const { glance, watcher, ask, addHost, clock, logged, shelved } = await start(0);
   const key = glance.add(diskOf(1), shelved());
   const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, diskOf(2));
@@ -84,7 +87,7 @@ test('a full seeder checks a false offer once, however often its host repeats it
   expect(logged('offer rejected')).toHaveLength(1);
 });
 
-test('unasked, it reads only recent snapshots with a hash, into free room, and none twice', async () => {
+test('limits background reads to recent snapshots that have a hash and fit in free space, and reads each only once', async () => {
   const { glance, watcher, cache, shelved, list } = await start(2 * IMAGE_BYTES);
   glance.add(diskOf(1), shelved(31));
   const { ref } = glance.add(diskOf(2), { ...PUBLIC, os_hash_value: null });
@@ -97,7 +100,7 @@ test('unasked, it reads only recent snapshots with a hash, into free room, and n
   expect(glance.use.opened).toEqual(recent);
 });
 
-test('an image that was read for a host stays until a host has it, and the next one is not read meanwhile', async () => {
+test('retains an image read for a host until it is delivered, and does not read the next one if both do not fit', async () => {
   const { glance, watcher, delivered, read, clock, shelved, wait } = await start(1.5 * IMAGE_BYTES);
   const first = glance.add(diskOf(1), shelved(180));
   const second = glance.add(diskOf(2), shelved(180));
@@ -110,7 +113,7 @@ test('an image that was read for a host stays until a host has it, and the next 
   expect(glance.use.opened).toEqual([first.ref, second.ref]);
 });
 
-test.for([1, 2])('of two waiting hosts %i leave, and the image is read only for one that stays', async (leaving) => {
+test.for([1, 2])('reads an image only if a host is still waiting after %i of two hosts leave', async (leaving) => {
   const { glance, watcher, ask, shelved, list } = await start(Infinity);
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
@@ -126,7 +129,7 @@ test.for([1, 2])('of two waiting hosts %i leave, and the image is read only for 
   expect(glance.use.opened.includes(key.ref)).toBe(leaving === 1);
 });
 
-test('hosts wait for as long as the store does not answer', async () => {
+test('keeps hosts waiting for as long as the Glance store is unavailable', async () => {
   const { glance, watcher, ask, clock, wait } = await start(Infinity);
   const key = glance.add(diskOf(1));
   glance.faults.read = new CodedError('ORIGIN_UNAVAILABLE', 'HTTP 503');
@@ -143,27 +146,33 @@ test('hosts wait for as long as the store does not answer', async () => {
 test.for([
   { hasRanges: true, breaksAfter: [1, 0, 0, 70_000, 5, 100_000], lostBytes: 0 },
   { hasRanges: false, breaksAfter: [70_000, 100_000], lostBytes: 170_000 },
-])('a broken read goes on where the store has ranges: $hasRanges', async ({ lostBytes, ...link }) => {
-  const { glance, read, wait } = await start(Infinity);
-  Object.assign(glance.link, link);
-  const key = glance.add(diskOf(1));
-  expect(await wait(key)).toBe('signed');
-  expect(glance.link.sentBytes).toBe(IMAGE_BYTES + lostBytes);
-  expect((await read(key.ref)).equals(diskOf(1))).toBe(true);
-});
+])(
+  'resumes an interrupted read if the store supports range requests, and restarts it otherwise (ranges: $hasRanges)',
+  async ({ lostBytes, ...link }) => {
+    const { glance, read, wait } = await start(Infinity);
+    Object.assign(glance.link, link);
+    const key = glance.add(diskOf(1));
+    expect(await wait(key)).toBe('signed');
+    expect(glance.link.sentBytes).toBe(IMAGE_BYTES + lostBytes);
+    expect((await read(key.ref)).equals(diskOf(1))).toBe(true);
+  },
+);
 
 test.for([
   { dataMib: 1, stage: 'seeded' },
   { dataMib: 48, stage: 'skipped' },
-])('a public raw image needs room only for its $dataMib MiB of data, and is read once', async ({ dataMib, stage }) => {
-  const { glance, watcher, list } = await start(6 * MIB);
-  const { ref } = glance.add(Buffer.concat([diskOf(1, dataMib * MIB)], 48 * MIB), PUBLIC);
-  await list();
-  expect(watcher.table.find(ref)?.stage).toBe(stage);
-  expect(glance.use.opened).toEqual([ref]);
-});
+])(
+  'needs space only for the $dataMib MiB of data in a public raw-format image, and reads the image only once',
+  async ({ dataMib, stage }) => {
+    const { glance, watcher, list } = await start(6 * MIB);
+    const { ref } = glance.add(Buffer.concat([diskOf(1, dataMib * MIB)], 48 * MIB), PUBLIC);
+    await list();
+    expect(watcher.table.find(ref)?.stage).toBe(stage);
+    expect(glance.use.opened).toEqual([ref]);
+  },
+);
 
-test('at the first start, snapshots are cut after their base image', async () => {
+test('chunks snapshots after their base image on first startup', async () => {
   const { glance, cache, shelved, list } = await start(Infinity);
   const base = glance.add(diskOf(1), PUBLIC);
   for (const seed of [2, 3, 4])
@@ -172,7 +181,7 @@ test('at the first start, snapshots are cut after their base image', async () =>
   expect(cache.usage().cachedBytes).toBe(4 * IMAGE_BYTES);
 });
 
-test('community images leave room for a snapshot that a host waits for', async () => {
+test('stops community images from using the space needed by a snapshot that a host is waiting for', async () => {
   const { glance, list, wait } = await start(4 * IMAGE_BYTES);
   for (const seed of [1, 2, 3, 4, 5]) glance.add(diskOf(seed), { visibility: 'community' });
   await list();

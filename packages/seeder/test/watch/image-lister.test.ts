@@ -11,7 +11,7 @@ function record(name: string, problem?: string): GlanceListing {
   return { record: { ref, name, status: 'active', problem } as GlanceListing['record'], image: undefined };
 }
 
-test('a record that cannot be used is listed with the reason, and counted until Glance says something else of it', async () => {
+test('lists an image with unusable metadata together with the reason, and reports it as skipped until the metadata changes', async () => {
   const warnings: string[] = [];
   const skipped = createSkippedItems(({ name }) => warnings.push(name));
   let records = [record('good'), record('odd', 'its size is null')];

@@ -11,7 +11,7 @@ test.for([
   { everyMs: 0, pauseMs: 5000, maxPresences: 110 },
   { everyMs: 3_600_000, pauseMs: 0, maxPresences: 11 },
   { everyMs: 600_000, pauseMs: 0, maxPresences: 10 },
-])('100 hosts with 3,000 snapshots cost at most one list and few questions: %o', async (row) => {
+])('renews leases for 100 hosts and 3,000 snapshots with at most one listing and few lookups: %o', async (row) => {
   const { everyMs, pauseMs, maxPresences } = row;
   const { glance, watcher, clock } = await startGlanceSeeder(() => ({ policy, everyMs }));
   const keys = Array.from({ length: 3000 }, () => glance.add(new Uint8Array(1)));
@@ -30,7 +30,7 @@ test.for([
   expect(glance.use.presences).toBeLessThanOrEqual(maxPresences);
 });
 
-test('the lease of an offer makes the seeder drop a deleted image, and no living one', async () => {
+test('drops a deleted image, but not an existing one, when a host without the secret tries to renew its lease', async () => {
   const { glance, watcher, clock, tombstoned } = await startGlanceSeeder(() => ({ policy }));
   const living = glance.add(new Uint8Array(1));
   const deleted = glance.add(new Uint8Array(2));
@@ -42,7 +42,7 @@ test('the lease of an offer makes the seeder drop a deleted image, and no living
   expect([tombstoned, watcher.table.images().length]).toEqual([[deleted.ref], 1]);
 });
 
-test('if a new image has the id of a deleted one, only the old content is refused', async () => {
+test('refuses only the lease for the old content if a new image reuses the ID of a deleted one', async () => {
   const { glance, watcher, clock, tombstoned } = await startGlanceSeeder();
   const current = glance.add(new Uint8Array(1));
   const old = { ...glance.add(new Uint8Array(2)), ref: current.ref };

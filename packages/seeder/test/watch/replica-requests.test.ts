@@ -36,7 +36,7 @@ async function start(settingsOf: Parameters<typeof startGlanceSeeder>[0] = () =>
   };
 }
 
-test('a snapshot is read when it has a place, and not again after an eviction and any number of lists', async () => {
+test('reads a snapshot once a replica is requested, and never again after eviction or later listings', async () => {
   const { glance, watcher, cache, delivered, clock, shelve, copy } = await start();
   const key = await shelve(1);
   expect(glance.use.opened).toEqual([]);
@@ -53,7 +53,7 @@ test('a snapshot is read when it has a place, and not again after an eviction an
   expect(watcher.backgroundReads()).toEqual({ bytes: IMAGE_BYTES, bytesPerSecond: 0 });
 });
 
-test('a read for a waiting host does not use up the unasked one', async () => {
+test("does not count a read for a waiting host as the snapshot's one background read", async () => {
   const { glance, watcher, ask, cache, clock, shelve, copy } = await start();
   const key = await shelve(1);
   await ask({ kind: 'await', key });
@@ -64,7 +64,7 @@ test('a read for a waiting host does not use up the unasked one', async () => {
   expect([glance.link.sentBytes, watcher.backgroundReads().bytes]).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES]);
 });
 
-test('a full cache makes room, but keeps the snapshots that their hosts still lack', async () => {
+test('evicts from a full cache for a replica, but retains snapshots that their hosts have not received yet', async () => {
   const { glance, delivered, shelve, copy } = await start(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
   const [first, second] = [await shelve(1), await shelve(2)];
   await copy(first);
@@ -74,7 +74,7 @@ test('a full cache makes room, but keeps the snapshots that their hosts still la
   expect(glance.link.sentBytes).toBe(2 * IMAGE_BYTES);
 });
 
-test('a store that keeps breaking off sends less than twice the snapshot', async () => {
+test("reads less than twice the snapshot's size from a store that keeps interrupting the transfer", async () => {
   const { glance, watcher, clock, shelve, copy } = await start();
   const key = await shelve(1);
   Object.assign(glance.link, { hasRanges: false, breaksAfter: Array(99).fill(0.75 * IMAGE_BYTES) });
@@ -87,7 +87,7 @@ test('a store that keeps breaking off sends less than twice the snapshot', async
   expect(glance.link.sentBytes).toBe(1.5 * IMAGE_BYTES);
 });
 
-test('the read of another seeder counts', async () => {
+test('refuses a replica request if another seeder has already read the snapshot in the background', async () => {
   const { glance, watcher, ask, shelve, copy } = await start();
   const key = await shelve(1);
   await ask({ kind: 'adopt', key, wasReadInBackground: true });
@@ -96,7 +96,7 @@ test('the read of another seeder counts', async () => {
   expect(glance.use.opened).toEqual([]);
 });
 
-test('a copy waits while the seeder reads another image', async () => {
+test('delays a replica read while the seeder is reading another image', async () => {
   const { glance, watcher, ask, shelve, copy } = await start();
   const [key, awaited] = [await shelve(1), await shelve(2)];
   const store = Promise.withResolvers<void>();
@@ -108,7 +108,7 @@ test('a copy waits while the seeder reads another image', async () => {
   expect(await copy(key)).toMatchObject({ state: 'signed' });
 });
 
-test('a copy waits for watch.hours', async () => {
+test('delays a replica read until watch.hours allows it', async () => {
   const hoursOf = (minute: number) => [{ from: (minute + 60) % 1440, to: (minute + 120) % 1440 }];
   const { glance, clock, shelve, copy } = await start((now) => ({ hours: hoursOf(minuteOfDay(now)) }));
   const key = await shelve(1);
@@ -118,8 +118,13 @@ test('a copy waits for watch.hours', async () => {
   expect(await copy(key)).toMatchObject({ state: 'signed' });
 });
 
-test.for(['skip', 'on-request'] as const)('a rule with the action %s forbids the read', async (action) => {
-  const { glance, shelve, copy } = await start(() => ({ policy: { rules: [{ ...anyImage, name: 'mine', action }] } }));
-  expect(await copy(await shelve(1))).toMatchObject({ state: 'refused', reason: expect.stringContaining('"mine"') });
-  expect(glance.use.opened).toEqual([]);
-});
+test.for(['skip', 'on-request'] as const)(
+  'refuses a replica request if the matching rule has the action %s',
+  async (action) => {
+    const { glance, shelve, copy } = await start(() => ({
+      policy: { rules: [{ ...anyImage, name: 'mine', action }] },
+    }));
+    expect(await copy(await shelve(1))).toMatchObject({ state: 'refused', reason: expect.stringContaining('"mine"') });
+    expect(glance.use.opened).toEqual([]);
+  },
+);

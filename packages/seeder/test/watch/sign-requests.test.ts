@@ -24,7 +24,7 @@ const SNAPSHOT = { image_type: 'snapshot' };
 const bytesOf = (seed: number): Uint8Array => createSeededRandom(seed).bytes(70_000);
 const awaiting = (key: ImageKey): SignRequest => ({ kind: 'await', key });
 
-test('300 hosts that wait for an image cause one question to Glance, and one read', async () => {
+test('queries Glance once and reads the image once for 300 waiting hosts', async () => {
   const { glance, watcher, ask, read } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   const askAll = async () => {
@@ -43,7 +43,7 @@ test('300 hosts that wait for an image cause one question to Glance, and one rea
 });
 
 test.for([PUBLIC, SNAPSHOT])(
-  'an awaited image does not wait for the queue, nor for a running read (%#)',
+  'starts reading an image that a host is waiting for without waiting for queued or running reads (%#)',
   async (kind) => {
     const { glance, watcher, ask, clock } = await startGlanceSeeder();
     const others = [1, 2, 3, 4].map((seed) => glance.add(bytesOf(seed), kind));
@@ -60,7 +60,7 @@ test.for([PUBLIC, SNAPSHOT])(
   },
 );
 
-test('outside of watch.hours, offers are signed, and only an awaited image is read', async () => {
+test('outside watch.hours, signs offers but reads only images that a host is waiting for', async () => {
   const { glance, watcher, ask, addHost } = await startGlanceSeeder((clock) => ({
     hours: [{ from: (minuteOfDay(clock) + 120) % 1440, to: (minuteOfDay(clock) + 180) % 1440 }],
   }));
@@ -76,7 +76,7 @@ test('outside of watch.hours, offers are signed, and only an awaited image is re
   expect(watcher.summary().counts).toMatchObject({ seeded: 2, queued: 1 });
 });
 
-test('a snapshot waits for its offer while a host reports its upload, and is read from Glance if none comes', async () => {
+test("waits for a snapshot's offer while a host reports its upload, and reads it from Glance if no offer arrives", async () => {
   const { glance, watcher, ask, addHost, clock, manifestOf } = await startGlanceSeeder();
   const offered = glance.add(bytesOf(1), SNAPSHOT);
   const orphan = glance.add(bytesOf(2), SNAPSHOT);
@@ -98,7 +98,7 @@ test('a snapshot waits for its offer while a host reports its upload, and is rea
   expect(glance.use.opened).toEqual([orphan.ref]);
 });
 
-test('after a restart, hosts get time to repeat their offers. Public and awaited images do not wait', async () => {
+test('gives hosts time to resend offers after a restart, except for public images and those a host is waiting for', async () => {
   const { glance, watcher, ask, addHost, clock, manifestOf } = await startGlanceSeeder((clock) => ({
     saved: { ...emptyState, listedAtMs: clock.wallMs() },
   }));
@@ -120,7 +120,7 @@ test('after a restart, hosts get time to repeat their offers. Public and awaited
   expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref, orphan.ref]);
 });
 
-test('a host that only promises offers delays no public image, a download by seconds, and nothing for ever', async () => {
+test('limits the delay from an offer that never arrives: none for public images, seconds for downloads, bounded otherwise', async () => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const ofOperator = glance.add(bytesOf(1), PUBLIC);
   const awaited = glance.add(bytesOf(2), SNAPSHOT);
@@ -142,7 +142,7 @@ test('a host that only promises offers delays no public image, a download by sec
   expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref, other.ref]);
 });
 
-test('of many false offers for an image, three are tried', async () => {
+test('tries only three of many forged offers for an image', async () => {
   const { glance, watcher, ask, addHost, logged, read } = await startGlanceSeeder();
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
@@ -159,7 +159,7 @@ test('of many false offers for an image, three are tried', async () => {
 });
 
 test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
-  'a wrong key of a %s image looks like an unknown id',
+  'responds to an incorrect size or hash as if the image ID were unknown (stage: %s)',
   async (stage) => {
     const { glance, watcher, ask, tombstoned } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1), stage === 'queued' ? SNAPSHOT : {});
@@ -185,7 +185,7 @@ test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
   },
 );
 
-test('a refusal has its reason', async () => {
+test('includes the reason when it refuses a request', async () => {
   const policy = parsePolicy({ rule: [{ name: 'no tests', action: 'skip', names: ['test'] }, { name: 'all' }] }, '');
   const { glance, watcher, ask, foundHidden, clock } = await startGlanceSeeder(() => ({ policy }));
   const expectRefusal = async (key: ImageKey, reason: string): Promise<void> =>
@@ -219,7 +219,7 @@ test.for([
   ['hides it', false],
   ['fails', false],
   ['has deleted it', true],
-] as const)('after a report of a deletion, only the answer of Glance counts: Glance %s', async ([answer, isGone]) => {
+] as const)("acts on a host's deletion report only if Glance confirms it (Glance %s)", async ([answer, isGone]) => {
   const { glance, watcher, ask, tombstoned, cache } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   await ask(awaiting(key));
@@ -232,7 +232,7 @@ test.for([
   expect(cache.usage().presentBytes).toBe(isGone ? 0 : key.imageBytes);
 });
 
-test.for([PUBLIC, SNAPSHOT])('an image that is deleted while the seeder reads it does not stay (%#)', async (kind) => {
+test.for([PUBLIC, SNAPSHOT])('discards an image that is deleted while the seeder is reading it (%#)', async (kind) => {
   const { glance, watcher, ask, catalog, cache } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1), kind);
   const gate = Promise.withResolvers<void>();
@@ -247,7 +247,7 @@ test.for([PUBLIC, SNAPSHOT])('an image that is deleted while the seeder reads it
   expect(cache.usage().presentBytes).toBe(0);
 });
 
-test('a deactivated image is withdrawn if it is private, and stays if it is public', async () => {
+test('withdraws a deactivated private image, but keeps a deactivated public one', async () => {
   const { glance, watcher, ask, tombstoned, catalog, clock } = await startGlanceSeeder();
   const keys = [glance.add(bytesOf(1)), glance.add(bytesOf(2), PUBLIC)] as const;
   for (const key of keys) await ask(awaiting(key));
@@ -261,7 +261,7 @@ test('a deactivated image is withdrawn if it is private, and stays if it is publ
 });
 
 test.for(['active', 'deactivated'])(
-  'an image with a tombstone is signed only if Glance shows it anew (%s)',
+  'signs a tombstoned image only if Glance confirms that it is available again (%s)',
   async (status) => {
     const { glance, watcher, ask, tombstoned, catalog } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1));
@@ -278,7 +278,7 @@ test.for(['active', 'deactivated'])(
 );
 
 test.for([PUBLIC, SNAPSHOT])(
-  'lost chunks are read again, private ones only for a host without Glance (%#)',
+  'rereads lost chunks, but for a private image only when a host requests a refill (%#)',
   async (kind) => {
     const { glance, watcher, ask, cache, manifestOf, read } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1), kind);
@@ -294,7 +294,7 @@ test.for([PUBLIC, SNAPSHOT])(
   },
 );
 
-test('a list with an older record of a snapshot does not undo its offer', async () => {
+test("keeps a snapshot's offer when a concurrent listing returns older metadata", async () => {
   const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
@@ -320,7 +320,7 @@ const LAGGING = [
   { status: 'active', os_hash_value: null, checksum: null },
 ];
 
-test.for(LAGGING)('a signed image stays signed if a database that lags shows %j', async (older) => {
+test.for(LAGGING)('keeps an image signed if a lagging Glance database returns %j', async (older) => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   await ask(awaiting(key));
@@ -332,24 +332,27 @@ test.for(LAGGING)('a signed image stays signed if a database that lags shows %j'
   expect(glance.use.opened).toEqual([key.ref]);
 });
 
-test.for(LAGGING)('a queued offer is signed without the store if a later list shows %j', async (older) => {
-  const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();
-  const gate = Promise.withResolvers<void>();
-  glance.faults.readWaitsFor = gate.promise;
-  const other = glance.add(bytesOf(1));
-  await ask(awaiting(other)); // occupies the only read slot
-  const key = glance.add(bytesOf(2), SNAPSHOT);
-  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
-  await ask({ kind: 'offer', key, offer: record }, peer);
-  glance.change(key.ref, older);
-  await watcher.passNow();
-  gate.resolve();
-  await idle(watcher);
-  expect((await manifestOf(key.ref)).id).toBe(record.manifest);
-  expect(glance.use.opened).toEqual([other.ref]);
-});
+test.for(LAGGING)(
+  'signs a queued offer without reading the store if a later listing returns stale metadata %j',
+  async (older) => {
+    const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();
+    const gate = Promise.withResolvers<void>();
+    glance.faults.readWaitsFor = gate.promise;
+    const other = glance.add(bytesOf(1));
+    await ask(awaiting(other)); // occupies the only read slot
+    const key = glance.add(bytesOf(2), SNAPSHOT);
+    const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
+    await ask({ kind: 'offer', key, offer: record }, peer);
+    glance.change(key.ref, older);
+    await watcher.passNow();
+    gate.resolve();
+    await idle(watcher);
+    expect((await manifestOf(key.ref)).id).toBe(record.manifest);
+    expect(glance.use.opened).toEqual([other.ref]);
+  },
+);
 
-test('an answer for which Glance needs a minute reaches the next call of the host', async () => {
+test("reuses the result of a Glance lookup that took a minute for the host's next request", async () => {
   const { glance, ask, clock } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   const { showMetadata } = glance.api;
@@ -362,7 +365,7 @@ test('an answer for which Glance needs a minute reaches the next call of the hos
   expect(glance.use.questions).toBe(1);
 });
 
-test('a report of a deletion deletes nothing if the image comes back after a 404', async () => {
+test('ignores a deletion report if the image reappears after a transient 404', async () => {
   const { glance, watcher, ask, tombstoned, clock } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   await ask(awaiting(key));

@@ -77,7 +77,7 @@ async function pass(watcher: Watcher): Promise<Record<string, string>> {
   return Object.fromEntries(stages.map(({ ref, stage }) => [ref, stage]));
 }
 
-test('an image that no rule takes any more makes room for one that a rule takes', async () => {
+test('evicts an image that no rule selects anymore to make space for a selected one', async () => {
   const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
   expect(await pass(watcher)).toEqual({ old: 'seeded' });
@@ -92,7 +92,7 @@ test('an image that no rule takes any more makes room for one that a rule takes'
   await watcher.close();
 });
 
-test('an image that could never fit evicts nothing', async () => {
+test('evicts nothing for an image that could never fit', async () => {
   const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
   await pass(watcher);
@@ -103,7 +103,7 @@ test('an image that could never fit evicts nothing', async () => {
   await watcher.close();
 });
 
-test('an image that is taken again after its room was wanted is read again', async () => {
+test('rereads an evicted image when a rule selects it again', async () => {
   const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
   await pass(watcher);
@@ -116,7 +116,7 @@ test('an image that is taken again after its room was wanted is read again', asy
   await watcher.close();
 });
 
-test('a list that breaks off is told, and costs nothing', async () => {
+test('reports a failed listing and keeps all images', async () => {
   const { watcher, put, failWith } = seeder(2);
   put('old', 1);
   await pass(watcher);
@@ -129,7 +129,7 @@ test('a list that breaks off is told, and costs nothing', async () => {
   await watcher.close();
 });
 
-test('what the store has deleted gets a tombstone on all nodes, also what this seeder never read', async () => {
+test('publishes tombstones for images deleted from the origin, including those that this seeder never read', async () => {
   const { clock, watcher, put, origin, tombstoned } = seeder(2);
   put('skipped', 1);
   await clock.advance(31 * DAY_MS);
@@ -142,7 +142,7 @@ test('what the store has deleted gets a tombstone on all nodes, also what this s
   await watcher.close();
 });
 
-test('an image that is missing from an incomplete list, and is there, is not tombstoned', async () => {
+test('does not tombstone an image that is missing from a listing but still exists', async () => {
   const { watcher, put, unlisted, tombstoned } = seeder(2);
   put('one', 1);
   put('two', 2);
@@ -155,7 +155,7 @@ test('an image that is missing from an incomplete list, and is there, is not tom
   await watcher.close();
 });
 
-test('outside of its hours it lists and reads nothing, and it begins with them by itself', async () => {
+test('lists but does not read images outside watch.hours, and starts reading automatically when the window opens', async () => {
   const { clock, watcher, put } = seeder(2, (now) => [{ from: (now + 120) % 1440, to: (now + 180) % 1440 }]);
   put('image', 1);
   expect(await pass(watcher)).toEqual({ image: 'queued' });

@@ -7,13 +7,13 @@ import { expectedToFinish } from '../../src/expected-to-finish.ts';
 const seeds = fc.integer({ min: 0, max: 2 ** 31 - 1 });
 const many = Array.from({ length: 500 }, (_, seed) => randomStorm(seed));
 
-describe('a random storm', () => {
-  test('is the same for the same seed, and another for another', () => {
+describe('randomStorm', () => {
+  test('generates the same scenario for the same seed, and different scenarios for different seeds', () => {
     expect(randomStorm(7)).toEqual(randomStorm(7));
     expect(new Set(many.map((storm) => JSON.stringify({ ...storm, name: '', seed: 0 }))).size).toBe(many.length);
   });
 
-  test('names only what it has, in numbers that make sense', () => {
+  test('generates scenarios with valid references, rates and times', () => {
     fc.assert(
       fc.property(seeds, (seed) => {
         const storm = randomStorm(seed);
@@ -52,7 +52,7 @@ describe('a random storm', () => {
     );
   });
 
-  test('is small, and restarts nobody who is alive', () => {
+  test('generates small scenarios that restart only hosts that were killed earlier', () => {
     for (const storm of many) {
       expect(storm.packs.reduce((sum, { chunks }) => sum + chunks, 0)).toBeLessThan(9000);
       for (const restart of storm.faults.filter(({ kind }) => kind === 'restart')) {
@@ -66,7 +66,7 @@ describe('a random storm', () => {
     }
   });
 
-  test('knows every fault, and leaves most unshelves able to finish', () => {
+  test('generates every kind of fault, while leaving most unshelves able to finish', () => {
     const kinds = new Set(many.flatMap((storm) => storm.faults.map(({ kind }) => kind)));
     expect([...kinds].toSorted()).toEqual(
       ['kill', 'lie', 'originFails', 'partition', 'restart', 'seedersLeave', 'slowCpu', 'slowLink', 'stall'].toSorted(),

@@ -7,7 +7,7 @@ import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 const FROM_SEED = 1_000_001;
 const RUNS = propertyRuns(15);
 
-test(`${RUNS} storms with whatever can go wrong break no rule`, async ({ signal }) => {
+test(`${RUNS} random scenarios with random faults violate no invariants`, async ({ signal }) => {
   const summary = await runChaos(simulate, { fromSeed: FROM_SEED, runs: RUNS, maxFailures: RUNS, signal });
   expect(summary.failures).toEqual([]);
   expect(summary).toMatchObject({ runs: RUNS });

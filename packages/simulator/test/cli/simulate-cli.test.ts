@@ -61,7 +61,7 @@ beforeAll(() => (directory = mkdtempSync(join(tmpdir(), 'simulate-'))));
 afterAll(() => rmSync(directory, { recursive: true }));
 
 describe('npm run simulate', () => {
-  test('lists the scenarios that come with Quarry, each with its sentence', async () => {
+  test('lists the built-in scenarios with their descriptions', async () => {
     const { code, out } = await cli(['--list']);
     expect(code).toBe(0);
     expect(out.trimEnd().split('\n')).toHaveLength(scenarioNames().length);
@@ -70,7 +70,7 @@ describe('npm run simulate', () => {
     expect(JSON.parse((await cli(['--list', '--json'])).out)).toEqual(scenarioNames());
   });
 
-  test('prints for people what came of it, beside the bound', async () => {
+  test('prints a human-readable report that includes the lower bound', async () => {
     const { code, out, err } = await cli([...small, '--seed', '3']);
     expect(code).toBe(0);
     expect(err).toBe('');
@@ -80,7 +80,7 @@ describe('npm run simulate', () => {
     expect(out).toMatch(/^invariants +all hold$/m);
   });
 
-  test('--json prints one object, with the promised fields first and in order', async () => {
+  test('prints one JSON object with --json, with the stable fields first and in order', async () => {
     const { code, out } = await cli([...small, '--json']);
     expect(code).toBe(0);
     expect(out.trimEnd()).not.toContain('\n');
@@ -99,14 +99,14 @@ describe('npm run simulate', () => {
     expect(report.ratio).toBeCloseTo(Number(report.makespanSeconds) / Number(report.boundSeconds), 9);
   });
 
-  test('--json FILE keeps the object there and speaks to people', async () => {
+  test('writes the JSON report to a file with --json FILE, and still prints the text report', async () => {
     const file = join(directory, 'report.json');
     const { out } = await cli([...small, '--json', file]);
     expect(out).toContain('makespan');
     expect(JSON.parse(readFileSync(file, 'utf8'))).toMatchObject({ scenario: 'small-image' });
   });
 
-  test('--trace writes the same bytes for the same seed, and others for another', async () => {
+  test('writes an identical trace for the same seed, and a different trace for another seed', async () => {
     const scenario = join(directory, 'some-die.toml');
     writeFileSync(scenario, someDie);
     const trace = async (seed: number, name: string): Promise<string> => {
@@ -126,18 +126,18 @@ describe('npm run simulate', () => {
     expect(events.filter(({ cat, name }) => cat === 'fault' && name === 'kill')).toHaveLength(2);
   });
 
-  test('says who failed and why, and ends with 1, when an invariant is broken', async () => {
+  test('prints the violation and exits with code 1 when an invariant is violated', async () => {
     const { code, out } = await cli(small, breaking);
     expect(code).toBe(exitCodes.broken.code);
     expect(out).toContain('BROKEN at 1.500 s: budgetExceeded: 2 MiB left the origin in one second');
   });
 
-  test('ends with 1 when somebody did not finish who had to', async () => {
+  test('exits with code 1 when an unshelve that was expected to finish did not', async () => {
     const one = changing((result) => ({ ...result, report: { ...result.report, finished: 4 } }));
     expect((await cli(small, one)).code).toBe(exitCodes.broken.code);
   });
 
-  test('ends with 130 and a word when it is stopped', async () => {
+  test('prints a message and exits with code 130 when interrupted', async () => {
     const stop = new AbortController();
     const stopping: Simulate = (storm, options) => {
       stop.abort(new Error('stopped by SIGINT'));
@@ -165,13 +165,13 @@ describe('npm run simulate', () => {
     [[...small, '--trace', '/nowhere/at/all.json'], 'cannot write the trace to /nowhere/at/all.json (ENOENT)'],
     [[...small, '--loud'], "unknown option '--loud'"],
     [['same-image'], 'too many arguments'],
-  ] as const)('%j is refused with 2 and "%s"', async ([words, message]) => {
+  ] as const)('rejects the arguments %j with exit code 2 and the message "%s"', async ([words, message]) => {
     const { code, out, err } = await cli(words);
     expect({ code, out }).toEqual({ code: exitCodes.usage.code, out: '' });
     expect(err).toContain(message);
   });
 
-  test('refuses a malformed file by name', async () => {
+  test('rejects a malformed scenario file and reports its path', async () => {
     const file = join(directory, 'bad.toml');
     writeFileSync(file, 'hosts = 3\n');
     const { code, err } = await cli(['--scenario', file]);
@@ -179,7 +179,7 @@ describe('npm run simulate', () => {
     expect(err).toContain(file);
   });
 
-  test('--help gives examples and exit codes', async () => {
+  test('includes examples and exit codes in --help', async () => {
     const { code, out } = await cli(['--help']);
     expect(code).toBe(0);
     expect(out).toContain('npm run simulate -- --chaos --runs 2000');
@@ -188,7 +188,7 @@ describe('npm run simulate', () => {
 });
 
 describe('npm run simulate -- --chaos', () => {
-  test('prints what failed and the command that shows it again', async () => {
+  test('prints each failed seed with the command that reproduces it', async () => {
     const third = changing((result, seed) =>
       seed === 12
         ? { ...result, broken: [{ atMs: 20, name: 'hung', message: 'h3 waits' }] }
@@ -202,7 +202,7 @@ describe('npm run simulate -- --chaos', () => {
     expect(out).toContain('4 seeds from 10 on: 1 FAILED: 12');
   });
 
-  test('stops at so many failures, and --json tells it all in one object', async () => {
+  test('stops after --max-failures failed seeds, and reports them in one JSON object', async () => {
     const { code, out } = await cli(['--chaos', '--runs', '9', '--max-failures', '2', '--json'], breaking);
     expect(code).toBe(exitCodes.broken.code);
     expect(JSON.parse(out)).toMatchObject({
@@ -213,7 +213,7 @@ describe('npm run simulate -- --chaos', () => {
     });
   });
 
-  test('takes an error that is thrown for a finding, and goes on', async () => {
+  test('reports an exception as a failed seed and continues with the next seed', async () => {
     const throwing: Simulate = (storm, options) =>
       storm.seed === 1 ? Promise.reject(new TypeError('no such piece')) : sound(storm, options);
     const { code, out } = await cli(['--chaos', '--runs', '2'], throwing);
@@ -222,7 +222,7 @@ describe('npm run simulate -- --chaos', () => {
     expect(out).toContain('2 seeds from 1 on: 1 FAILED: 1');
   });
 
-  test('stopped half-way tells what it has found by then, and ends with 130', async () => {
+  test('reports the failures found so far and exits with code 130 when interrupted', async () => {
     const stop = new AbortController();
     const stopping: Simulate = (storm, options) => {
       if (storm.seed === 3) stop.abort(new Error('stopped by SIGINT'));
@@ -234,7 +234,7 @@ describe('npm run simulate -- --chaos', () => {
     expect(out).toContain('2 seeds from 1 on: 2 FAILED: 1 2 (stopped before the other 7)');
   });
 
-  test('--seed runs one of them as a scenario is run', async () => {
+  test('runs a single random scenario with --seed, and reports it like any other scenario', async () => {
     const { out } = await cli(['--chaos', '--seed', '17', '--json']);
     expect(JSON.parse(out)).toMatchObject({ scenario: 'chaos-17', seed: 17 });
   });

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { EventQueue } from '../../src/engine/event-queue.ts';
 
-test('events run by their times and then in the order of the calls, and none after the limit', () => {
+test('runs events by time, then in scheduling order, and none after the time limit', () => {
   fc.assert(
     fc.property(fc.array(fc.nat(20), { maxLength: 60, size: 'max' }), fc.nat(20), (times, limitMs) => {
       const queue = new EventQueue();
@@ -15,7 +15,7 @@ test('events run by their times and then in the order of the calls, and none aft
   );
 });
 
-test('an event in the past runs now, after those that are due', () => {
+test('runs an event scheduled in the past at the current time, after events that are already due', () => {
   const queue = new EventQueue();
   const ran: string[] = [];
   queue.at(5, () => queue.at(1, () => ran.push(`late at ${queue.nowMs}`)));
@@ -24,6 +24,6 @@ test('an event in the past runs now, after those that are due', () => {
   expect(ran).toEqual(['due', 'late at 5']);
 });
 
-test.each([Infinity, Number.NaN])('the time %d is an error', (atMs) => {
+test.each([Infinity, Number.NaN])('rejects an event scheduled at time %d', (atMs) => {
   expect(() => new EventQueue().at(atMs, () => {})).toThrow(TypeError);
 });

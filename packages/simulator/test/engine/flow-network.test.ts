@@ -22,24 +22,24 @@ function endsOf(flows: readonly { readonly links: readonly Link[]; readonly byte
 
 const near = (ms: number): unknown => expect.toSatisfy((value: number) => value >= ms - 1e-6 && value <= ms + 10);
 
-test('flows share a link equally, and the rest takes what one leaves', () => {
+test('shares a link equally between flows, and redistributes the bandwidth when one finishes', () => {
   const links = [new Link(1e7)];
   expect(endsOf([1e6, 3e6].map((bytes) => ({ links, bytes })))).toEqual([near(200), near(400)]);
 });
 
-test('a flow gets what another one cannot use because of its other link', () => {
+test('gives a flow the bandwidth that another flow cannot use because of a bottleneck elsewhere', () => {
   const shared = new Link(1e7);
   const slow = { links: [shared, new Link(1e6)], bytes: 1e6 };
   expect(endsOf([slow, { links: [shared], bytes: 4.5e6 }])).toEqual([near(1000), near(500)]);
 });
 
-test('messages wait for each other, and take their bytes from the flows', () => {
+test('queues messages on a link, and deducts their bytes from the bandwidth available to flows', () => {
   const link = new Link(1e7);
   expect([link.send(1e6, 0), link.send(1e6, 50)]).toEqual([100, 200]);
   expect(endsOf([{ links: [link], bytes: 1e6 }])).toEqual([near(300)]);
 });
 
-test('no link is faster than its rate, and a flow is never much slower than its fair share', () => {
+test("never exceeds a link's rate, and never runs a flow much slower than its fair share", () => {
   const flow = fc.record({ path: fc.uniqueArray(fc.nat(4), { minLength: 1, maxLength: 3 }), bytes: fc.nat(4e6) });
   const rates = fc.array(fc.integer({ min: 1e6, max: 1e8 }), { minLength: 5, maxLength: 5 });
   fc.assert(

@@ -18,8 +18,8 @@ async function play(name: string, options: Partial<ExpandOptions>, more: StormFa
   return result;
 }
 
-describe('when hosts unshelve what other hosts have shelved', () => {
-  test('100 hosts need 1.1 T*, and the store sends the base image and 2 % of the changes at most', async () => {
+describe('unshelving snapshots that other hosts have shelved', () => {
+  test('finishes within 1.1x the lower bound on 100 hosts, reading at most the base image plus 2% of the changed blocks from the Glance store', async () => {
     const { report, shelved } = await play('shelved', { nodes: 100 });
     const changedBytes = 100 * (123 + 205 + 328) * MIB;
     expect(shelved).toMatchObject({ baseImageBytes: 901 * MIB, changedBytes, lostBytes: 0 });
@@ -28,25 +28,31 @@ describe('when hosts unshelve what other hosts have shelved', () => {
     expect(report.ratio).toBeLessThan(1.1);
   }, 600_000);
 
-  test.each([1, 2, 3])('the store sends only the part of dead hosts in addition (seed %i)', async (seed) => {
-    for (const name of ['shelved', 'shelved-dead-hosts']) {
-      const { report, shelved } = await play(name, { ...small, seed });
-      const { lostBytes = 0, changedBytes = 0, allowedBytes = 0 } = shelved ?? {};
-      expect(lostBytes / changedBytes).toBeCloseTo(name === 'shelved' ? 0 : 0.25, 1);
-      expect(report.originBytes).toBeLessThan(allowedBytes);
-    }
-  });
+  test.each([1, 2, 3])(
+    'reads additional data from the Glance store only for snapshots shelved on dead hosts (seed %i)',
+    async (seed) => {
+      for (const name of ['shelved', 'shelved-dead-hosts']) {
+        const { report, shelved } = await play(name, { ...small, seed });
+        const { lostBytes = 0, changedBytes = 0, allowedBytes = 0 } = shelved ?? {};
+        expect(lostBytes / changedBytes).toBeCloseTo(name === 'shelved' ? 0 : 0.25, 1);
+        expect(report.originBytes).toBeLessThan(allowedBytes);
+      }
+    },
+  );
 });
 
 describe('an image that no seeder has read', () => {
-  test.each([{}, small])('leaves the store once, in 2.2 T* (%o)', async (options) => {
-    const { report } = await play('unread-image', options);
-    expect(report.originAmplification).toBeLessThan(1.05);
-    expect(report.ratio).toBeGreaterThan(2);
-    expect(report.ratio).toBeLessThan(2.2);
-  });
+  test.each([{}, small])(
+    'transfers an unseeded image from the Glance store once, within 2.2x the lower bound (%o)',
+    async (options) => {
+      const { report } = await play('unread-image', options);
+      expect(report.originAmplification).toBeLessThan(1.05);
+      expect(report.ratio).toBeGreaterThan(2);
+      expect(report.ratio).toBeLessThan(2.2);
+    },
+  );
 
-  test('is read from Glance by each host if there is no seeder, or if it dies before it has signed', async () => {
+  test('falls back to Glance on every host if there is no seeder, or the seeder dies before signing the image', async () => {
     const dies: StormFault = { kind: 'seedersLeave', atMs: 5000, isOrderly: false };
     const options = { ...small, nodes: 5 };
     for (const { report } of [await play('no-seeder', options), await play('unread-image', options, [dies])])

@@ -42,8 +42,8 @@ function runUntil(world: World, ms: number): void {
   while (world.queue.runNext(ms));
 }
 
-describe('a stream', () => {
-  test('in a chain is never ahead of its source, and lags by about a block and a hop', () => {
+describe('SimStream', () => {
+  test('keeps each stream in a relay chain behind its source by about one block and one hop', () => {
     const world = idleWorld();
     const chain = Array.from({ length: 9 }, (_, host) => read(world, host, host === 0 ? 9 : host - 1));
     runUntil(world, 1000);
@@ -55,7 +55,7 @@ describe('a stream', () => {
     expect(lagMs).toBeLessThan(1.5 * (BLOCK_MS + HOP_MS));
   });
 
-  test('pays for the connection only once', () => {
+  test('reuses a connection, so only the first stream incurs the handshake latency', () => {
     const world = idleWorld();
     const first = read(world, 0, 9, 0);
     runUntil(world, 1000);
@@ -67,7 +67,7 @@ describe('a stream', () => {
     expect(world.counts.connections).toBe(1);
   });
 
-  test('fails when its source dies, and keeps its chunks', () => {
+  test('fails a stream when its source dies, but keeps the chunks already received', () => {
     const world = idleWorld();
     const seen = read(world, 0, 9);
     runUntil(world, SEGMENT_MS / 2);
@@ -78,7 +78,7 @@ describe('a stream', () => {
     expect(seen.chunksAtMs.length).toBeGreaterThan(100);
   });
 
-  test('gets the chunks that its source has, and hears after a grace time that the others are absent', () => {
+  test('receives the chunks that the source has, and reports the rest as absent after a grace period', () => {
     const world = idleWorld();
     world.hosts[1]?.cache.add(world.packs.chunksOfRuns([{ pack: 0, firstChunk: 100, chunkCount: 50 }]), 0);
     const seen = read(world, 0, 1);
@@ -92,13 +92,16 @@ describe('a stream', () => {
     ['falseHaves', 'absent', 0],
     ['silent', undefined, 0],
     ['slow', undefined, expect.toSatisfy((chunks: number) => chunks > 10 && chunks < 60)],
-  ] as const)('from a liar of the kind %s is %s after a second', (lie, outcome, chunks) => {
-    const world = idleWorld();
-    const liar = world.hosts[1] as Host;
-    liar.cache.add(world.packs.chunksOfImage(0), 0);
-    liar.lie = lie;
-    const seen = read(world, 0, 1);
-    runUntil(world, 1000);
-    expect([seen.outcome, seen.chunksAtMs.length]).toEqual([outcome, chunks]);
-  });
+  ] as const)(
+    'a stream from a malicious peer with behavior %s has the outcome %s after one second',
+    (lie, outcome, chunks) => {
+      const world = idleWorld();
+      const liar = world.hosts[1] as Host;
+      liar.cache.add(world.packs.chunksOfImage(0), 0);
+      liar.lie = lie;
+      const seen = read(world, 0, 1);
+      runUntil(world, 1000);
+      expect([seen.outcome, seen.chunksAtMs.length]).toEqual([outcome, chunks]);
+    },
+  );
 });

@@ -25,7 +25,7 @@ async function run(storm: Storm): Promise<SimulationResult & { readonly marks: (
   return { ...result, marks: (name) => marks.filter((mark) => mark.name === name) };
 }
 
-test('the same storm gives the same result', async () => {
+test('produces identical results for the same scenario and seed', async () => {
   const faults: StormFault[] = [{ kind: 'seedersLeave', atMs: 500, isOrderly: false }];
   const storm = evenStorm(4, { faults, origin: { isReadable: true }, control: { hopMs: 1, verifyMs: 1, jitterMs: 5 } });
   const first = await simulate(storm, {});
@@ -33,7 +33,7 @@ test('the same storm gives the same result', async () => {
   expect((await simulate({ ...storm, seed: 2 }, {})).unshelves).not.toEqual(first.unshelves);
 });
 
-test('the link of the image store carries the image once, and also descriptors and messages', async () => {
+test("sends the image over the Glance store's link only once, plus descriptors and messages", async () => {
   const { report, regives } = await run(evenStorm(8));
   expect(regives).toEqual({});
   expect(report.originBytes - IMAGE_BYTES).toBeGreaterThan(8 * (1024 * 35 + 64 * 90));
@@ -41,7 +41,7 @@ test('the link of the image store carries the image once, and also descriptors a
   expect(report.ratio).toBeGreaterThan(report.originAmplification);
 });
 
-test('a slow disk or a thin uplink of a zone limits a download', async () => {
+test('limits a download to the speed of a slow disk or a slow zone uplink', async () => {
   const { hosts } = evenStorm(1);
   const slowDisk = evenStorm(1, { hosts: hosts.map((host) => ({ ...host, diskWriteBytesPerSecond: RATE / 2 })) });
   const zones = ['a', 'b'].map((name) => ({ name, upBytesPerSecond: RATE / 2, downBytesPerSecond: RATE / 2 }));
@@ -49,7 +49,7 @@ test('a slow disk or a thin uplink of a zone limits a download', async () => {
     expect((await run(storm)).report.makespanSeconds).toBeCloseTo((2 * IMAGE_MS) / 1000, 0);
 });
 
-describe('when the seeder with the tracker dies', () => {
+describe('tracker failover', () => {
   const dies = (isSilent: boolean): StormFault => ({
     kind: 'seedersLeave',
     atMs: 1000,
@@ -63,27 +63,30 @@ describe('when the seeder with the tracker dies', () => {
     { seeders: 2, isSilent: true, next: 9, afterMs: 4000 },
     { seeders: 1, isSilent: false, next: 0, afterMs: 1000 },
     { seeders: 1, isSilent: true, next: 0, afterMs: 4000 },
-  ])('endpoint $next takes over after about $afterMs ms', async ({ seeders, isSilent, next, afterMs }) => {
-    const { report, marks } = await run(
-      evenStorm(8, { origin: { seeders, isReadable: true }, faults: [dies(isSilent)] }),
-    );
-    const atMs = expect.toSatisfy((ms: number) => Math.abs(ms - 1000 - afterMs) < 600);
-    expect(marks('takes over')).toEqual([{ name: 'takes over', place: next, atMs }]);
-    expect(report.finished).toBe(8);
-    expect(report.originAmplification).toBeLessThan(1.2);
-  });
+  ])(
+    'fails the tracker over to endpoint $next about $afterMs ms after its seeder dies',
+    async ({ seeders, isSilent, next, afterMs }) => {
+      const { report, marks } = await run(
+        evenStorm(8, { origin: { seeders, isReadable: true }, faults: [dies(isSilent)] }),
+      );
+      const atMs = expect.toSatisfy((ms: number) => Math.abs(ms - 1000 - afterMs) < 600);
+      expect(marks('takes over')).toEqual([{ name: 'takes over', place: next, atMs }]);
+      expect(report.finished).toBe(8);
+      expect(report.originAmplification).toBeLessThan(1.2);
+    },
+  );
 });
 
-describe('the limit on the link of the image store', () => {
+describe('the rate limit on reads from the Glance store', () => {
   const budget = { isReadable: true, budgetBytesPerSecond: RATE / 4, budgetReads: 4 };
 
-  test.each([1, 0])('is nearly used up, with %i seeders', async (seeders) => {
+  test.each([1, 0])('uses nearly all of the allowed Glance store bandwidth with %i seeders', async (seeders) => {
     const { report } = await run(evenStorm(8, { origin: { ...budget, seeders } }));
     expect(report.ratio).toBeGreaterThan(0.99);
     expect(report.ratio).toBeLessThan(1.25);
   });
 
-  test('holds over a death of the seeder, a split, a stall and a restart', async () => {
+  test('enforces the Glance read limit through a seeder crash, a partition, a stall and a restart', async () => {
     const faults: StormFault[] = [
       { kind: 'seedersLeave', atMs: 1000, isOrderly: false },
       { kind: 'stall', host: 5, atMs: 1500, untilMs: 5000 },
@@ -96,7 +99,7 @@ describe('the limit on the link of the image store', () => {
   });
 });
 
-test('if the tracker assigns nothing, the states of download read from Glance after ten seconds', async () => {
+test('falls back to Glance after ten seconds if the tracker assigns no sources', async () => {
   const storm = evenStorm(1, { origin: { isReadable: true } });
   const world = createWorld(storm, undefined, { wrapScheduler: (real) => ({ ...real, decide: () => new Map() }) });
   const { report, broken, notes } = await runWorld(world);
@@ -104,12 +107,12 @@ test('if the tracker assigns nothing, the states of download read from Glance af
   expect(report.makespanSeconds).toBeCloseTo(10 + IMAGE_MS / 1000, 0);
 });
 
-describe('a seeder that leaves', () => {
+describe('seeder shutdown', () => {
   const leave = (isOrderly: boolean, atMs = 1600): StormFault => ({ kind: 'seedersLeave', isOrderly, atMs });
   /** The last host starts 1.5 s after the others. */
   const unshelves = Array.from({ length: 12 }, (_, host) => ({ host, image: 0, atMs: host === 11 ? 1500 : 0 }));
 
-  test('in order waits until two hosts may die after it, and all others finish', async () => {
+  test('delays a graceful seeder shutdown until the remaining hosts can finish even if two of them die', async () => {
     const { marks, report } = await run(evenStorm(12, { unshelves, faults: [leave(true)] }));
     const leftMs = marks('leaves')[0]?.atMs ?? 0;
     expect(leftMs).toBeGreaterThan(IMAGE_MS);
@@ -120,19 +123,19 @@ describe('a seeder that leaves', () => {
     expect(after.report.finished).toBeGreaterThanOrEqual(10); // a killed host may have finished already
   });
 
-  test('at once leaves chunks behind that no host has', async () => {
+  test('leaves downloads unable to finish if the seeder crashes with chunks that no host has', async () => {
     const { report } = await run(evenStorm(2, { faults: [leave(false)] }));
     expect(report.finished).toBe(0);
   });
 
-  test('in order does not wait if no host needs anything', async () => {
+  test('shuts a seeder down without waiting if no host needs its data', async () => {
     const late = evenStorm(1, { unshelves: [{ host: 0, image: 0, atMs: 3000 }], faults: [leave(true, 100)] });
     const { marks, report } = await run(late);
     expect(marks('leaves')[0]?.atMs).toBeLessThan(500);
     expect(report.finished).toBe(0);
   });
 
-  test('in order stays for a host that stalls briefly, and not for one that stays cut off', async () => {
+  test('delays a graceful seeder shutdown for a briefly stalled host, but not for a permanently partitioned one', async () => {
     const held = await run(
       evenStorm(1, { faults: [{ kind: 'stall', host: 0, atMs: 200, untilMs: 2800 }, leave(true)] }),
     );

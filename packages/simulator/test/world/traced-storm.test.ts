@@ -24,7 +24,7 @@ function noteAll(): { readonly sink: TraceSink; readonly spans: Noted[]; readonl
   return { sink, spans, marks };
 }
 
-test('a trace shows faults, downloads with their states, and both ends of each stream', async () => {
+test('traces faults, downloads with their state changes, and both ends of each stream', async () => {
   const { sink, spans, marks } = noteAll();
   const faults = [{ kind: 'stall', host: 0, atMs: 100, untilMs: 400 }] as const;
   const { notes } = await simulate(evenStorm(3, { faults, origin: { isReadable: true } }), { trace: sink });

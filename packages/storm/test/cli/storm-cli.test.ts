@@ -24,14 +24,14 @@ test.each([
   [['--scenario', 'same-image', '--scale', 'half'], '1/32'],
   [['--scenario', 'same-image', '--against', 'ftp'], 'there is no contestant "ftp"'],
   [['--scenari', 'same-image'], '--scenario'],
-])('%j is refused with what would be right', async (words, hint) => {
+])('rejects the arguments %j with a hint about valid usage', async (words, hint) => {
   const { code, out, err } = await storm(...words);
   expect(code).toBe(exitCodes.usage.code);
   expect(out).toBe('');
   expect(err).toContain(hint);
 });
 
-test('--help and --list write to standard output', async () => {
+test('prints --help and --list to standard output', async () => {
   expect(await storm('--help')).toMatchObject({ code: 0, out: expect.stringContaining('--against') });
   expect((await storm('--list')).out).toContain('same-image');
   expect(JSON.parse((await storm('--list', '--json')).out)).toEqual(
@@ -39,7 +39,7 @@ test('--help and --list write to standard output', async () => {
   );
 });
 
-test('docs/load-harness.md has every contestant', async () => {
+test('documents every download method in docs/load-harness.md', async () => {
   const page = await readFile(new URL('../../../../docs/load-harness.md', import.meta.url), 'utf8');
   for (const name of ['quarry', ...otherContestants.map((contestant) => contestant.name)]) {
     expect(page).toContain(`\`${name}\``);

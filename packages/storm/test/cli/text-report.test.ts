@@ -3,7 +3,7 @@ import { textReport } from '../../src/run/reports.ts';
 import { isGood } from '../../src/run/load-test-result.ts';
 import { made, resultOf } from '../support/storm-results.ts';
 
-test('the table has the simulator, each contestant that ran, and why others did not run', () => {
+test('shows a table row for the simulator and each download method that ran, and explains why the others were skipped', () => {
   const direct = made({ name: 'direct', makespanSeconds: 281, ratio: 20.9 });
   const text = textReport(resultOf(made(), direct, { name: 'aria2', whyNot: 'aria2c is not installed' }));
   const lines = text.split('\n').slice(5);
@@ -14,7 +14,7 @@ test('the table has the simulator, each contestant that ran, and why others did 
   expect(text).not.toContain('the machine was the limit');
 });
 
-test('reports where the data came from, that the machine was the limit, and which unshelves failed', () => {
+test('reports the data sources, a CPU bottleneck and the failed unshelves', () => {
   const failures = [{ host: 1, failure: 'curl ended with 18', isExpected: true }];
   const sources = { local: 0, peer: 75, seeder: 25, origin: 0 };
   const text = textReport(resultOf(made({ cpuIdlePercent: 9, finished: 1, failures, sources })));
@@ -24,7 +24,7 @@ test('reports where the data came from, that the machine was the limit, and whic
   expect(text).toContain('peers 75.0 %, seeders 25.0 %');
 });
 
-test('a storm is good if Quarry brought each image that it could, and no byte is wrong', () => {
+test('passes a load test only if Quarry finished every expected unshelve and no download was corrupt', () => {
   const failed = { host: 1, failure: 'its host died', isExpected: false };
   expect(isGood(resultOf(made({ failures: [failed] })))).toBe(true);
   expect(isGood(resultOf(made({ failures: [{ ...failed, isExpected: true }] })))).toBe(false);

@@ -12,7 +12,7 @@ async function stateOf(pid: number): Promise<string | undefined> {
   return /^State:\s+(\w)/m.exec(await readFile(`/proc/${pid}/status`, 'utf8'))?.[1];
 }
 
-it('kills only the processes of one host', async ({ signal }) => {
+it('kills the client processes of one host without affecting other hosts', async ({ signal }) => {
   const clients = createHostClients(places);
   const peers = [0, 1].map((host) => {
     const peer = startProcess('a peer', ['sleep', '60'], { signal });
@@ -30,13 +30,13 @@ it('kills only the processes of one host', async ({ signal }) => {
   await clients.kill(1);
 });
 
-it('runs clients again after a restart of the host', async ({ signal }) => {
+it('runs new clients on a host after it was killed', async ({ signal }) => {
   const clients = createHostClients(places);
   await clients.kill(0);
   expect(await clients.run(0, ['echo', 'back'], { signal })).toBe('back\n');
 });
 
-it('stops old and new processes on a stalled host until it continues', async ({ signal }) => {
+it('suspends processes on a stalled host until the host resumes', async ({ signal }) => {
   const clients = createHostClients(places);
   clients.setStalled(0, true);
   const peer = startProcess('a peer', ['sleep', '60'], { signal });
@@ -63,13 +63,13 @@ async function createBringing(): Promise<(name: string, fetch?: () => Promise<vo
   };
 }
 
-it('downloads an image once per host, even for two requests at the same time', async () => {
+it('downloads an image only once per host, even for concurrent requests', async () => {
   const bring = await createBringing();
   expect(await Promise.all([bring('a'), bring('b')])).toEqual(['fetched to a', 'fetched to a']);
   expect(await bring('c')).toBe('fetched to a');
 });
 
-it('downloads again after a failure, and after the death of the host', async () => {
+it('downloads an image again after a failed download and after the host was killed', async () => {
   const bring = await createBringing();
   const failing = bring('a', () => Promise.reject(new Error('no route')));
   const waiting = bring('b');

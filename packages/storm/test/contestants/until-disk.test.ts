@@ -11,8 +11,8 @@ const { signal } = new AbortController();
 const qemuImg = (...words: readonly string[]): Promise<{ readonly stdout: string }> =>
   runToEnd(['qemu-img', ...words], { signal });
 
-describeWith(['qemu-utils'], 'the disk of an instance in a storm', () => {
-  test('has the content of the snapshot, and no longer needs it', async () => {
+describeWith(['qemu-utils'], 'Nova disk emulation', () => {
+  test("creates a disk that matches the snapshot and no longer depends on the snapshot's base file", async () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-disk-'));
     try {
       const at = (name: string): string => join(directory, name);

@@ -14,12 +14,12 @@ afterEach(async () => await served.stop());
 const dataOf = async (range?: string): Promise<Response> =>
   await served.request(`/v2/images/${ID}/file`, { headers: range === undefined ? {} : { range } });
 
-test('rejects requests without the token', async () => {
+test('rejects requests with an invalid token', async () => {
   for (const path of ['/v2/images', `/v2/images/${ID}/file`, '/v2/schemas/image'])
     expect((await served.request(path, { headers: { 'x-auth-token': 'other' } })).status).toBe(401);
 });
 
-test('has a record of each image', async () => {
+test('returns the metadata of known images, and 404 for unknown ones', async () => {
   const sha512 = createHash('sha512').update(BYTES).digest('hex');
   const record = { id: ID, name: 'base', status: 'active', size: 300_000, os_hash_value: sha512 };
   expect(await (await served.request(`/v2/images/${ID}`)).json()).toMatchObject(record);
@@ -32,25 +32,25 @@ test.for([
   ['bytes=0-99', 206, 0, 99],
   ['bytes=299990-', 206, 299_990, 299_999],
   ['bytes=5-9999999', 206, 5, 299_999],
-] as const)('sends the data for range %s', async ([range, status, first, last]) => {
+] as const)('serves image data for the Range header %s', async ([range, status, first, last]) => {
   const answer = await dataOf(range);
   expect(answer.status).toBe(status);
   if (range !== undefined) expect(answer.headers.get('content-range')).toBe(`bytes ${first}-${last}/300000`);
   expect(new Uint8Array(await answer.arrayBuffer())).toEqual(BYTES.slice(first, last + 1));
 });
 
-test('rejects a range after the end', async () => {
+test('rejects a range that starts past the end of the image', async () => {
   expect((await dataOf('bytes=300000-')).status).toBe(416);
 });
 
-test('sends half of the data if it truncates', async () => {
+test('interrupts the download partway through in the "truncates" failure mode', async () => {
   served.glance.failing = 'truncates';
   const answer = await dataOf();
   expect(answer.headers.get('content-length')).toBe('300000');
   await expect(answer.arrayBuffer()).rejects.toThrow();
 });
 
-test('accepts the data of an image once', async () => {
+test('accepts an image upload once and rejects a second upload', async () => {
   const made = await served.request('/v2/images', { method: 'POST', body: '{"name":"vm-shelved"}' });
   const { id } = (await made.json()) as { readonly id: string };
   const upload = (): Promise<Response> => served.request(`/v2/images/${id}/file`, { method: 'PUT', body: BYTES });
@@ -60,7 +60,7 @@ test('accepts the data of an image once', async () => {
   expect(new Uint8Array(await answer.arrayBuffer())).toEqual(BYTES);
 });
 
-test('names itself as Keystone, and reports that the token outlives a storm', async () => {
+test('advertises itself as Keystone and reports a token expiry that outlasts a load test', async () => {
   const refused = await served.request('/v2/images', { headers: { 'x-auth-token': 'other' } });
   expect(refused.headers.get('www-authenticate')).toBe(`Keystone uri="${new URL(refused.url).origin}"`);
   const { token } = (await (await served.request('/v3/auth/tokens')).json()) as { token: { expires_at: string } };

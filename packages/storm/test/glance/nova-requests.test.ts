@@ -36,7 +36,7 @@ afterEach(async () => {
 const run = async (words: readonly string[]): Promise<string> => (await promisify(execFile)('curl', [...words])).stdout;
 const requested = (): string[] => seen.map(({ method, url }) => `${method} ${url?.replace(/[0-9a-f-]{36}/, 'ID')}`);
 
-test('an unshelve sends Nova’s requests over one connection, and a deletion can follow', async () => {
+test("sends Nova's unshelve requests and the following deletion over one connection", async () => {
   const file = join(scratch, 'base.part');
   const where = { url: served.url, token: TOKEN, file };
   expect(await run(curlArguments([...unshelveRequests(ID), deleteRequest(ID)], where))).toBe('');
@@ -55,7 +55,7 @@ test('an unshelve sends Nova’s requests over one connection, and a deletion ca
   expect((await served.request(`/v2/images/${ID}`)).status).toBe(404);
 });
 
-test('a shelve creates the image, sets its format, and uploads it without a length', async () => {
+test('shelves a snapshot by creating the image, setting its format and uploading it without Content-Length', async () => {
   const file = join(scratch, 'disk');
   await writeFile(file, BYTES);
   const id = await shelveSnapshot(run, { name: 'vm', file, glanceUrl: served.url, token: TOKEN, baseId: ID });
@@ -85,14 +85,14 @@ test('a shelve creates the image, sets its format, and uploads it without a leng
   expect(put?.expect).toBeUndefined();
 });
 
-test('stops at the first error', async () => {
+test("stops sending Nova's requests after the first HTTP error", async () => {
   served.glance.failing = 'errors';
   const where = { url: served.url, token: TOKEN, file: join(scratch, 'x') };
   await expect(run(curlArguments(unshelveRequests(ID), where))).rejects.toThrow('503');
   expect(requested().at(-1)).toBe('GET /v2/images/ID/file');
 });
 
-test('an upload may wait for "100 Continue"', async () => {
+test('accepts an upload that waits for "100 Continue"', async () => {
   const file = join(scratch, 'disk');
   await writeFile(file, BYTES);
   const { id } = (await (
@@ -110,6 +110,6 @@ test('an upload may wait for "100 Continue"', async () => {
   expect(stderr).toContain('100 Continue');
 });
 
-test('a sequence with image data needs a file', () => {
+test('throws if a request sequence transfers image data but no file is given', () => {
   expect(() => curlArguments(shelveRequests(ID), { url: 'http://x', token: 't' })).toThrow(TypeError);
 });

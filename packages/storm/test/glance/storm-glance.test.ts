@@ -14,7 +14,7 @@ import { runToEnd } from '../../src/toolkit/processes.ts';
 import { describeWithNetwork } from '../network/describe-with-network.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
-describeWithNetwork('the Glance of a storm', () => {
+describeWithNetwork('load test Glance', () => {
   const options = { signal: new AbortController().signal };
   const lifecycle = createLifecycle();
   const bytes = [100_000, 200_000].map((size) => Uint8Array.from({ length: size }, (_, i) => (i * size) % 249));
@@ -54,20 +54,20 @@ describeWithNetwork('the Glance of a storm', () => {
     return new Uint8Array(await readFile(file));
   };
 
-  test('sends an image to a host, and counts its bytes', async () => {
+  test('serves an image to a host and counts the bytes sent', async () => {
     expect(glance.url).toBe(`http://${stage.network.origin.address}:9292`);
     expect(await read()).toEqual(bytes[0]);
     expect(await stage.network.originOutBytes(options)).toBeGreaterThan(100_000);
     expect(await glance.sentBytes(options)).toBe(100_000);
   });
 
-  test('does not have images that are shelved during the storm', () => {
+  test('has no ID for an image that is shelved during the storm until the upload is recorded', () => {
     expect(glance.id(1)).toBeUndefined();
     glance.setId(1, 'x');
     expect(glance.id(1)).toBe('x');
   });
 
-  test('fails on request', async () => {
+  test('fails image downloads while a failure mode is set, and recovers afterwards', async () => {
     await glance.setFailing('errors', options);
     await expect(read()).rejects.toThrow('503');
     await glance.setFailing('truncates', options);
@@ -76,7 +76,7 @@ describeWithNetwork('the Glance of a storm', () => {
     expect(await read()).toEqual(bytes[0]);
   });
 
-  test('deletes an image, but not its source file', async () => {
+  test('deletes an image from the store without deleting its source file', async () => {
     const stored = join(directory, 'glance', 'images', glance.requireId(0));
     expect(new Uint8Array(await readFile(stored))).toEqual(bytes[0]);
     await read(deleteRequest(glance.id(0) ?? ''));
@@ -84,7 +84,7 @@ describeWithNetwork('the Glance of a storm', () => {
     expect(new Uint8Array(await readFile(stage.images.files[0]?.path ?? ''))).toEqual(bytes[0]);
   });
 
-  test('reports why Glance does not start', async () => {
+  test('reports the underlying error if Glance fails to start', async () => {
     const other = await startLoadTestGlance({
       ...stage,
       network: { ...stage.network, origin: { ...stage.network.origin, address: '10.255.255.254' } },

@@ -8,13 +8,13 @@ const image = (...packs: readonly number[]) => ({
 });
 const unshelve = (host: number, index: number) => ({ host, image: index, atMs: 0 });
 
-test('base images are public, snapshots are private', () => {
+test('makes base images public and snapshots private', () => {
   const images = [image(0), image(0, 1), image(0, 2)];
   const unshelves = [unshelve(0, 1), unshelve(1, 2)];
   expect(visibilities({ ...smallStorm(), images, unshelves })).toEqual(['public', 'private', 'private']);
 });
 
-test('images with several unshelves are public', () => {
+test('makes an image public if several hosts unshelve it', () => {
   const images = [image(0), image(1)];
   const unshelves = [unshelve(0, 0), unshelve(1, 0), unshelve(1, 1)];
   expect(visibilities({ ...smallStorm(), images, unshelves })).toEqual(['public', 'private']);

@@ -8,7 +8,7 @@ import { ID, serveGlance } from './served-glance.ts';
 const BYTES = new Uint8Array(32 * 2 ** 20);
 
 test.for([1, 3])(
-  '%i transfers hold as many workers, and a request that waits for a minute is reset',
+  'occupies every worker with %i transfers, and resets a request that has waited a minute for one',
   async (workers) => {
     const clock = createVirtualClock();
     const served = await serveGlance(BYTES, { clock, workers });

@@ -25,7 +25,7 @@ afterAll(async () => await rm(directory, { recursive: true }));
 
 const bytesOf = async (image: number): Promise<Buffer> => await readFile(images.files[image]?.path ?? '');
 
-test('share exactly the chunks that the storm defines', async () => {
+test('generates images that share exactly the chunks that the scenario specifies', async () => {
   const [base, one, two] = await Promise.all([bytesOf(0), bytesOf(1), bytesOf(2)]);
   expect(one.subarray(0, 2 ** 20).equals(base)).toBe(true);
   expect(two.subarray(0, 2 ** 20).equals(base)).toBe(true);
@@ -34,7 +34,7 @@ test('share exactly the chunks that the storm defines', async () => {
   expect(new Set([...chunks(one), ...chunks(two)]).size).toBe(16 + 16 + 16);
 });
 
-test('have the stated size and hash, and are cut as raw disks', async () => {
+test('generates images that have the reported size and hash and are chunked as raw disks', async () => {
   for (const [i, { sizeBytes, sha512 }] of images.files.entries()) {
     const bytes = await bytesOf(i);
     expect(bytes.length).toBe(sizeBytes);
@@ -43,12 +43,12 @@ test('have the stated size and hash, and are cut as raw disks', async () => {
   }
 });
 
-test('are the same for the same seed', async () => {
+test('generates identical images for the same seed', async () => {
   const again = await makeSourceImages(storm, { directory: join(directory, 'again'), seed: 7, signal });
   expect(again.files.map(({ sha512 }) => sha512)).toEqual(images.files.map(({ sha512 }) => sha512));
 });
 
-test('counts wrong, missing and superfluous bytes', async () => {
+test('counts corrupt, missing and extra bytes in a downloaded file', async () => {
   const path = join(directory, 'copy');
   const write = async (bytes: Buffer): Promise<void> => {
     const file = await open(path, 'w');

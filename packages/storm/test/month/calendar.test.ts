@@ -21,7 +21,7 @@ const PROGRAM = `
   setTimeout(() => console.log('waiting'), 1600); // a step leaves younger timers alone
 `;
 
-test('a step moves the date, the timers and the times of files in a running program', async () => {
+test('advances the date, timers and file timestamps of a running process on each calendar step', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-calendar-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const calendar = await createCalendar(directory);

@@ -43,12 +43,12 @@ test.each([
   ['private bytes', monthWith(2, {}, { ...nothing, leftBytes: 1 })],
   ['private bytes', monthWith(2, {}, { ...nothing, livingBytes: 0 })],
   ['CPU time', monthWith(15, { cpuSeconds: 3.2 })],
-])('one fault misses only the row "%s"', (what, month) => {
+])('fails only the "%s" check when a single measurement misses its target', (what, month) => {
   expect(evaluateMonth(month).filter(({ isMet }) => !isMet)).toMatchObject([{ what: expect.stringContaining(what) }]);
   expect(isGoodMonth(month)).toBe(false);
 });
 
-test('the first day may be slow, but its disks must be right', () => {
+test('tolerates poor performance on the first day, but not a corrupt disk', () => {
   expect(isGoodMonth(monthWith(1, { storeBytes: 1000, ...withUnshelve({ isPrepared: false }) }))).toBe(true);
   expect(isGoodMonth(monthWith(1, withUnshelve({ isRight: false })))).toBe(false);
 });

@@ -24,13 +24,13 @@ async function search(files: Readonly<Record<string, Buffer>>) {
   return await findPrivateBytes(machines, join(root, 'glance'));
 }
 
-test('it finds a deleted disk in any file, at any offset', async () => {
+test("finds a deleted disk's data in any file and at any offset", async () => {
   const found = await search({ 'a/x/y/spool': Buffer.concat([Buffer.from('abc'), deleted]), 'b/1.pack': living });
   expect(found).toMatchObject({ leftBytes: deleted.length, livingBytes: living.length, sharedBytes: 0 });
   expect(found.files).toEqual([expect.stringMatching(/spool$/)]);
 });
 
-test('a pack may stay for a living snapshot, but not for its base image', async () => {
+test('tolerates deleted data in a pack shared with an existing snapshot, but not in one shared only with its base image', async () => {
   const found = await search({
     'a/1.pack': Buffer.concat([deleted, living]),
     'a/2.pack': Buffer.concat([deleted, baseContent(0)]),
@@ -38,7 +38,7 @@ test('a pack may stay for a living snapshot, but not for its base image', async 
   expect(found).toMatchObject({ leftBytes: deleted.length, sharedBytes: deleted.length });
 });
 
-test('a base file excuses only its own host', async () => {
+test('tolerates deleted data that a base file still uses only on the host that has the base file', async () => {
   const { files } = await search({ [`a/${BASE_FILE}`]: deleted, 'a/1.pack': deleted, 'b/1.pack': deleted });
   expect(files).toEqual([expect.stringMatching(/b\/1.pack$/)]);
 });

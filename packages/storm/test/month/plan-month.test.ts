@@ -5,12 +5,12 @@ import { planMonth } from '../../src/month/plan-month.ts';
 const seeds = fc.nat(2 ** 32 - 1);
 const monthOf = (seed: number) => planMonth({ seed, hosts: 6, days: 30 });
 
-test('the plan depends only on its options', () => {
+test('derives the month test plan deterministically from its options', () => {
   expect(monthOf(1)).toEqual(monthOf(1));
   expect(monthOf(1).schedule).not.toEqual(monthOf(2).schedule);
 });
 
-test('each action fits the state of its instance and of its base image', () => {
+test('plans only actions that are valid for the current state of the instance and its base image', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
       const { past, schedule } = monthOf(seed);
@@ -33,7 +33,7 @@ test('each action fits the state of its instance and of its base image', () => {
   );
 });
 
-test('a month has 300 shelves, old snapshots of both ages, and at most one reinstalled host in a night', () => {
+test('plans at least 300 shelves, pre-existing snapshots both under and over 30 days old, and at most one host reinstall per night', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
       const { past, schedule } = monthOf(seed);

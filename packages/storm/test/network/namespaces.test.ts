@@ -22,15 +22,15 @@ async function namespacesOf(pid: number | undefined): Promise<readonly string[]>
   return (await readdir('/run/netns')).filter((name) => name.startsWith(`quarry-${pid}.`));
 }
 
-it('recognizes leftovers by pid and start time, because a pid can be used again', async () => {
+it('identifies leftovers from killed runs by PID and start time, because PIDs can be reused', async () => {
   const own = await harnessPrefix();
   const reused = `quarry-${process.pid}.1-`;
   const names = [`${own}1-spine`, `${reused}1-h0`, `${reused}1-h1`, 'quarry-demo-1', `quarry-${process.pid}-1-h0`];
   expect(await stalePrefixes(names)).toEqual([reused]);
 });
 
-describeWithNetwork('cleaning up', () => {
-  it('a leftover that cannot be removed is noted, and the storm begins', async () => {
+describeWithNetwork('test network cleanup', () => {
+  it('reports a leftover namespace that cannot be removed, and creates the network anyway', async () => {
     const stuck = `quarry-${process.pid}.1-1-h0`;
     await mkdir(`/run/netns/${stuck}`, { recursive: true }); // `ip netns delete` removes only files
     const lifecycle = createLifecycle();
@@ -46,7 +46,7 @@ describeWithNetwork('cleaning up', () => {
     }
   });
 
-  it('a process that does not die is noted, and the storm keeps its result', async ({ signal }) => {
+  it("reports a process that fails to exit, and still returns the load test's result", async ({ signal }) => {
     const notes: string[] = [];
     const line = { note: (text: string) => void notes.push(text), draw() {}, end() {} };
     const result = await onSite(smallStorm(), { clock: systemClock, line, signal }, async ({ lifecycle }) => {
@@ -58,7 +58,7 @@ describeWithNetwork('cleaning up', () => {
     expect(await namespacesOf(process.pid)).toEqual([]);
   });
 
-  it('removes everything when it closes', async () => {
+  it('kills all processes and removes all namespaces when the lifecycle closes', async () => {
     const lifecycle = createLifecycle();
     const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal: lifecycle.signal });
     const [command = '', ...prefix] = network.origin.prefix;
@@ -71,7 +71,7 @@ describeWithNetwork('cleaning up', () => {
     expect(await namespacesOf(process.pid)).toEqual([]);
   });
 
-  it('removes an unfinished network after an error', async () => {
+  it('removes a partly built network when its creation is aborted', async () => {
     for (const namespaces of [1, 100, 303]) {
       const lifecycle = createLifecycle();
       const giveUp = new AbortController();
@@ -92,7 +92,7 @@ describeWithNetwork('cleaning up', () => {
     }
   });
 
-  it('a killed run leaves no processes, and the next run removes the rest', async () => {
+  it('kills child processes together with the harness, and removes the remaining processes and namespaces on the next run', async () => {
     const script = fileURLToPath(new URL('./run-and-hang.ts', import.meta.url));
     const harness = spawn(process.execPath, ['--conditions=source', script], { stdio: ['ignore', 'pipe', 'inherit'] });
     const [data] = (await once(harness.stdout, 'data')) as [Buffer];

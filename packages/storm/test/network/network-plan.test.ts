@@ -11,8 +11,8 @@ import {
 } from '../../src/network/network-plan.ts';
 import { MBIT, stormOf } from './storm-of.ts';
 
-describe('the plan of a network', () => {
-  it('gives each machine its own name, address and port', () => {
+describe('network plan', () => {
+  it('assigns each machine a unique namespace, IP address, MAC address and switch port', () => {
     const storm = stormOf({ zones: Array.from({ length: 250 }, () => 8), mbit: 20, originMbit: 80 });
     const plan = planNetwork(storm, 'quarry-abc123-');
     const machines = machinesOf(plan);
@@ -25,7 +25,7 @@ describe('the plan of a network', () => {
     }
   });
 
-  it('gives the hosts the same addresses in every run', () => {
+  it('assigns hosts the same addresses in every run', () => {
     const storm = stormOf({ zones: [3, 2], mbit: 20, originMbit: 80 });
     const addresses = ['quarry-a-', 'quarry-b-'].map((prefix) =>
       machinesOf(planNetwork(storm, prefix)).map(({ address }) => address),
@@ -33,14 +33,14 @@ describe('the plan of a network', () => {
     expect(addresses[0]).toEqual(addresses[1]);
   });
 
-  it('rejects more hosts than there are addresses', () => {
+  it('rejects more hosts than the address plan supports', () => {
     const plan = (): unknown => planNetwork(stormOf({ zones: [2001], mbit: 20, originMbit: 80 }), 'quarry-a-');
     expect(plan).toThrow(expect.objectContaining({ code: 'STORM_UNSUPPORTED' }));
   });
 });
 
-describe('the shape of a link', () => {
-  it('has room for the longest burst of ten connections, at any speed', () => {
+describe('link shaping', () => {
+  it('sizes the bucket and the queue for the largest bursts of ten connections at any link rate', () => {
     for (let mbit = 0.1; mbit < 40_000; mbit *= 1.7) {
       const runBytes = largestSegmentRun(mbit * MBIT);
       const segments = Math.ceil(runBytes / (FRAME_BYTES - FRAME_HEADER_BYTES));
@@ -50,7 +50,7 @@ describe('the shape of a link', () => {
     }
   });
 
-  it('has room for two bursts of forty connections, on any link', () => {
+  it('sizes the queue for two bursts from each of 40 connections at any link rate', () => {
     for (let mbit = 0.5; mbit < 10_000; mbit *= 1.3) {
       const runBytes = largestSegmentRun(mbit * MBIT);
       // Each run takes 2 ms, so 100 runs fill a queue of 200 ms.
@@ -58,14 +58,14 @@ describe('the shape of a link', () => {
     }
   });
 
-  it('has room for two bursts of 300 connections at the sender, which would otherwise lose packets in its own kernel', () => {
+  it("sizes the sender's queue for two bursts from each of 300 connections, so that its kernel drops no packets", () => {
     for (let mbit = 0.5; mbit < 10_000; mbit *= 1.3) {
       const runBytes = largestSegmentRun(mbit * MBIT);
       expect(ownShapeFor(mbit * MBIT, runBytes).queueBytes).toBeGreaterThanOrEqual(600 * runBytes);
     }
   });
 
-  it('has no limit if the storm has none', () => {
+  it('leaves a link unlimited if the scenario sets no rate', () => {
     expect(shapeFor(Infinity, 65_536)).toBe(UNLIMITED);
   });
 });

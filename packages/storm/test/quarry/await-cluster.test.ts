@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { hasJoined } from '../../src/quarry/start-cluster.ts';
 
-test('a node has joined when it knows all others and its tracker is ready', () => {
+test('considers a node joined once it has discovered all members and its tracker is ready', () => {
   expect(hasJoined({ members: 41, uptimeMs: 5000 }, 41)).toBe(true);
   expect(hasJoined({ members: 40, uptimeMs: 5000 }, 41)).toBe(false);
   expect(hasJoined({ members: 41, uptimeMs: 500 }, 41)).toBe(false);

@@ -19,7 +19,7 @@ afterEach(async () => {
   await rm(scratch, { recursive: true });
 });
 
-test('a waiting curl sends the requests that it receives later', async ({ signal }) => {
+test('sends no requests from a pre-started curl until it receives its arguments', async ({ signal }) => {
   let requested = 0;
   served.glance.server.on('request', () => (requested += 1));
   const client = startCurl(here, { signal });
@@ -32,7 +32,7 @@ test('a waiting curl sends the requests that it receives later', async ({ signal
   expect(new Uint8Array(await readFile(file))).toEqual(BYTES);
 });
 
-test('reports the error of curl, and ends with the first signal', async ({ signal }) => {
+test('reports errors from a pre-started curl, and stops it when either abort signal fires', async ({ signal }) => {
   await expect(startCurl(here, { signal })(['--fail', `${served.url}/v2/images/${ID}`], { signal })).rejects.toThrow(
     /curl ended with 22: .*401/s,
   );

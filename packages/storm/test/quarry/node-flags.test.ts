@@ -12,13 +12,13 @@ const at = { directory: '/r/n3', address: '10.0.1.4', bootstrap: ['/ip4/10.0.0.1
 const pairs = (words: readonly string[]): string[] =>
   words.flatMap((word, i) => (word.startsWith('--') ? [`${word} ${words[i + 1]}`] : []));
 
-test('a scenario without a limit on reads has that of a real host', () => {
+test('defaults to the Glance read limit from deploy/examples/seeder.toml', () => {
   expect(readFileSync(join(root, 'deploy/examples/seeder.toml'), 'utf8')).toContain(
     `\noriginReads = ${defaultReads}\n`,
   );
 });
 
-test('a seeder has the settings of the README', () => {
+test('starts seeders with the settings from the README', () => {
   const settings = readFileSync(join(root, 'deploy/seeder.toml'), 'utf8');
   const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
   const flags = pairs(seederWords({ ...of, storm }, { ...at, index: 0, images: [] }));
@@ -26,7 +26,7 @@ test('a seeder has the settings of the README', () => {
     expect(flags).toContain(`${flag} ${new RegExp(`^# ${key} = "?([\\w-]+)`, 'm').exec(settings)?.[1]}`);
 });
 
-test('a node has a gateway for the storm’s Glance, and trusts the seeders', () => {
+test("starts nodes with a gateway to the load test's Glance and with the seeders as bootstrap peers", () => {
   const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
   const words = nodeWords({ ...of, storm }, { ...at, host: 3 });
   expect(words[0]).toBe('node');
@@ -47,7 +47,7 @@ test('a node has a gateway for the storm’s Glance, and trusts the seeders', ()
   expect(words).not.toContain('--origin');
 });
 
-test('passes the zone if there are several, and the usual limit of reads if the storm has none', () => {
+test('passes --zone if there are several zones, and the default read limit if the scenario sets none', () => {
   const storm = expandScenario(loadScenario('rack-aware'), { seed: 1, nodes: 40, link: 2.5e6 });
   expect(pairs(nodeWords({ ...of, storm }, { ...at, host: 25 }))).toContain('--zone z1');
   const seeder = seederWords({ ...of, storm }, { ...at, index: 1, images: ['a', 'b'] });
@@ -59,7 +59,7 @@ test('passes the zone if there are several, and the usual limit of reads if the 
   expect(pairs(seeder)).toContain(`--origin-reads ${defaultReads}`);
 });
 
-test('gateways wait longer if many hosts share the processors', () => {
+test("raises the gateway's stall timeout when many hosts share the CPUs", () => {
   const wordsOf = (nodes: number): readonly string[] => {
     const storm = expandScenario(loadScenario('same-image'), { seed: 1, nodes, link: 2.5e6 });
     return pairs(nodeWords({ ...of, storm }, { ...at, host: 0 }));

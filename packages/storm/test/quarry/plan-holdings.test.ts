@@ -25,14 +25,14 @@ const heldBytes = ({ holdings, hosts }: Storm): number[] =>
     holdings.reduce((sum, held) => (held.host === host ? sum + held.run.chunkCount * 65_536 : sum), 0),
   );
 
-test('every host downloads a base image that is cached everywhere', () => {
+test('prefetches a base image that the scenario caches on every host', () => {
   const warm = storm('warm-base', 6);
   const plan = planHoldings(warm);
   expect(plan).toEqual({ prefetches: [0], shelves: [], reads: [] });
   expect(bytesAfter(warm, plan)).toEqual(heldBytes(warm));
 });
 
-test('each shelved snapshot is uploaded by a host that does not unshelve it, and nothing else is needed', () => {
+test('preloads shelved snapshots only by uploading each from a host other than the one that unshelves it', () => {
   const shelved = storm('shelved', 6);
   const plan = planHoldings(shelved);
   expect(plan).toMatchObject({ prefetches: [], reads: [] });
@@ -41,7 +41,7 @@ test('each shelved snapshot is uploaded by a host that does not unshelve it, and
     expect(shelved.unshelves.find((unshelve) => unshelve.image === image)?.host).not.toBe(host);
 });
 
-test('scattered chunks are read in ranges, each chunk once by each host that has it', () => {
+test('preloads scattered chunks with range reads, once per chunk on each host that should hold it', () => {
   const down = storm('origin-down', 10);
   const plan = planHoldings(down);
   expect(plan).toMatchObject({ prefetches: [], shelves: [] });

@@ -2,7 +2,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { measureHostMemory, sumOfPeaks } from '../../src/run/host-memory.ts';
 import { startProcess } from '../../src/toolkit/processes.ts';
 
-test('the pages of the program count once', () => {
+test('counts shared program pages once when summing peak memory', () => {
   const peaks = [
     { peakRssMiB: 180, programMiB: 60 },
     { peakRssMiB: 90, programMiB: 50 },
@@ -10,7 +10,7 @@ test('the pages of the program count once', () => {
   expect(sumOfPeaks(peaks)).toBe(120 + 40 + 60);
 });
 
-test('all processes of a host count, also with peaks that are over, and those next to Glance do not', async () => {
+test('sums the past memory peaks of all processes on a host, and excludes processes on other machines', async () => {
   const script = 'Buffer.alloc(64 * 2 ** 20, 1).buffer.transfer(0); console.log("freed"); process.stdin.resume()';
   const [a = 0, b = 0] = await Promise.all(
     ['a', 'b'].map(async (name) => {

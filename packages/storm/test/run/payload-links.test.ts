@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { onPayloadLinks } from '../../src/run/run-load-test.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
-test('links that carry only payload are slower by the share of headers in a frame', () => {
+test('reduces simulated link rates by the header overhead of a frame', () => {
   const storm = smallStorm();
   const [bound, withHeaders] = [boundOf(storm), boundOf(onPayloadLinks(storm))];
   expect(bound.boundMs).toBeGreaterThan(0);

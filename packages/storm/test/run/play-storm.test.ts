@@ -67,7 +67,7 @@ async function play(
   return { storm: await over, told: notified };
 }
 
-test('unshelves of the same time run at the same time, each into its own file', async () => {
+test('runs simultaneous unshelves concurrently, each into its own file', async () => {
   const { storm, told: notified } = await play(smallStorm(), { takesMs: (host) => 1000 + host });
   expect(new Set(notified.map((line) => line.split(' into ')[0]))).toEqual(
     new Set([0, 1, 2, 3].map((host) => `0 unshelve ${host}`)),
@@ -77,7 +77,7 @@ test('unshelves of the same time run at the same time, each into its own file', 
   expect(storm.unshelves.every(({ failure }) => failure === undefined)).toBe(true);
 });
 
-test('the death of a host ends its unshelves, and the others continue', async () => {
+test('fails the unshelves on a killed host while the others continue', async () => {
   const { storm, told: notified } = await play(smallStorm('[[faults]]\nkind = "kill"\nhosts = 1\nat = "500ms"\n'), {
     takesMs: () => 1000,
   });
@@ -85,7 +85,7 @@ test('the death of a host ends its unshelves, and the others continue', async ()
   expect(storm.unshelves.flatMap(({ failure }) => failure ?? [])).toEqual(['its host died']);
 });
 
-test('faults begin and end at their times, and the storm does not wait for later ones', async () => {
+test('starts and ends faults on schedule, and skips faults scheduled after the last unshelve', async () => {
   const faults =
     '[[faults]]\nkind = "slowLink"\nhosts = 1\nat = "100ms"\nuntil = "200ms"\nfactor = 0.5\n' +
     '[[faults]]\nkind = "partition"\nhosts = 2\nat = "300ms"\nuntil = "400ms"\n' +
@@ -105,7 +105,7 @@ test('faults begin and end at their times, and the storm does not wait for later
   expect(played.unshelves.map(({ endedMs }) => endedMs)).toEqual([1000, 1000, 1000, 1000]);
 });
 
-test('an unshelve waits until its image is shelved, and its time begins then', async () => {
+test('delays an unshelve until its image has been shelved, and times it from that point', async () => {
   const more = '[[shelves]]\nimages = "image"\nchoose = "first"\ncount = 1\nat = "2s"\n';
   const { storm } = await play(smallStorm(more), { takesMs: () => 1000, known: false });
   expect(storm.unshelves.map(({ atMs, endedMs }) => [atMs, endedMs])).toEqual(
@@ -113,21 +113,21 @@ test('an unshelve waits until its image is shelved, and its time begins then', a
   );
 });
 
-test('an unshelve fails if its image could not be shelved', async () => {
+test('fails an unshelve if its image could not be shelved', async () => {
   const more = '[[shelves]]\nimages = "image"\nchoose = "first"\ncount = 1\nat = "2s"\n';
   const { storm } = await play(smallStorm(more), { takesMs: () => 1000, known: false, cannotShelve: true });
   expect(storm.unshelves.map(({ failure }) => failure)).toEqual(Array.from({ length: 4 }, () => 'it was not shelved'));
   expect(storm.notes).toEqual(['shelve at 2000 ms: Glance says 504']);
 });
 
-test('an unshelve fails after its time limit', async () => {
+test('fails an unshelve that exceeds the time limit', async () => {
   const { storm } = await play(smallStorm(), { takesMs: (host) => (host === 2 ? 1e9 : 10), timeoutMs: 5000 });
   expect(storm.unshelves.filter(({ failure }) => failure !== undefined).map(({ failure }) => failure)).toEqual([
     'not complete after 5 s',
   ]);
 });
 
-test('notes faults that the contestant does not support', async () => {
+test('adds a note for a fault that the download method does not support', async () => {
   const more = '[[faults]]\nkind = "slowCpu"\nhosts = 1\nat = "0s"\nfactor = 0.5\n';
   const { storm } = await play(smallStorm(more), { takesMs: () => 10 });
   expect(storm.notes).toEqual(['the fault "slowCpu" is not possible here']);

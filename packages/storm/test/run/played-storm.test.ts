@@ -19,25 +19,25 @@ function play(name: string, change = (file: SourceImage): SourceImage => file): 
   return { storm: withFiles(storm, files), images: { files, countWrongBytes: async () => 0 }, until: 'disk' };
 }
 
-test('hosts that have nothing download the base image too, and it is unique once', () => {
+test('adds a base image download for hosts with empty caches, and counts the base image once in the unique bytes', () => {
   const played = play('distinct-snapshots');
   expect(downloadsOf(played)).toHaveLength(12);
   expect(describePlayed(played).join()).toContain('the hosts have no image data');
   expect(boundFor(played, 'quarry').uniqueBytes).toBe(CHUNK * (231 + 6 * (26 + TABLES)));
 });
 
-test('hosts that have the base image download only snapshots', () => {
+test('downloads only the snapshots on hosts that already hold the base image', () => {
   const played = play('warm-base');
   expect(downloadsOf(played)).toEqual(played.storm.unshelves);
   expect(describePlayed(played).join()).toContain('6 hosts have');
   expect(boundFor(played, 'quarry').uniqueBytes).toBe(CHUNK * 6 * (26 + TABLES));
 });
 
-test('only the base image is unique if other hosts have shelved the snapshots', () => {
+test('counts only the base image as unique bytes if other hosts have shelved the snapshots', () => {
   expect(boundFor(play('shelved'), 'quarry').uniqueBytes).toBe(CHUNK * 256);
 });
 
-test('compression shortens the bound, but not the unique bytes', () => {
+test('lowers the time bound for compressible images without changing the unique bytes', () => {
   const plain = boundFor(play('same-image'), 'quarry');
   const compress = (file: SourceImage): SourceImage => ({
     ...file,
@@ -48,12 +48,15 @@ test('compression shortens the bound, but not the unique bytes', () => {
   expect(compressed.boundMs).toBeCloseTo(plain.boundMs / 4);
 });
 
-test('the origin budget is no bound for Glance alone', () => {
+test('ignores the origin rate limit in the time bound for direct Glance downloads', () => {
   const played = play('budget');
   expect(boundFor(played, 'direct').boundMs).toBeLessThan(boundFor(played, 'quarry').boundMs);
 });
 
-test.each(scenarioNames().map(({ name }) => name))('%s needs no less for disks than for images', (name) => {
-  const played = play(name);
-  expect(boundFor(played, 'quarry').uniqueBytes).toBeGreaterThanOrEqual(boundOf(played.storm).uniqueBytes);
-});
+test.each(scenarioNames().map(({ name }) => name))(
+  'requires at least as many unique bytes for disks as for images in scenario %s',
+  (name) => {
+    const played = play(name);
+    expect(boundFor(played, 'quarry').uniqueBytes).toBeGreaterThanOrEqual(boundOf(played.storm).uniqueBytes);
+  },
+);

@@ -29,7 +29,7 @@ async function clustersOf(path: string): Promise<Set<string>> {
 }
 
 test.for(['qcow2', 'raw'] as const)(
-  '%s snapshots share most of their data with the base, but not all',
+  'generates %s snapshots that share most, but not all, of their data with the base image',
   async (format) => {
     const made = await makeImages({ dir: join(root, format), seed: 3, baseBytes: 16 * MIB, snapshots: 3, format });
     expect(made.map(({ name }) => name)).toEqual(
@@ -46,7 +46,7 @@ test.for(['qcow2', 'raw'] as const)(
   },
 );
 
-test('the same seed gives the same bytes, and another seed other bytes', async () => {
+test('generates identical images for the same seed and different images for another seed', async () => {
   const make = async (name: string, seed: number): Promise<Buffer> => {
     const [image] = await makeImages({ dir: join(root, name), seed, baseBytes: MIB, snapshots: 0 });
     return await readFile(image?.path ?? '');
@@ -56,7 +56,7 @@ test('the same seed gives the same bytes, and another seed other bytes', async (
   expect((await make('other', 2)).equals(first)).toBe(false);
 });
 
-test('zstd compresses the data as much as that of a Linux guest, and a raw image has holes', async () => {
+test("generates sparse raw images that zstd compresses about as well as a Linux guest's data", async () => {
   const [image] = await makeImages({
     dir: join(root, 'holes'),
     seed: 1,

@@ -10,7 +10,7 @@ import { makeImages } from '../../src/toolkit/images.ts';
 const family = { seed: 11, baseBytes: 3 * 1024 * 1024, snapshots: 3 };
 const names = ['base', 'vm-01', 'vm-02', 'vm-03'];
 
-describeWith(['qemu-utils'], 'qemu-img', () => {
+describeWith(['qemu-utils'], 'generated images checked with qemu-img', () => {
   let dir = '';
   const qemuImg = (...args: string[]): string => execFileSync('qemu-img', args, { cwd: dir, encoding: 'utf8' });
 
@@ -29,7 +29,7 @@ describeWith(['qemu-utils'], 'qemu-img', () => {
       expect(report['corruptions'] ?? 0).toBe(0);
     });
 
-    test('is a flat qcow2 version 3 with clusters of 64 KiB', async () => {
+    test('is a qcow2 version 3 file with 64 KiB clusters and no backing file', async () => {
       const info = JSON.parse(qemuImg('info', '--output=json', `${name}.qcow2`));
       const raw = await readFile(join(dir, `${name}.raw`));
       expect(info).toMatchObject({ format: 'qcow2', 'virtual-size': raw.length, 'cluster-size': 65536 });
@@ -37,14 +37,14 @@ describeWith(['qemu-utils'], 'qemu-img', () => {
       expect(info['backing-filename']).toBeUndefined();
     });
 
-    test('contains the same disk as the raw image', async () => {
+    test('has the same contents as the raw image', async () => {
       qemuImg('convert', '-f', 'qcow2', '-O', 'raw', `${name}.qcow2`, `${name}.converted.raw`);
       const converted = await readFile(join(dir, `${name}.converted.raw`));
       expect(converted.equals(await readFile(join(dir, `${name}.raw`)))).toBe(true);
     });
 
     // Skip the header, because its extensions vary between QEMU versions.
-    test('has the same bytes as the output of qemu-img convert', async () => {
+    test('matches the output of qemu-img convert byte for byte after the header', async () => {
       qemuImg('convert', '-f', 'raw', '-O', 'qcow2', `${name}.raw`, `${name}.converted.qcow2`);
       const converted = await readFile(join(dir, `${name}.converted.qcow2`));
       const ours = await readFile(join(dir, `${name}.qcow2`));

@@ -60,8 +60,8 @@ function pattern(bytes: number): Buffer {
   return Buffer.from(words.buffer, 0, bytes);
 }
 
-describe('a shaped link', () => {
-  test('passes bytes unchanged in both directions, and counts them', async () => {
+describe('shaped link', () => {
+  test('forwards bytes unchanged in both directions and counts them', async () => {
     const { port } = await listen((socket) => socket.pipe(socket));
     const link = await linkTo([port]);
     const socket = await dial(link.ports[0]);
@@ -73,7 +73,7 @@ describe('a shaped link', () => {
     await until(() => link.stats().openConnections === 0);
   });
 
-  test('keeps one direction going after the other has ended', async () => {
+  test("keeps forwarding the target's data after the client half-closes the connection", async () => {
     const { port } = await listen((socket) => {
       socket.resume();
       socket.once('end', () => socket.end('only after your end'));
@@ -84,7 +84,7 @@ describe('a shaped link', () => {
     expect((await readAll(socket)).toString()).toBe('only after your end');
   });
 
-  test('passes the end of the target’s data to the client, which may still send', async () => {
+  test("forwards the target's half-close to the client, which can still send data", async () => {
     const { port, sockets } = await listen((socket) => socket.end('done'));
     const link = await linkTo([port]);
     const socket = await dial(link.ports[0]);
@@ -94,14 +94,14 @@ describe('a shaped link', () => {
     expect((await late).toString()).toBe('still here');
   });
 
-  test('a reset of the target resets the client, so truncated data is noticed', async () => {
+  test('resets the client when the target resets, so that truncated data is detected', async () => {
     const { port } = await listen((socket) => socket.write('half', () => socket.resetAndDestroy()));
     const link = await linkTo([port]);
     const socket = await dial(link.ports[0]);
     await expect(readAll(socket)).rejects.toMatchObject({ code: 'ECONNRESET' });
   });
 
-  test('a reset of the client resets the target', async () => {
+  test('resets the target when the client resets', async () => {
     const { port, sockets } = await listen(() => {});
     const link = await linkTo([port]);
     const socket = await dial(link.ports[0]);
@@ -113,7 +113,7 @@ describe('a shaped link', () => {
     await until(() => link.stats().openConnections === 0);
   });
 
-  test('closes the connection if the target does not listen', async () => {
+  test('resets the client if the target is not listening', async () => {
     const { port, server } = await listen(() => {});
     server.close();
     const link = await linkTo([port]);
@@ -122,7 +122,7 @@ describe('a shaped link', () => {
     await until(() => link.stats().openConnections === 0);
   });
 
-  test('limits the rate of all connections together', async () => {
+  test('applies one rate limit across all connections', async () => {
     const size = 3 * MIB;
     const { port } = await listen((socket) => socket.end(pattern(size)));
     const rate = 20e6;
@@ -137,7 +137,7 @@ describe('a shaped link', () => {
     expect(link.stats().downstreamBytes).toBe(2 * size);
   });
 
-  test('closing ends all connections and frees the ports', async () => {
+  test('resets all connections and frees the ports when the link is closed', async () => {
     const { port } = await listen((socket) => void socket.write(pattern(4 * MIB)));
     const link = await linkTo([port], 1e6);
     const sockets = await Promise.all([dial(link.ports[0]), dial(link.ports[0])]);

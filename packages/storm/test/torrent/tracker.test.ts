@@ -39,13 +39,13 @@ async function announce(
   return { peers: peers.toSorted(), interval: Number(/8:intervali(\d+)e/.exec(body)?.[1]) };
 }
 
-it('returns the other peers with the addresses of their requests', async () => {
+it('returns the other peers of a torrent, using the source addresses of their announces', async () => {
   expect(await announce('127.0.0.1', { peer_id: 'a', port: 300 })).toEqual({ peers: [], interval: 7 });
   expect((await announce('127.0.0.2', { peer_id: 'b', port: 6881 })).peers).toEqual(['127.0.0.1:300']);
   expect((await announce('127.0.0.1', { peer_id: 'a', port: 300 })).peers).toEqual(['127.0.0.2:6881']);
 });
 
-it('separates torrents, and forgets stopped peers', async () => {
+it('keeps separate peer lists per torrent and removes stopped peers', async () => {
   await announce('127.0.0.1', { peer_id: 'a' });
   await announce('127.0.0.2', { peer_id: 'b', info_hash: '%03' });
   expect((await announce('127.0.0.3', { peer_id: 'c' })).peers).toEqual(['127.0.0.1:6881']);
@@ -53,7 +53,7 @@ it('separates torrents, and forgets stopped peers', async () => {
   expect((await announce('127.0.0.3', { peer_id: 'c' })).peers).toEqual([]);
 });
 
-it('returns at most the requested number of peers, each once', async () => {
+it('returns at most the requested number of peers, without duplicates', async () => {
   const all = Array.from({ length: 60 }, (_, i) => i);
   for (const i of all) await announce('127.0.0.1', { peer_id: `p${i}`, port: 1000 + i });
   const five = await announce('127.0.0.1', { peer_id: 'x', numwant: 5 });
@@ -62,7 +62,7 @@ it('returns at most the requested number of peers, each once', async () => {
   expect(new Set(most.peers).size).toBe(50);
 });
 
-it('reports each peer with all data once', async () => {
+it("reports each peer's completion of a torrent exactly once", async () => {
   for (const left of [3, 0, 0]) await announce('127.0.0.1', { peer_id: 'a', left });
   await announce('127.0.0.1', { peer_id: 'b', left: 0, event: 'completed' });
   expect(completed).toBe(2);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { bencode, pieceBytesOf, writeTorrent } from '../../src/contestants/torrent.ts';
 
-it('lists the SHA-1 of each 64 KiB, including a shorter last piece', async () => {
+it('writes a torrent with the SHA-1 of each 64 KiB piece, including a shorter last piece', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-torrent-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const image = randomBytes(2 * 2 ** 16 + 5);
@@ -30,13 +30,13 @@ it('lists the SHA-1 of each 64 KiB, including a shorter last piece', async () =>
   );
 });
 
-it('sorts the keys of dictionaries', () => {
+it('sorts dictionary keys when bencoding', () => {
   expect(bencode({ b: { c: 'two' }, a: -3, 'a b': Buffer.from([0xff]) }).toString('latin1')).toBe(
     'd1:ai-3e3:a b1:\u00ff1:bd1:c3:twoee',
   );
 });
 
-it('makes at least 512 pieces of large images', () => {
+it('splits large images into at least 512 pieces', () => {
   for (const mib of [32, 100, 512]) expect((mib * 2 ** 20) / pieceBytesOf(mib * 2 ** 20)).toBeGreaterThanOrEqual(512);
   expect(pieceBytesOf(2 ** 40)).toBe(2 ** 20);
   expect(pieceBytesOf(1)).toBe(2 ** 16);

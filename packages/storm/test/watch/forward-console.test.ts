@@ -9,7 +9,7 @@ import { createLifecycle } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { forwardConsole } from '../../src/watch/forward-console.ts';
 
-test('forwards only what the console reads, and survives the end of the daemon', async () => {
+test("forwards only the console's read-only requests, and survives the daemon exiting", async () => {
   const lifecycle = createLifecycle();
   const directory = await mkdtemp(join(tmpdir(), 'quarry-'));
   lifecycle.onClose('the directory', () => rm(directory, { recursive: true }));

@@ -4,7 +4,7 @@ import { loadTestReport } from '../../src/watch/load-test-report.ts';
 import { recorded, unshelved } from '../support/recordings.ts';
 import { made, resultOf } from '../support/storm-results.ts';
 
-test('has the measured traffic of Quarry and of Glance alone, and the course of the hosts', () => {
+test('includes the measured store traffic with and without Quarry, and the progress of each host', () => {
   const result = resultOf(made({ unshelves: unshelved(14, 10) }), made({ name: 'direct', makespanSeconds: 30 }));
   const recordings = new Map([
     ['quarry', recorded(15, 100)],
@@ -20,7 +20,7 @@ test('has the measured traffic of Quarry and of Glance alone, and the course of 
   ]);
 });
 
-test('has the end of the storm without any sample of a seeder, and names what failed', () => {
+test('includes the final host states without any seeder samples, and lists the failures', () => {
   const failures = [{ host: 1, failure: 'its host died', isExpected: true }];
   const quarry = made({ unshelves: unshelved(14, undefined), finished: 1, wrongBytes: 1, failures });
   const report = loadTestReport(resultOf(quarry, { name: 'aria2', whyNot: 'it is missing' }), Infinity, new Map());
@@ -34,18 +34,21 @@ test('has the end of the storm without any sample of a seeder, and names what fa
 
 const sources = { local: 2500, peer: 700, seeder: 100, origin: 0 };
 
-test.for([1000, 3300, 5000])('counts the savings from the %i bytes that Glance alone sent', (originBytes) => {
-  const result = resultOf(made({ sources, originBytes: 60 }), made({ name: 'direct', originBytes }));
-  const { saved } = loadTestReport(result, Infinity, new Map());
-  expect(saved && savedBytes(saved)).toEqual({ sharing: originBytes - 100, compression: 40 });
-});
+test.for([1000, 3300, 5000])(
+  'calculates the savings relative to the %i bytes that Glance sent without Quarry',
+  (originBytes) => {
+    const result = resultOf(made({ sources, originBytes: 60 }), made({ name: 'direct', originBytes }));
+    const { saved } = loadTestReport(result, Infinity, new Map());
+    expect(saved && savedBytes(saved)).toEqual({ sharing: originBytes - 100, compression: 40 });
+  },
+);
 
-test('states no savings unless Glance alone did the same work', () => {
+test('omits the savings unless the run without Quarry did the same work', () => {
   for (const others of [[], [made({ name: 'direct', finished: 1 })]])
     expect(loadTestReport(resultOf(made({ sources }), ...others), Infinity, new Map()).saved).toBeNull();
 });
 
-test('has only real numbers if nothing was played', () => {
+test('contains no NaN or Infinity values if no download method ran', () => {
   const report = loadTestReport(resultOf({ name: 'quarry', whyNot: 'no' }), Infinity, new Map());
   expect(JSON.parse(JSON.stringify(report))).toEqual(report);
 });

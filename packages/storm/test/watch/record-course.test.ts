@@ -2,7 +2,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { recordCourse } from '../../src/watch/record-course.ts';
 
-test.for(['hangs', 'fails'])('a long storm has a bounded number of samples, also if the seeder %s', async (fault) => {
+test.for(['hangs', 'fails'])('bounds the number of samples in a long storm, even if the seeder %s', async (fault) => {
   const clock = createVirtualClock();
   const over = new AbortController();
   const recording = recordCourse(

@@ -41,8 +41,8 @@ const ordinary = (left: readonly number[]): StreamState => {
   return { left, soonCount: 0, urgent: [], waitedAtMs: undefined, isInMemory: false, relayedFor: [] };
 };
 
-describe('what a host asks for in a segment', () => {
-  test('is all that running fetches lack, and nothing else, while no chunk is urgent', () => {
+describe('chunk requests within a segment', () => {
+  test('requests exactly the chunks that unpaused fetches are missing, if none is urgent', () => {
     const check = (any: SegmentLack, gate: Parameters<typeof decideRequest>[2]): void => {
       const lack = { ...any, urgent: [], uncached: [] };
       const isRunning = (chunk: number) =>
@@ -52,7 +52,7 @@ describe('what a host asks for in a segment', () => {
     fc.assert(fc.property(lacks, turns, check), RUNS);
   });
 
-  test('begins with all urgent chunks, and goes on only with read-ahead', () => {
+  test('requests all urgent chunks first, followed only by read-ahead chunks', () => {
     fc.assert(
       fc.property(lacks, turns, (lack, gate) => {
         const urgent = lack.uncached.length > 0 ? lack.uncached : lack.urgent;
@@ -67,7 +67,7 @@ describe('what a host asks for in a segment', () => {
     );
   });
 
-  test('never stops the stream that it has just asked for', () => {
+  test('never stops a stream that was just requested', () => {
     fc.assert(
       fc.property(lacks, turns, (lack, gate) => {
         const { chunks: left, urgent, isInMemory } = decideRequest(lack, undefined, gate);
@@ -79,7 +79,7 @@ describe('what a host asks for in a segment', () => {
 });
 
 describe('a running stream', () => {
-  test('goes on if the urgent chunks are its next ones', () => {
+  test('keeps a stream whose next chunks are the urgent ones', () => {
     fc.assert(
       fc.property(lacks, chunks, fc.integer({ min: 1, max: 8 }), turns, (lack, left, count, gate) => {
         return decideRequest({ ...lack, uncached: [], urgent: left.slice(0, count) }, ordinary(left), gate).keepsStream;
@@ -88,7 +88,7 @@ describe('a running stream', () => {
     );
   });
 
-  test('makes no urgent chunk wait for more than a moment of other chunks, once its own urgent ones are here', () => {
+  test('keeps a stream that has delivered its own urgent chunks only if it delays new urgent chunks briefly', () => {
     fc.assert(
       fc.property(lacks, streams, turns, (lack, any, gate) => {
         const stream = { ...any, urgent: [] };
@@ -102,7 +102,7 @@ describe('a running stream', () => {
     );
   });
 
-  test('stops for an urgent chunk of another segment, unless it serves a normal fetch or a reader that returns', () => {
+  test("stops a stream for another segment's urgent chunk, unless it serves a normal fetch or a sequential reader", () => {
     const gate = { lowest: 'normal', isUrgentWaiting: true, nowMs: NOW_MS } as const;
     fc.assert(
       fc.property(lacks, streams, (any, stream) => {
@@ -117,7 +117,7 @@ describe('a running stream', () => {
   });
 });
 
-test('a priority runs only after a quiet time without higher ones, and always after the longest quiet time', () => {
+test('resumes a priority only after a quiet period without higher priorities, and always after the longest one', () => {
   const step = fc.record({ active: fc.subarray([...PRIORITIES]), forMs: fc.nat(2 * QUIET_MS) });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {

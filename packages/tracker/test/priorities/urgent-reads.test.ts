@@ -28,28 +28,31 @@ async function readInOrder({ clock }: LinkCluster, host: LinkHost, end: number):
   }
 }
 
-describe('an urgent chunk takes at most twice its time on the link plus 200 ms', () => {
+describe('urgent chunk latency (bound: twice the transmission time plus 200 ms)', () => {
   /** Half of the chunks lie in the segments that background streams fetch first. */
   const reads = fc.array(fc.oneof(fc.nat(4 * SEGMENT), fc.nat(CHUNKS - SEGMENT)), { minLength: 3, maxLength: 3 });
 
-  test.each([1, 20, 100, 1000])('while background work fills a link of %d Mbit/s', async (mbits) => {
-    const check = async (chunks: number[], hasHolder: boolean): Promise<void> => {
-      const { host, clock, time } = await startLinkCluster([
-        { bytesPerSecond: mbits * MBIT },
-        { has: hasHolder ? CHUNKS : 0 },
-      ]);
-      void fillInBackground(host);
-      await clock.advance(warmUpMs(mbits));
-      for (const chunk of chunks) {
-        expect(host.arriving.size).toBeGreaterThan(1);
-        expect(await time(host.fetch(host.firstMissing(chunk), 1, urgent))).toBeLessThan(boundMs(mbits));
-        await clock.advance(QUIET_MS + 30);
-      }
-    };
-    await fc.assert(fc.asyncProperty(reads, fc.boolean(), check), { numRuns: 4 });
-  });
+  test.each([1, 20, 100, 1000])(
+    'meets the latency bound while background work saturates a %d Mbit/s link',
+    async (mbits) => {
+      const check = async (chunks: number[], hasHolder: boolean): Promise<void> => {
+        const { host, clock, time } = await startLinkCluster([
+          { bytesPerSecond: mbits * MBIT },
+          { has: hasHolder ? CHUNKS : 0 },
+        ]);
+        void fillInBackground(host);
+        await clock.advance(warmUpMs(mbits));
+        for (const chunk of chunks) {
+          expect(host.arriving.size).toBeGreaterThan(1);
+          expect(await time(host.fetch(host.firstMissing(chunk), 1, urgent))).toBeLessThan(boundMs(mbits));
+          await clock.advance(QUIET_MS + 30);
+        }
+      };
+      await fc.assert(fc.asyncProperty(reads, fc.boolean(), check), { numRuns: 4 });
+    },
+  );
 
-  describe.each([0, 125, 250, 375])('on a slow link, %d ms into a chunk', (phaseMs) => {
+  describe.each([0, 125, 250, 375])('slow links, with reads starting %d ms into a chunk', (phaseMs) => {
     const timeReads = async ({ host, clock, time }: LinkCluster): Promise<number[]> => {
       const timesMs: number[] = [];
       for (const chunk of [0, 519, 3000, 0, 2000]) {
@@ -63,14 +66,14 @@ describe('an urgent chunk takes at most twice its time on the link plus 200 ms',
       [0.5, 25_200],
       [1, 12_600],
       [1, 550],
-    ])('of %d Mbit/s, which has been full for %d ms', async (mbits, fullMs) => {
+    ])('meets the latency bound on a saturated slow link (%d Mbit/s, saturated for %d ms)', async (mbits, fullMs) => {
       const cluster = await startLinkCluster([{ bytesPerSecond: mbits * MBIT }, { has: CHUNKS }]);
       void fillInBackground(cluster.host);
       await cluster.clock.advance(fullMs + phaseMs);
       expect(Math.max(...(await timeReads(cluster)))).toBeLessThan(boundMs(mbits));
     });
 
-    test('that was fast before, once the bytes of that time have passed', async () => {
+    test('meets the latency bound on a link that has slowed down, once the earlier data has drained', async () => {
       const cluster = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
       const { host, clock } = cluster;
       void fillInBackground(host);
@@ -82,17 +85,20 @@ describe('an urgent chunk takes at most twice its time on the link plus 200 ms',
     });
   });
 
-  test.each([1, 100])('while background work of other hosts fills an upload limit of %d Mbit/s', async (mbits) => {
-    const { host, nodes, clock, time } = await startLinkCluster([{}, {}, {}], { uploadLimit: mbits * MBIT });
-    for (const [at, node] of nodes.entries())
-      void node.fetch(at * 4 * SEGMENT, 4 * SEGMENT, { priority: 'background' });
-    await clock.advance(warmUpMs(mbits));
-    // The first of these chunks is the next one in a running stream.
-    for (const chunk of [host.firstMissing(0), 200, 4000])
-      expect(await time(host.fetch(chunk, 1, urgent))).toBeLessThan(boundMs(mbits));
-  });
+  test.each([1, 100])(
+    "meets the latency bound while background fetches saturate the seeder's %d Mbit/s upload limit",
+    async (mbits) => {
+      const { host, nodes, clock, time } = await startLinkCluster([{}, {}, {}], { uploadLimit: mbits * MBIT });
+      for (const [at, node] of nodes.entries())
+        void node.fetch(at * 4 * SEGMENT, 4 * SEGMENT, { priority: 'background' });
+      await clock.advance(warmUpMs(mbits));
+      // The first of these chunks is the next one in a running stream.
+      for (const chunk of [host.firstMissing(0), 200, 4000])
+        expect(await time(host.fetch(chunk, 1, urgent))).toBeLessThan(boundMs(mbits));
+    },
+  );
 
-  test('while the read-ahead of another reader fills the link', async () => {
+  test("delivers an urgent chunk promptly while another reader's read-ahead saturates the link", async () => {
     const { host, time } = await startLinkCluster([{ bytesPerSecond: 20 * MBIT }]);
     void host.fetch(1, 2 * SEGMENT, { priority: 'readAhead' });
     await time(host.fetch(0, 1, urgent));
@@ -101,8 +107,8 @@ describe('an urgent chunk takes at most twice its time on the link plus 200 ms',
   });
 });
 
-describe('the source of an urgent chunk', () => {
-  test('is known within one round trip, also right after another read', async () => {
+describe('source selection for urgent chunks', () => {
+  test('assigns an urgent source within one round trip, even right after another read', async () => {
     const { host, time } = await startLinkCluster([{}]);
     const boot = async (): Promise<void> => {
       for (let read = 0; read < 100; read += 1) await host.fetch(read * 37, 1, urgent);
@@ -111,7 +117,7 @@ describe('the source of an urgent chunk', () => {
     expect(await time(boot())).toBeLessThan(100 * (2.1 + linkMs(1, 1000)));
   });
 
-  test('is a node with the segment or with the chunk, and else the seeder', async () => {
+  test('prefers a node that has the segment or the chunk, and otherwise uses the seeder', async () => {
     const { host, time } = await startLinkCluster([{}, { has: SEGMENT + 10 }]);
     const sources: string[] = [];
     for (const chunk of [5, SEGMENT + 5, SEGMENT + 15, 3 * SEGMENT]) {
@@ -122,7 +128,7 @@ describe('the source of an urgent chunk', () => {
     expect(sources).toEqual(['peer', 'peer', 'seeder', 'seeder']);
   });
 
-  test('is not a relay that has not reached the chunk', async () => {
+  test('skips a relay that has not received the urgent chunk yet', async () => {
     const { host, nodes, clock, time } = await startLinkCluster([{}, { bytesPerSecond: 20 * MBIT }]);
     void nodes[1]?.fetch(0, SEGMENT);
     await clock.advance(600);
@@ -131,7 +137,7 @@ describe('the source of an urgent chunk', () => {
     expect([(await early).bytesBySource.peer, (await late).bytesBySource.seeder]).toEqual([CHUNK_BYTES, CHUNK_BYTES]);
   });
 
-  test('is replaced within a second if it stalls, and is then not asked first', async () => {
+  test('replaces a stalled urgent source within a second, and does not try it first for the next read', async () => {
     const { host, nodes, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
     (nodes[1] as LinkHost).isStalled = true;
     expect(await time(host.fetch(7, 1, urgent))).toBeLessThan(1000);
@@ -139,16 +145,19 @@ describe('the source of an urgent chunk', () => {
     expect(setAside()).toEqual([]);
   });
 
-  test.each([30, 1000])('is replaced as soon if background work has run for %d ms before', async (fillMs) => {
-    const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
-    void fillInBackground(host);
-    await time(host.fetch(4000, 1, urgent));
-    await clock.advance(QUIET_MS + fillMs);
-    (nodes[1] as LinkHost).isStalled = true;
-    expect(await time(host.fetch(3000, 1, urgent))).toBeLessThan(1000);
-  });
+  test.each([30, 1000])(
+    'replaces a stalled urgent source within a second after %d ms of background work',
+    async (fillMs) => {
+      const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
+      void fillInBackground(host);
+      await time(host.fetch(4000, 1, urgent));
+      await clock.advance(QUIET_MS + fillMs);
+      (nodes[1] as LinkHost).isStalled = true;
+      expect(await time(host.fetch(3000, 1, urgent))).toBeLessThan(1000);
+    },
+  );
 
-  test('is replaced as soon if other readers of the host keep giving up', async () => {
+  test('replaces a stalled urgent source within a second while other readers keep canceling', async () => {
     const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
     await time(host.fetch(4000, 1, urgent));
     (nodes[1] as LinkHost).isStalled = true;
@@ -163,7 +172,7 @@ describe('the source of an urgent chunk', () => {
     expect(await time(host.fetch(3000, 1, urgent))).toBeLessThan(1000);
   });
 
-  test('needs no free slot, neither here nor at the source', async () => {
+  test('starts an urgent stream without a free slot on the reader or the source', async () => {
     const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
     void host.fetch(0, 8 * SEGMENT);
     await clock.advance(100);
@@ -172,7 +181,7 @@ describe('the source of an urgent chunk', () => {
     expect(host.abortedStreams).toBe(0);
   });
 
-  test('is another guest that reads the same chunks, at the same time or earlier', async () => {
+  test('serves urgent chunks from hosts whose guests read the same chunks concurrently or earlier', async () => {
     const { nodes, seeder, time } = await startLinkCluster(Array(8).fill({}));
     const boot = async (host: LinkHost): Promise<void> => {
       for (let read = 0; read < 40; read += 1) await host.fetch(read * 101, 2, urgent);
@@ -182,8 +191,8 @@ describe('the source of an urgent chunk', () => {
   });
 });
 
-describe('a reader that goes through an image in small ranges', () => {
-  test('rides on a running stream', async () => {
+describe('sequential reads in small ranges', () => {
+  test('serves a sequential reader from a stream that is already running', async () => {
     const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: 20 * MBIT }]);
     void host.fetch(0, SEGMENT, { priority: 'background' });
     await clock.advance(200);
@@ -194,29 +203,29 @@ describe('a reader that goes through an image in small ranges', () => {
     expect(host.requests.length).toBe(1);
   });
 
-  test.each([20, 1000])(
-    'gets the speed of a link of %d Mbit/s, in about one stream for each segment',
-    async (mbits) => {
-      const cluster = await startLinkCluster([{ bytesPerSecond: mbits * MBIT }]);
-      const { host, time } = cluster;
-      expect(await time(readInOrder(cluster, host, 4 * SEGMENT))).toBeLessThan(1.05 * linkMs(4 * SEGMENT, mbits));
-      expect(host.requests.length).toBeLessThanOrEqual(6);
-      expect(host.abortedStreams).toBe(0);
+  test.each([20, 1000])('saturates a %d Mbit/s link with about one stream per segment', async (mbits) => {
+    const cluster = await startLinkCluster([{ bytesPerSecond: mbits * MBIT }]);
+    const { host, time } = cluster;
+    expect(await time(readInOrder(cluster, host, 4 * SEGMENT))).toBeLessThan(1.05 * linkMs(4 * SEGMENT, mbits));
+    expect(host.requests.length).toBeLessThanOrEqual(6);
+    expect(host.abortedStreams).toBe(0);
+  });
+
+  test.each([0, 30, 400])(
+    'reads the data from the seeder about once if eight hosts start %d ms apart',
+    async (gapMs) => {
+      const cluster = await startLinkCluster(Array(8).fill({}));
+      const { nodes, seeder, clock, time } = cluster;
+      const end = 6 * SEGMENT;
+      const reads = nodes.map((node, at) => clock.sleep(at * gapMs).then(() => readInOrder(cluster, node, end)));
+      expect(await time(Promise.all(reads))).toBeLessThan(7 * gapMs + 2 * linkMs(end, 1000));
+      expect(seeder.sentBytes / (end * CHUNK_BYTES)).toBeLessThan(1.2);
     },
   );
-
-  test.each([0, 30, 400])('costs the seeder about one copy if eight hosts begin %d ms apart', async (gapMs) => {
-    const cluster = await startLinkCluster(Array(8).fill({}));
-    const { nodes, seeder, clock, time } = cluster;
-    const end = 6 * SEGMENT;
-    const reads = nodes.map((node, at) => clock.sleep(at * gapMs).then(() => readInOrder(cluster, node, end)));
-    expect(await time(Promise.all(reads))).toBeLessThan(7 * gapMs + 2 * linkMs(end, 1000));
-    expect(seeder.sentBytes / (end * CHUNK_BYTES)).toBeLessThan(1.2);
-  });
 });
 
 describe('background work', () => {
-  test('pauses for a normal fetch, does not give up meanwhile, and then ends', async () => {
+  test('pauses a background fetch for a normal fetch without timing out, and then completes it', async () => {
     const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: 10 * MBIT }]);
     const fill = host.fetch(0, 32, { priority: 'background' });
     await clock.advance(200);
@@ -228,7 +237,7 @@ describe('background work', () => {
   });
 
   test.each(['urgent', 'normal', 'readAhead'] as const)(
-    'is not paused by a fetch without a source: %s',
+    'does not pause a background fetch for a fetch that has no source (priority %s)',
     async (priority) => {
       const { host, time } = await startLinkCluster([{}], { has: SEGMENT });
       const hopeless = host.fetch(2 * SEGMENT, 1, { priority });
@@ -238,7 +247,7 @@ describe('background work', () => {
     },
   );
 
-  test.each([200, 900, 1050])('ends although an urgent read comes every %d ms', async (gapMs) => {
+  test.each([200, 900, 1050])('completes a background fetch despite an urgent read every %d ms', async (gapMs) => {
     const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }]);
     const read = async (): Promise<void> => {
       for (let chunk = 8 * SEGMENT; ; chunk += 1) await host.fetch(chunk, 1, urgent).then(() => clock.sleep(gapMs));
@@ -248,7 +257,7 @@ describe('background work', () => {
     expect(await time(fill)).toBeLessThan(MAX_YIELD_MS + 3 * linkMs(2 * SEGMENT, 100));
   });
 
-  test('that pauses does not hold up the hosts that relay from it, and is not blamed', async () => {
+  test('does not penalize a host whose background fetch pauses, or block the hosts that read from it', async () => {
     const { host, nodes, clock, time, setAside } = await startLinkCluster(
       Array(4).fill({ bytesPerSecond: 100 * MBIT }),
     );
@@ -265,7 +274,7 @@ describe('background work', () => {
 });
 
 test.each(['full', 'failing', 'lost', 'hanging'] as const)(
-  'urgent chunks arrive in memory if the cache is %s',
+  'receives urgent chunks into memory if the cache is %s',
   async (fault) => {
     const { host, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
     host.cache = fault;
@@ -282,7 +291,7 @@ test.each(['full', 'failing', 'lost', 'hanging'] as const)(
   },
 );
 
-test('a chunk arrives in memory although a stream writes it into the cache at that moment', async () => {
+test('receives a chunk into memory even if a stream is writing it to the cache at the same moment', async () => {
   const { host, time } = await startLinkCluster([{}]);
   const pieces: VerifiedPiece[] = [];
   const fetch = Promise.withResolvers<unknown>();
@@ -297,7 +306,7 @@ test('a chunk arrives in memory although a stream writes it into the cache at th
   expect(pieces.length).toBe(1);
 });
 
-test('any fetches of any hosts end, whichever of them are aborted, and nothing stays behind', async () => {
+test('finishes arbitrary fetches on several hosts, with random aborts, and leaks no streams', async () => {
   const anyFetch = fc.record({
     host: fc.nat(2),
     first: fc.nat(2 * SEGMENT),

@@ -40,7 +40,7 @@ async function startCluster(limit: OriginLimit, names = ['S1', 'S2', 'Na', 'Nb',
   return { ...cluster, hosts, nodes, startReading, measure };
 }
 
-test.each(['Na', 'Na Nb Nc'])('%s reach a limit of 10 Gbit/s with few messages', async (names) => {
+test.each(['Na', 'Na Nb Nc'])('reaches a 10 Gbit/s limit with few messages (nodes: %s)', async (names) => {
   const cluster = await startCluster({ bytesPerSecond: 1250 * MB, reads: 8 }, ['S1', ...names.split(' ')]);
   let messages = 0;
   cluster.networks.onSend = (from) => void (messages += Number(from === 'Na'));
@@ -50,7 +50,7 @@ test.each(['Na', 'Na Nb Nc'])('%s reach a limit of 10 Gbit/s with few messages',
   expect(messages).toBeLessThan(2 * 60);
 });
 
-test('the limit holds in each second while both seeders die, and reading goes on', async () => {
+test('enforces the rate limit in every second and keeps reading while both seeders die', async () => {
   const { hosts, startReading, measure } = await startCluster({ bytesPerSecond: 6 * MB, reads: 8 });
   startReading(50_000);
   for (const [dead, { host }] of hosts.slice(0, 2).entries()) {
@@ -62,7 +62,7 @@ test('the limit holds in each second while both seeders die, and reading goes on
   }
 });
 
-test('the limit holds in each second while the cluster splits without a sign, and heals', async () => {
+test('enforces the rate limit in every second during a silent network partition and its recovery', async () => {
   const { networks, startReading, measure } = await startCluster({ bytesPerSecond: 6 * MB, reads: 8 });
   startReading(50_000);
   await measure(1);
@@ -81,7 +81,7 @@ test.each([
   [1, true],
   [4, false],
   [100, false],
-])('a consumer of %d MB/s leaves the only slot to another caller: %s', async (megabytes, isLeft) => {
+])('yields the only slot to another caller only if the consumer is slow (%d MB/s: %s)', async (megabytes, isLeft) => {
   const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
   const open = (caller: string) => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead({ caller });
   void open('user').then(async (read) => {
@@ -99,7 +99,7 @@ test.each([
   expect(hasTurn).toBe(isLeft);
 });
 
-test('a caller with many stalled reads delays another caller by one of them', async () => {
+test("delays a caller by only one of another caller's many stalled reads", async () => {
   const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
   const open = (caller: string) => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead({ caller });
   for (let n = 0; n < 100; n += 1) void open('greedy').then((read) => read.awaitConsumer?.(1));
@@ -110,7 +110,7 @@ test('a caller with many stalled reads delays another caller by one of them', as
   expect(hasTurn).toBe(true);
 });
 
-test('downloads of a Nova that has stopped reading do not exceed the limit on reads', async () => {
+test('does not exceed the concurrent read limit when Nova stops consuming its downloads', async () => {
   const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 2 }, ['S1', 'Na', 'Nb', 'Nc']);
   let opened = 0;
   for (const { quota } of [...nodes, ...nodes, ...nodes])
@@ -122,7 +122,7 @@ test('downloads of a Nova that has stopped reading do not exceed the limit on re
   expect(opened).toBe(2);
 });
 
-test('a download that has lost its slot still moves, and gets the next slot before most new reads', async () => {
+test('keeps a download trickling after it loses its slot, and gives it the next slot ahead of most new reads', async () => {
   const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
   const open = (caller: string) => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead({ caller });
   const opening = open('nova');

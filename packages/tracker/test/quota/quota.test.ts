@@ -51,7 +51,7 @@ const sum = (reads: readonly { bytes: number }[]): number => reads.reduce((all, 
 const slotsOf = (hosts: readonly Host[]): number =>
   hosts.reduce((all, { quota }) => all + (quota.status()?.current.reads ?? 0), 0);
 
-test('a host counts the time in which its reads wait for the limit, once for all of them', async () => {
+test('counts the time spent waiting for quota once for all concurrent reads', async () => {
   for (const [limit, least, most] of [
     [rate(MB), 9000, 10_001],
     [none, 0, 0],
@@ -64,7 +64,7 @@ test('a host counts the time in which its reads wait for the limit, once for all
   }
 });
 
-test('a busy host without a limit counts no wait, unless it is paused', async () => {
+test('counts no wait time on a busy host without a limit, unless the host is paused', async () => {
   const { clock, node } = await startCluster(none, 1);
   const now = clock.now.bind(clock);
   let busyMs = 0;
@@ -77,7 +77,7 @@ test('a busy host without a limit counts no wait, unless it is paused', async ()
   expect(node.quota.originWaitMs()).toBeGreaterThan(900);
 });
 
-describe('the limit on bytes', () => {
+describe('the byte rate limit', () => {
   /** Sends indefinitely, like a single connection to a peer. */
   function sendTo(owner: string, { clock, seeder }: Awaited<ReturnType<typeof startCluster>>, recordBytes = 2 ** 18) {
     const sent = { bytes: 0 };
@@ -96,17 +96,20 @@ describe('the limit on bytes', () => {
     { megabytes: 40, recordKiB: 64, reads: 0 },
     { megabytes: 125, recordKiB: 256, reads: 0 },
     { megabytes: 400, recordKiB: 256, reads: 0 },
-  ])('gives a peer no more for more connections: %j', async ({ megabytes, recordKiB, reads }) => {
-    const cluster = await startCluster(rate(megabytes * MB), 1);
-    const honest = ['a', 'a', 'b', 'c'].map((owner) => sendTo(owner, cluster, 1024 * recordKiB));
-    const greedy = Array.from({ length: 12 }, () => sendTo('greedy', cluster));
-    const own = Array.from({ length: reads }, () => read(cluster.seeder, 2 ** 16));
-    await cluster.clock.advance(5000);
-    expect(sum(honest) / (5 * megabytes * MB)).toBeGreaterThan(2 / 3);
-    expect(sum([...honest, ...greedy, ...own]) / (5 * megabytes * MB)).toBeGreaterThan(0.93);
-  });
+  ])(
+    'does not give a peer a larger share for opening more connections: %j',
+    async ({ megabytes, recordKiB, reads }) => {
+      const cluster = await startCluster(rate(megabytes * MB), 1);
+      const honest = ['a', 'a', 'b', 'c'].map((owner) => sendTo(owner, cluster, 1024 * recordKiB));
+      const greedy = Array.from({ length: 12 }, () => sendTo('greedy', cluster));
+      const own = Array.from({ length: reads }, () => read(cluster.seeder, 2 ** 16));
+      await cluster.clock.advance(5000);
+      expect(sum(honest) / (5 * megabytes * MB)).toBeGreaterThan(2 / 3);
+      expect(sum([...honest, ...greedy, ...own]) / (5 * megabytes * MB)).toBeGreaterThan(0.93);
+    },
+  );
 
-  test('is reached again soon after it has been very low', async () => {
+  test('restores throughput quickly after a very low limit is raised', async () => {
     const cluster = await startCluster(rate(40 * MB), 1);
     const sent = sendTo('a', cluster);
     for (const bytesPerSecond of [40 * MB, 1000, 40 * MB]) {
@@ -116,7 +119,7 @@ describe('the limit on bytes', () => {
     expect(sent.bytes).toBeGreaterThan(60 * MB);
   });
 
-  test('is reached, is never exceeded, and is shared equally, at any speed', async () => {
+  test('reaches but never exceeds the limit, and shares it equally, at any rate', async () => {
     const cases = fc.tuple(fc.constantFrom(20_000, MB, 125 * MB, 3000 * MB), fc.integer({ min: 1, max: 6 }));
     const property = fc.asyncProperty(cases, fc.integer({ min: 1, max: 10 }), async ([limit, count], latencyMs) => {
       const { clock, nodes } = await startCluster(rate(limit), count, createWiredHosts(latencyMs));
@@ -131,7 +134,7 @@ describe('the limit on bytes', () => {
     await fc.assert(property, { numRuns: propertyRuns(8) });
   });
 
-  test('goes to a fast reader as far as slow readers do not use it', async () => {
+  test('gives a fast reader the quota that slow readers do not use', async () => {
     const { clock, nodes, node } = await startCluster(rate(100 * MB), 11);
     const slow = nodes.slice(1).map((host) => read(host, 100_000, () => clock.sleep(100)));
     const fast = read(node, MB);
@@ -140,7 +143,7 @@ describe('the limit on bytes', () => {
     expect(fast.bytes).toBeGreaterThan(0.9 * 450 * MB);
   });
 
-  test('cannot be saved for a burst', async () => {
+  test('does not let hosts save up quota for a burst', async () => {
     const { clock, nodes } = await startCluster(rate(10 * MB), 8);
     const stopped = nodes.map(() => Promise.withResolvers<void>());
     // Each host in turn reads at full speed for a second, then stops while holding the quota that it requested in
@@ -158,7 +161,7 @@ describe('the limit on bytes', () => {
     expect(sum(reads) - before).toBeLessThan(4 * MB);
   });
 
-  test('leaves half to a seeder that sends', async () => {
+  test('gives half of the limit to a seeder that is sending', async () => {
     const { clock, seeder, nodes } = await startCluster(rate(10 * MB), 5);
     const reads = nodes.map((node) => read(node, 100_000));
     let sentBytes = 0;
@@ -170,7 +173,7 @@ describe('the limit on bytes', () => {
     expect(sum(reads) / (100 * MB)).toBeCloseTo(0.5, 1);
   });
 
-  test('goes to an urgent answer first, and for a quarter to the others', async () => {
+  test('prioritizes an urgent response but leaves a quarter of the limit to the others', async () => {
     const { clock, seeder } = await startCluster(rate(MB), 1);
     const sent = { urgent: 0, others: 0 };
     const send = async (kind: keyof typeof sent): Promise<void> => {
@@ -187,7 +190,7 @@ describe('the limit on bytes', () => {
   });
 });
 
-test('both limits hold while hosts change trackers and split in any way', async () => {
+test('enforces the rate and concurrency limits under arbitrary tracker changes and partitions', async () => {
   const moves = fc.array(fc.array(fc.nat(2), { minLength: 6, maxLength: 6 }), { minLength: 1, maxLength: 3 });
   const property = fc.asyncProperty(moves, fc.integer({ min: 1, max: 8 }), async (splits, slots) => {
     const limit = { bytesPerSecond: MB, reads: slots };
@@ -205,8 +208,8 @@ test('both limits hold while hosts change trackers and split in any way', async 
   await fc.assert(property, { numRuns: propertyRuns(15) });
 });
 
-describe('the limit on reads', () => {
-  test('lets each read run in turn, and never too many', async () => {
+describe('the concurrent read limit', () => {
+  test('runs every read eventually, without exceeding the limit', async () => {
     const { clock, nodes } = await startCluster({ ...none, reads: 2 }, 5);
     let [running, most, done] = [0, 0, 0];
     for (const { quota } of [...nodes, ...nodes])
@@ -220,7 +223,7 @@ describe('the limit on reads', () => {
     expect({ most, done }).toEqual({ most: 2, done: 10 });
   });
 
-  test('keeps running reads when another tracker takes over, although others report first', async () => {
+  test('preserves the slots of running reads after a takeover, even if waiting hosts report first', async () => {
     const { clock, seeder, nodes, node } = await startCluster({ ...none, reads: 2 }, 4);
     const running = nodes.slice(2).map((host) => read(host, 1, () => clock.sleep(100)));
     await clock.advance(1000);
@@ -236,7 +239,7 @@ describe('the limit on reads', () => {
     expect(waiting.map(({ isOpen }) => isOpen)).toEqual([false, false]);
   });
 
-  test('lets a host that is cut off read after ten seconds, with its share of the bytes', async () => {
+  test('lets an isolated host read after ten seconds, at its share of the rate limit', async () => {
     const { clock, node } = await startCluster({ bytesPerSecond: 10 * MB, reads: 2 }, 9);
     node.use(node);
     const alone = read(node, 50_000);
@@ -246,7 +249,7 @@ describe('the limit on reads', () => {
     expect(alone.bytes / (5 * MB)).toBeCloseTo(1, 1);
   });
 
-  test('forgets a read whose caller has stopped waiting', async () => {
+  test('drops a queued read whose caller has aborted', async () => {
     const { clock, node } = await startCluster({ ...none, reads: 1 }, 1);
     const stop = new AbortController();
     const opening = node.quota.openOriginRead({ signal: stop.signal });
@@ -258,7 +261,7 @@ describe('the limit on reads', () => {
   });
 });
 
-describe('a hostile host', () => {
+describe('a malicious host', () => {
   /** Adds a node that requests unlimited quota and claims to have running reads. */
   function attack(world: WiredHosts, seeder: Host): void {
     const host = world.add();
@@ -268,24 +271,30 @@ describe('a hostile host', () => {
     send({ totalBytes: Number.MAX_SAFE_INTEGER, reads });
   }
 
-  test.each([2, 3, 16])('gets one share of the bytes, and cannot keep all of %i slots', async (slots) => {
-    const { world, clock, seeder, nodes } = await startCluster({ bytesPerSecond: 10 * MB, reads: slots }, 1);
-    attack(world, seeder);
-    await clock.advance(1000);
-    const reads = nodes.map((node) => read(node, 100_000));
-    await clock.advance(10_500);
-    expect(sum(reads)).toBeGreaterThan(0.9 * 25 * MB);
-  });
+  test.each([2, 3, 16])(
+    'limits a malicious host to one share of the bytes, and keeps it from holding all %i slots',
+    async (slots) => {
+      const { world, clock, seeder, nodes } = await startCluster({ bytesPerSecond: 10 * MB, reads: slots }, 1);
+      attack(world, seeder);
+      await clock.advance(1000);
+      const reads = nodes.map((node) => read(node, 100_000));
+      await clock.advance(10_500);
+      expect(sum(reads)).toBeGreaterThan(0.9 * 25 * MB);
+    },
+  );
 
-  test.each([MB, 100 * MB])('leaves a seeder more than two thirds of %i bytes per second', async (limit) => {
-    const { world, clock, seeder } = await startCluster(rate(limit), 4);
-    attack(world, seeder);
-    const reading = read(seeder, limit / 100);
-    await clock.advance(10_000);
-    expect(reading.bytes).toBeGreaterThan(0.7 * 10 * limit);
-  });
+  test.each([MB, 100 * MB])(
+    'leaves a seeder over two thirds of %i bytes per second despite a malicious host',
+    async (limit) => {
+      const { world, clock, seeder } = await startCluster(rate(limit), 4);
+      attack(world, seeder);
+      const reading = read(seeder, limit / 100);
+      await clock.advance(10_000);
+      expect(reading.bytes).toBeGreaterThan(0.7 * 10 * limit);
+    },
+  );
 
-  test('loses the only slot after ten minutes', async () => {
+  test('takes the only slot away from a malicious host after ten minutes', async () => {
     const { world, clock, seeder, node } = await startCluster({ ...none, reads: 1 }, 1);
     attack(world, seeder);
     await clock.advance(1000);
@@ -313,7 +322,7 @@ describe('an untrusted tracker', () => {
   }
   const slots = Array.from({ length: 20 }, (_, id) => ({ id }));
 
-  test('cannot raise the limit of a host', async () => {
+  test("does not let an untrusted tracker raise a host's limit", async () => {
     const { clock, node } = underTracker({ bytesPerSecond: MB, reads: 2 }, { bytes: 2 ** 32, slots });
     const reads = [0, 1, 2, 3].map(() => read(node, 10_000));
     await clock.advance(5000);
@@ -327,7 +336,7 @@ describe('an untrusted tracker', () => {
     ['grants no slot', { bytes: MB, slots: [] }],
     ['grants no byte', { bytes: 0, slots }],
     ['grants a trickle', { bytes: 1000, slots }],
-  ])('that %s costs ten seconds, and then the host uses its own share', async (_, notice) => {
+  ])("falls back to the host's own share after ten seconds if the tracker %s", async (_, notice) => {
     const { clock, node } = underTracker({ bytesPerSecond: 4 * MB, reads: 4 }, notice);
     const reading = read(node, 10_000);
     await clock.advance(11_000);
@@ -336,7 +345,7 @@ describe('an untrusted tracker', () => {
     expect((reading.bytes - before) / (5 * MB)).toBeCloseTo(1, 1);
   });
 
-  test('that is honest and busy is not abandoned', async () => {
+  test('does not abandon a busy but honest tracker', async () => {
     const { clock, seeder, nodes, node } = await startCluster({ bytesPerSecond: MB, reads: 3 }, 8);
     for (const host of [seeder, ...nodes]) host.use(node);
     const reads = nodes.map((host) => read(host, 100_000));
@@ -346,8 +355,8 @@ describe('an untrusted tracker', () => {
   });
 });
 
-describe('settings', () => {
-  test('without a limit there is no message and no waiting, also without a tracker', async () => {
+describe('quota settings', () => {
+  test('sends no messages and never waits if there is no limit, even without a tracker', async () => {
     const { world, seeder, node } = await startCluster(none, 1);
     await (await node.quota.openOriginRead()).take(5);
     node.use(undefined);
@@ -357,7 +366,7 @@ describe('settings', () => {
     expect(seeder.quota.sendQuota.isLimited()).toBe(false);
   });
 
-  test('the signed limit reaches running reads, outlives the tracker, and can be lifted', async () => {
+  test('applies a signed limit to running reads, retains it after losing the tracker, and can lift it', async () => {
     const { clock, seeder, node } = await startCluster(none, 1);
     const reading = read(node, 100_000, () => clock.sleep(10));
     const changes: boolean[] = [];
@@ -382,7 +391,7 @@ describe('settings', () => {
     expect(changes).toEqual([true, false]);
   });
 
-  test.each([none, rate(MB)])('a pause stops reads and sending until it ends, with the limit %j', async (limit) => {
+  test.each([none, rate(MB)])('blocks reading and sending while paused, with the limit %j', async (limit) => {
     const { clock, seeder } = await startCluster(limit, 1);
     const running = read(seeder, 1000, () => clock.sleep(10));
     await clock.advance(1000);
@@ -399,7 +408,7 @@ describe('settings', () => {
     expect([running.bytes > before, added.isOpen, sentBytes > 0]).toEqual([true, true, true]);
   });
 
-  test.each([none, rate(MB)])('a paused seeder sends urgent chunks, within the limit %j', async (limit) => {
+  test.each([none, rate(MB)])('lets a paused seeder send urgent chunks within the limit %j', async (limit) => {
     const { clock, seeder } = await startCluster(limit, 1);
     seeder.quota.setPaused(true);
     const send = (isUrgent: boolean) => {
@@ -416,7 +425,7 @@ describe('settings', () => {
     expect(urgent.bytes).toBeLessThan(11 * limit.bytesPerSecond);
   });
 
-  test('closing rejects the calls that wait, and later ones', async () => {
+  test('rejects pending and later calls after the client is closed', async () => {
     const { quota } = addHost(createWiredHosts(), { ...none, reads: 1 });
     const opening = quota.openOriginRead();
     quota.close();

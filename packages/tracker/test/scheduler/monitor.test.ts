@@ -26,7 +26,7 @@ const reporting =
     progress: update.progress.map((each) => ({ ...each, permille: change(each.permille) })),
   });
 
-it('each scenario that a rule names is a test', () => {
+it('has a test for every scenario cited by a scheduler rule', () => {
   const root = resolve(import.meta.dirname, '../..');
   const textOf = (pattern: string): string =>
     globSync(pattern, { cwd: root })
@@ -39,7 +39,7 @@ it('each scenario that a rule names is a test', () => {
 });
 
 describe('the tracker', () => {
-  it('finds a stream whose relay has stopped before the takeover', () => {
+  it('detects an adopted stream whose relay stopped before a tracker takeover', () => {
     const { cluster, hosts } = storm(6);
     cluster.run(hosts, 2500);
     cluster.replaceTracker();
@@ -48,7 +48,7 @@ describe('the tracker', () => {
     expect(cluster.run(hosts)).toBeLessThan(6000);
   });
 
-  it('blames no source after it has paused itself', () => {
+  it('does not penalize any source after the tracker itself was paused', () => {
     const { cluster, hosts, seeder } = storm(1, [{ has: image, needs: [] }]);
     cluster.run(hosts, 1200);
     cluster.nowMs += 4500;
@@ -56,7 +56,7 @@ describe('the tracker', () => {
     expect(seeder.sentBytes).toBe(0);
   });
 
-  it('moves no stream if slow links make progress come in steps', () => {
+  it('does not reassign streams when slow links make progress coarse-grained', () => {
     const cluster = new ModelCluster(MIB, 600e3);
     cluster.add({ isSeeder: true, has: image });
     const lie = reporting((permille) => permille - (permille % 250));
@@ -65,44 +65,44 @@ describe('the tracker', () => {
   });
 });
 
-describe('a slow reader', () => {
-  it('keeps its only node, although it lags', () => {
+describe('slow readers', () => {
+  it('keeps the only source node of a reader that lags because of its own slow link', () => {
     const { cluster, hosts, seeder } = storm(1);
     cluster.run(hosts);
     cluster.run([cluster.add({ needs: image, down: GBIT / 8 })]);
     expect(seeder.sentBytes / cluster.segmentBytes).toBeLessThan(1.2 * image.length);
   });
 
-  it('that is dismissed does not become the first reader again', () => {
+  it('does not make a dismissed slow reader the first reader again', () => {
     const { cluster, hosts } = storm(12, times(3, { down: GBIT / 40 }));
     expect(cluster.run(hosts)).toBeLessThan(15_000);
   });
 
-  it('is compared with a reader that has finished', () => {
+  it('compares a slow first reader with a reader that has already finished', () => {
     const { cluster, hosts, others } = storm(12, times(6, {}));
     cluster.run(hosts, 1000);
     for (const host of others) host.down = GBIT / 10;
     expect(cluster.run(hosts)).toBeLessThan(17_000);
   });
 
-  it('becomes a leaf if all its sources seem to lag', () => {
+  it('demotes a reader to a leaf if all of its sources appear to lag', () => {
     const { cluster, hosts } = storm(12, times(4, { up: 0, lie: reporting(() => 0) }));
     expect(cluster.run(hosts)).toBeLessThan(21_000);
   });
 
-  it('does not cost its honest sources their slots for ever', () => {
+  it('restores the upload slots that honest sources lost to a slow reader', () => {
     const cluster = new ModelCluster();
     cluster.addMany(4, () => ({ needs: image, hasOrigin: true, down: 0, lie: reporting(() => 990) }));
     expect(cluster.run(cluster.addMany(12, () => ({ needs: image, hasOrigin: true })))).toBeLessThan(14_000);
   });
 
-  it('stays a leaf while it is slow', () => {
+  it('treats a reader as a leaf for as long as it is slow', () => {
     const { cluster, hosts } = storm(1, times(4, { down: 0 }));
     expect(cluster.run(hosts)).toBeLessThan(16_000);
   });
 });
 
-describe('a reader', () => {
+describe('stalled readers', () => {
   /**
    * Stops one of 21 readers of a single segment two thirds of the way through. Returns the time that the others take.
    */
@@ -115,28 +115,28 @@ describe('a reader', () => {
     return cluster.run(hosts);
   }
 
-  it('that stops late in the only segment is replaced', () => {
+  it('replaces a first reader that stops late in a single-segment image', () => {
     expect(timeWithStopAt(0)).toBeLessThan(15_000);
   });
 
-  it('that stops in the middle of a tree loses its own readers', () => {
+  it('reassigns the downstream readers of a relay that stops in the middle of a tree', () => {
     expect(timeWithStopAt(1)).toBeLessThan(10_000);
   });
 
-  it('that never reports delays a small image only briefly', () => {
+  it('delays a small image only briefly if one reader never reports progress', () => {
     const { cluster, hosts } = storm(3, [], [0]);
     cluster.add({ needs: [0], isFrozen: () => true });
     hosts.push(...cluster.addMany(17, () => ({ needs: [0] })));
     expect(cluster.run(hosts)).toBeLessThan(3000);
   });
 
-  it('that freezes is replaced before its streams time out', () => {
+  it('replaces a frozen first reader before its streams time out', () => {
     const { cluster, hosts } = storm(10, [{ isFrozen: (nowMs) => nowMs > 2200 }]);
     expect(cluster.run(hosts)).toBeLessThan(6300);
   });
 });
 
-describe('if the only source stalls for eight seconds', () => {
+describe('an eight-second stall of the only source', () => {
   function timeAfterStall(readers: number): number {
     const cluster = new ModelCluster();
     const source = cluster.add({ has: image });
@@ -148,11 +148,11 @@ describe('if the only source stalls for eight seconds', () => {
     return cluster.run(hosts);
   }
 
-  it('it is used again at once when it recovers', () => {
+  it('resumes reading from the only source as soon as it recovers', () => {
     expect(timeAfterStall(1)).toBeLessThan(10_000);
   });
 
-  it('a reader passes segments on again soon after it has recovered', () => {
+  it('lets a reader relay segments again soon after its source recovers', () => {
     expect(timeAfterStall(4)).toBeLessThan(5000);
   });
 });

@@ -16,13 +16,16 @@ function storm(count: number, first: readonly HostOptions[] = [], cluster = new 
   return { cluster, seeder, others, hosts, copies: () => seeder.sentBytes / (image.length * cluster.segmentBytes) };
 }
 
-describe('an honest cluster', () => {
-  it.each([1, 4, 30])('gives one image to %i hosts at nearly the speed of a link, with one copy', (count) => {
-    const { cluster, hosts, copies } = storm(count);
-    expect(cluster.run(hosts)).toBeLessThan(1.25 * BOUND_MS);
-    expect(copies()).toBeCloseTo(1);
-    for (const { finished } of hosts) expect(Math.max(...finished.map((n, at) => n - at))).toBeLessThan(16);
-  });
+describe('a cluster of honest hosts', () => {
+  it.each([1, 4, 30])(
+    'distributes an image to %i hosts at nearly link speed, reading it from the seeder once',
+    (count) => {
+      const { cluster, hosts, copies } = storm(count);
+      expect(cluster.run(hosts)).toBeLessThan(1.25 * BOUND_MS);
+      expect(copies()).toBeCloseTo(1);
+      for (const { finished } of hosts) expect(Math.max(...finished.map((n, at) => n - at))).toBeLessThan(16);
+    },
+  );
 
   it('sends each segment into each zone once', () => {
     const cluster = new ModelCluster();
@@ -36,14 +39,14 @@ describe('an honest cluster', () => {
     expect(entries.size).toBe(3 * image.length);
   });
 
-  it.each([1, 10])('fills the link of a seeder that is %i times as fast as a host', (factor) => {
+  it.each([1, 10])('saturates the link of a seeder that is %i times as fast as a host', (factor) => {
     const cluster = new ModelCluster();
     cluster.add({ isSeeder: true, has: range(20 * 8), up: factor * GBIT });
     const hosts = cluster.addMany(20, (index) => ({ needs: range(8, 8 * index) }));
     expect(cluster.run(hosts)).toBeLessThan((1.2 * 5 * BOUND_MS) / factor);
   });
 
-  it('reads from each seeder only what it has, and serves a seeder from a node', () => {
+  it('reads from each seeder only the segments that it has, and lets a seeder fetch from a node', () => {
     const cluster = new ModelCluster();
     const seeders = [range(16), range(16, 16)].map((has) => cluster.add({ isSeeder: true, has }));
     cluster.add({ has: range(8, 32) });
@@ -55,14 +58,14 @@ describe('an honest cluster', () => {
     expect(seeders.map(({ sentBytes }) => Math.round(sentBytes / cluster.segmentBytes))).toEqual([16, 16]);
   });
 
-  it('prefers a node to a seeder', () => {
+  it('prefers a node over a seeder as the source', () => {
     const { cluster, hosts, copies } = storm(3, [{ has: image }]);
     cluster.run(hosts);
     expect(copies()).toBe(0);
   });
 
   it.each([1, 0.5, 0.3].flatMap((speed) => [1, 6].map((readers) => ({ speed, readers }))))(
-    'prefers a node at $speed of the speed of its $readers readers to a seeder, except for 2 % of the bytes',
+    'reads at most 2% from the seeder if a node has $speed of the link speed of its $readers readers',
     ({ speed, readers }) => {
       const cluster = new ModelCluster(2 * MIB, GBIT / 8);
       const seeder = cluster.add({ isSeeder: true, has: range(300), up: 10 * GBIT });
@@ -74,7 +77,7 @@ describe('an honest cluster', () => {
     },
   );
 
-  it('does not send a host with a slow link to the seeder', () => {
+  it('does not move a host to the seeder because its own link is slow', () => {
     const { cluster, hosts, seeder } = storm(2);
     cluster.run(hosts);
     cluster.run([cluster.add({ needs: image, down: GBIT / 20 })]);
@@ -82,7 +85,7 @@ describe('an honest cluster', () => {
     expect(seeder.sentBytes / cluster.segmentBytes).toBeLessThanOrEqual(image.length + 2);
   });
 
-  it('reads each segment from the origin once, also when the seeder dies', () => {
+  it('reads each segment from the origin once, even when the seeder dies', () => {
     const cluster = new ModelCluster();
     const seeder = cluster.add({ isSeeder: true, has: image });
     const hosts = cluster.addMany(12, () => ({ needs: image, hasOrigin: true }));
@@ -92,28 +95,34 @@ describe('an honest cluster', () => {
     expect((seeder.sentBytes + cluster.origin.sentBytes) / IMAGE_BYTES).toBeLessThan(1.05);
   });
 
-  it.each([2.5e6, 200e3])('blames no host and repeats nothing if all links have %i bytes per second', (link) => {
-    const { cluster, hosts, copies } = storm(6, [], new ModelCluster(MIB / 2, link));
-    cluster.run(hosts);
-    expect([copies().toFixed(2), cluster.everSetAside.size]).toEqual(['1.00', 0]);
-  });
+  it.each([2.5e6, 200e3])(
+    'suspends no host and resends nothing from the seeder if all links carry %i bytes per second',
+    (link) => {
+      const { cluster, hosts, copies } = storm(6, [], new ModelCluster(MIB / 2, link));
+      cluster.run(hosts);
+      expect([copies().toFixed(2), cluster.everSetAside.size]).toEqual(['1.00', 0]);
+    },
+  );
 
-  it.each(range(6))('blames no host and repeats little if all hosts stutter (seed %i)', (seed) => {
-    const random = createSeededRandom(seed);
-    const cluster = new ModelCluster(2 * MIB, 12.5e6);
-    const stutter = () => {
-      const isFrozen = range(200).map(() => random.next() < 0.3);
-      return (nowMs: number) => isFrozen[Math.floor(nowMs / 400)] === true;
-    };
-    const seeder = cluster.add({ isSeeder: true, has: image, isFrozen: stutter() });
-    const hosts = cluster.addMany(12, () => ({ needs: image, isFrozen: stutter() }));
-    expect(cluster.run(hosts)).toBeLessThan(25_000);
-    expect(cluster.everSetAside.size).toBe(0);
-    expect(seeder.sentBytes / (64 * MIB)).toBeLessThan(1.03);
-  });
+  it.each(range(6))(
+    'suspends no host and resends little from the seeder if all hosts freeze intermittently (seed %i)',
+    (seed) => {
+      const random = createSeededRandom(seed);
+      const cluster = new ModelCluster(2 * MIB, 12.5e6);
+      const stutter = () => {
+        const isFrozen = range(200).map(() => random.next() < 0.3);
+        return (nowMs: number) => isFrozen[Math.floor(nowMs / 400)] === true;
+      };
+      const seeder = cluster.add({ isSeeder: true, has: image, isFrozen: stutter() });
+      const hosts = cluster.addMany(12, () => ({ needs: image, isFrozen: stutter() }));
+      expect(cluster.run(hosts)).toBeLessThan(25_000);
+      expect(cluster.everSetAside.size).toBe(0);
+      expect(seeder.sentBytes / (64 * MIB)).toBeLessThan(1.03);
+    },
+  );
 
   it.each([2500, 3500, 4500].flatMap((busyMs) => [250, 750].map((laterMs) => ({ busyMs, laterMs }))))(
-    'repeats nothing if all nodes are busy for $busyMs ms, and recover $laterMs ms after each other',
+    'avoids resending segments from the seeder if all nodes are busy for $busyMs ms and recover $laterMs ms apart',
     ({ busyMs, laterMs }) => {
       const { cluster, hosts, copies } = storm(4);
       cluster.run(hosts, 1500);
@@ -128,7 +137,7 @@ describe('an honest cluster', () => {
     },
   );
 
-  it.each([0, 0.01])('waits for a seeder that sends at %f of its speed for a minute', (factor) => {
+  it.each([0, 0.01])('waits for a seeder that is throttled to %f of its speed for a minute', (factor) => {
     const cluster = new ModelCluster();
     const seeder = cluster.add({ isSeeder: true, has: image });
     const hosts = cluster.addMany(6, () => ({ needs: image, hasOrigin: true }));
@@ -142,14 +151,17 @@ describe('an honest cluster', () => {
     expect(seeder.sentBytes / IMAGE_BYTES).toBeLessThan(1.03);
   });
 
-  it.each([{ up: GBIT / 10 }, { up: GBIT / 10, down: GBIT / 10 }])('is hardly delayed by hosts with %o', (links) => {
-    const slow = { ...links, needs: image };
-    const { cluster, hosts, copies } = storm(14, [slow, slow]);
-    expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 5000);
-    expect(copies()).toBeLessThan(1.2);
-  });
+  it.each([{ up: GBIT / 10 }, { up: GBIT / 10, down: GBIT / 10 }])(
+    'barely delays the other hosts if two hosts have slow links: %o',
+    (links) => {
+      const slow = { ...links, needs: image };
+      const { cluster, hosts, copies } = storm(14, [slow, slow]);
+      expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 5000);
+      expect(copies()).toBeLessThan(1.2);
+    },
+  );
 
-  it('lets a new tracker adopt the running streams, in whichever order the hosts connect', () => {
+  it('lets a new tracker adopt the running streams, regardless of the order in which hosts connect', () => {
     const { cluster, hosts, copies } = storm(12);
     cluster.run(hosts, 1800);
     const before = hosts.map(({ streams }) => [...streams.values()]);
@@ -162,7 +174,7 @@ describe('an honest cluster', () => {
   });
 });
 
-describe('a slow source', () => {
+describe('slow sources', () => {
   it.each([
     [0, 1],
     [30e3, 1],
@@ -170,20 +182,20 @@ describe('a slow source', () => {
     [GBIT / 10, 1],
     [600e3, 10],
     [GBIT / 10, 10],
-  ])('that sends %i bytes per second to %i hosts is replaced by the seeder', (up, count) => {
+  ])('falls back to the seeder if a node sends only %i bytes per second to %i hosts', (up, count) => {
     const { cluster, hosts } = storm(count, [{ has: image, up }]);
     // In the model, a slow stream still occupies its share of the reader's link, so give the reader a faster link.
     for (const host of hosts) host.down = 4 * GBIT;
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
   });
 
-  it.each([4e6, 8e6, GBIT / 10])('that sends %i bytes per second is kept by a download in the background', (up) => {
+  it.each([4e6, 8e6, GBIT / 10])('keeps a slow source for a background download (%i bytes per second)', (up) => {
     const { cluster, copies } = storm(0, [{ has: image, up }]);
     expect(cluster.run([cluster.add({ needs: image, isBackground: true })])).toBeLessThan((1100 * IMAGE_BYTES) / up);
     expect(copies()).toBe(0);
   });
 
-  it.each([1500, 2500, 6000, 8000])('is kept by a download in the background that stands still for %i ms', (ms) => {
+  it.each([1500, 2500, 6000, 8000])('keeps the source of a background download that stalls for %i ms', (ms) => {
     const { cluster, copies } = storm(0, [{ has: image, up: 8e6 }]);
     const host = cluster.add({ needs: image, isBackground: true });
     cluster.run([host], 3000);
@@ -197,16 +209,21 @@ describe('a slow source', () => {
   it.each([
     { isAwaited: false, maxMs: 35_000 },
     { isAwaited: true, maxMs: 10_000 },
-  ])('that stops is replaced in the background within $maxMs ms; a user waits: $isAwaited', ({ isAwaited, maxMs }) => {
-    const { cluster } = storm(0, []);
-    const source = cluster.add({ has: image, up: 8e6 });
-    const hosts = [true, !isAwaited].map((isBackground) => cluster.add({ needs: image, isBackground, down: 4 * GBIT }));
-    cluster.run(hosts, 3000);
-    source.up = 0;
-    expect(cluster.run(isAwaited ? hosts.slice(1) : hosts)).toBeLessThan(BOUND_MS + maxMs);
-  });
+  ])(
+    'replaces a stopped source of a background download within $maxMs ms (a user is waiting: $isAwaited)',
+    ({ isAwaited, maxMs }) => {
+      const { cluster } = storm(0, []);
+      const source = cluster.add({ has: image, up: 8e6 });
+      const hosts = [true, !isAwaited].map((isBackground) =>
+        cluster.add({ needs: image, isBackground, down: 4 * GBIT }),
+      );
+      cluster.run(hosts, 3000);
+      source.up = 0;
+      expect(cluster.run(isAwaited ? hosts.slice(1) : hosts)).toBeLessThan(BOUND_MS + maxMs);
+    },
+  );
 
-  it('that stops is replaced soon if a user waits behind a download in the background', () => {
+  it('quickly replaces a stopped source if a user is waiting downstream of a background download', () => {
     const cluster = new ModelCluster();
     const needs = range(4);
     cluster.add({ isSeeder: true, has: needs });
@@ -220,20 +237,23 @@ describe('a slow source', () => {
     expect(cluster.run([awaited])).toBeLessThan(10_000);
   });
 
-  it.each([0, 30e3, 600e3])('that sends %i bytes per second is replaced in the background, too', (up) => {
-    const { cluster } = storm(0, [{ has: image, up }]);
-    const host = cluster.add({ needs: image, isBackground: true, down: 4 * GBIT });
-    expect(cluster.run([host])).toBeLessThan(BOUND_MS + 10_000);
-  });
+  it.each([0, 30e3, 600e3])(
+    'replaces a source that sends only %i bytes per second, even for a background download',
+    (up) => {
+      const { cluster } = storm(0, [{ has: image, up }]);
+      const host = cluster.add({ needs: image, isBackground: true, down: 4 * GBIT });
+      expect(cluster.run([host])).toBeLessThan(BOUND_MS + 10_000);
+    },
+  );
 
-  it.each([30e3, 600e3, GBIT / 10])('that sends %i bytes per second is replaced by other nodes', (up) => {
+  it.each([30e3, 600e3, GBIT / 10])('replaces a slow source with other nodes (%i bytes per second)', (up) => {
     const { cluster, hosts, copies } = storm(1, [{ has: image, up }, { has: image }, { has: image }]);
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 3000);
     expect(copies()).toBe(0);
   });
 
   it.each([1, 3, 6].flatMap((slow) => [1, 5].map((readers) => ({ slow, readers }))))(
-    'costs at most 12 s, or four times the time, with $slow slow hosts and $readers readers',
+    'limits the cost of slow sources to 12 s or 4x the ideal time ($slow slow hosts, $readers readers)',
     ({ slow, readers }) => {
       for (const [segmentBytes, segments] of [
         [2 * MIB, 4],
@@ -257,7 +277,7 @@ describe('a slow source', () => {
     },
   );
 
-  it('is kept if there is no other', () => {
+  it('keeps a slow source if there is no alternative', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: range(4), up: 200e3 * 4 });
     expect(cluster.run([cluster.add({ needs: range(4) })])).toBeLessThan(90_000);
@@ -265,7 +285,7 @@ describe('a slow source', () => {
   });
 });
 
-describe('a liar', () => {
+describe('malicious hosts', () => {
   const withProgress =
     (permille: number) =>
     (update: SegmentUpdate): SegmentUpdate => ({
@@ -287,8 +307,8 @@ describe('a liar', () => {
     'accuses its sources': { needs: image, lie: accuse },
   };
 
-  describe.each([1, 3])('with %i certificates', (count) => {
-    it.each(Object.keys(liars))('that %s delays others by at most about ten seconds', (kind) => {
+  describe.each([1, 3])('an attacker with %i certificates', (count) => {
+    it.each(Object.keys(liars))('delays other hosts by at most about ten seconds if a malicious host %s', (kind) => {
       const { cluster, hosts } = storm(
         10,
         range(count).map(() => liars[kind] ?? {}),
@@ -297,36 +317,39 @@ describe('a liar', () => {
     });
   });
 
-  it.each(Object.keys(liars))('that %s does not keep a single host from the origin', (kind) => {
+  it.each(Object.keys(liars))('lets a single host fall back to the origin despite a malicious host that %s', (kind) => {
     const cluster = new ModelCluster();
     cluster.add({ ...liars[kind], hasOrigin: true });
     expect(cluster.run([cluster.add({ needs: image, hasOrigin: true })])).toBeLessThan(BOUND_MS + 11_000);
   });
 
-  it.each([0, GBIT])('that needs a lot, and reads %i bytes per second, leaves the seeder to others', (down) => {
-    const cluster = new ModelCluster();
-    cluster.add({ isSeeder: true, has: range(8000) });
-    cluster.add({ needs: range(7000, 1000), down });
-    const idle = cluster.add({ needs: [9000] });
-    cluster.run([idle], 1000);
-    expect(cluster.run(cluster.addMany(4, () => ({ needs: image })))).toBeLessThan(2.2 * BOUND_MS);
-  });
+  it.each([0, GBIT])(
+    'keeps the seeder available when one host requests many segments and reads %i bytes per second',
+    (down) => {
+      const cluster = new ModelCluster();
+      cluster.add({ isSeeder: true, has: range(8000) });
+      cluster.add({ needs: range(7000, 1000), down });
+      const idle = cluster.add({ needs: [9000] });
+      cluster.run([idle], 1000);
+      expect(cluster.run(cluster.addMany(4, () => ({ needs: image })))).toBeLessThan(2.2 * BOUND_MS);
+    },
+  );
 
-  it('cannot keep the only holder busy by reading slowly', () => {
+  it('prevents a slow reader from monopolizing the only holder', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: image });
     cluster.run([cluster.add({ needs: image, down: 1e6 })], 1000);
     expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(5 * BOUND_MS + 3000);
   });
 
-  it('cannot take the only holder away from others by accusing it from two hosts', () => {
+  it('keeps using the only holder even if two hosts falsely report it as corrupt', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: image });
     cluster.addMany(2, () => ({ needs: image, lie: accuse }));
     expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(BOUND_MS + 11_000);
   });
 
-  it('stays set aside when it connects again, but not for ever', () => {
+  it('keeps a malicious host suspended when it reconnects, but not indefinitely', () => {
     const { cluster, hosts, others } = storm(6, [{ has: image, up: 0 }]);
     const setAside = () => cluster.scheduler.stats().setAside.map(({ peer }) => peer);
     cluster.run(hosts);

@@ -39,8 +39,8 @@ function setUp() {
   return { table, scheduler, send, decide, hold, end };
 }
 
-describe('a segment that no host has whole', () => {
-  it('is tried at three holders of a part, and then read from the origin', () => {
+describe('a segment that no host has in full', () => {
+  it('tries three partial holders before reading from the origin', () => {
     const { send, decide, hold, end } = setUp();
     for (const name of ['p', 'q', 'r', 's']) hold(name, [], [0]);
     send('a', { needs: [needOf([0], { hasOrigin: true })] });
@@ -51,7 +51,7 @@ describe('a segment that no host has whole', () => {
     expect(decide()).toEqual(['a reads 0 from origin']);
   });
 
-  it('is tried at three holders of a part before a seeder', () => {
+  it('tries three partial holders before reading from a seeder', () => {
     const { send, decide, hold, end } = setUp();
     hold('seeder', [0]);
     for (const name of ['p', 'q', 'r', 's']) hold(name, [], [0]);
@@ -63,28 +63,31 @@ describe('a segment that no host has whole', () => {
     expect(decide()).toEqual(['a reads 0 from seeder']);
   });
 
-  it.each([1, 2, 3])('blames no host, and keeps its readers, after wrong guesses at %d holders of a part', (count) => {
-    const { table, send, decide, hold, end } = setUp();
-    const holders = ['p', 'q', 'r'].slice(0, count);
-    hold('seeder', [0]);
-    for (const name of holders) hold(name, [], [0]);
-    send('a', { needs: [needOf([0])] });
-    for (const name of holders) {
-      expect(decide()).toEqual([`a reads 0 from ${name}`]);
-      // The holder starts fetching the rest of the segment, but too late for this stream.
-      send(name, { needs: [needOf([0])] });
-      const [need] = table.hosts.get(peer(name))?.needs.values() ?? [];
-      if (need) table.start(need, peer('seeder'), true, 0);
-      end('a', name, 'absent');
-      end(name, 'seeder', 'dropped');
-    }
-    expect(decide()).toEqual(['a reads 0 from seeder']);
-    expect(table.hosts.get(peer('a'))?.avoided.size).toBe(0);
-    send('b', { needs: [needOf([0])] });
-    expect(decide()).toEqual(['b reads 0 from a']);
-  });
+  it.each([1, 2, 3])(
+    'penalizes no host and keeps the reader usable as a relay after misses at %d partial holders',
+    (count) => {
+      const { table, send, decide, hold, end } = setUp();
+      const holders = ['p', 'q', 'r'].slice(0, count);
+      hold('seeder', [0]);
+      for (const name of holders) hold(name, [], [0]);
+      send('a', { needs: [needOf([0])] });
+      for (const name of holders) {
+        expect(decide()).toEqual([`a reads 0 from ${name}`]);
+        // The holder starts fetching the rest of the segment, but too late for this stream.
+        send(name, { needs: [needOf([0])] });
+        const [need] = table.hosts.get(peer(name))?.needs.values() ?? [];
+        if (need) table.start(need, peer('seeder'), true, 0);
+        end('a', name, 'absent');
+        end(name, 'seeder', 'dropped');
+      }
+      expect(decide()).toEqual(['a reads 0 from seeder']);
+      expect(table.hosts.get(peer('a'))?.avoided.size).toBe(0);
+      send('b', { needs: [needOf([0])] });
+      expect(decide()).toEqual(['b reads 0 from a']);
+    },
+  );
 
-  it('waits a second for a busy holder of a part, and then reads from it anyway', () => {
+  it('waits a second for a busy partial holder, and then reads from it anyway', () => {
     const { send, decide, hold } = setUp();
     hold('seeder', [0]);
     hold('p', [1, 2, 3, 4], [0]);
@@ -95,7 +98,7 @@ describe('a segment that no host has whole', () => {
     expect(range(3).flatMap(() => decide())).toEqual(['a reads 0 from p']);
   });
 
-  it('is read from a holder of a part again when that has all of it', () => {
+  it('retries a partial holder once it has the complete segment', () => {
     const { send, decide, hold, end } = setUp();
     hold('b', [], [0]);
     send('a', { needs: [needOf([0])] });
@@ -106,7 +109,7 @@ describe('a segment that no host has whole', () => {
     expect(decide()).toEqual(['a reads 0 from b']);
   });
 
-  it('is read from the origin by one host that can, and passed on when that has ended', () => {
+  it('assigns the origin read to one host that has an origin, and distributes the segment after it finishes', () => {
     const { send, decide, end } = setUp();
     send('a', { needs: [needOf([0])] });
     for (const name of ['b', 'c']) send(name, { needs: [needOf([0], { hasOrigin: true })] });
@@ -116,7 +119,7 @@ describe('a segment that no host has whole', () => {
     expect(new Set(decide(2).map((line) => line[0]))).toEqual(new Set(['a', 'c']));
   });
 
-  it('is reported as unavailable once for each change, but not while the tracker settles', () => {
+  it('reports a segment as unavailable once per change, but not while the tracker is settling', () => {
     const { scheduler, send, decide, hold } = setUp();
     send('a', { needs: [needOf([0])] });
     expect(decide(250, true)).toEqual([]);
@@ -127,7 +130,7 @@ describe('a segment that no host has whole', () => {
     expect([...decide(), ...decide()]).toEqual(['a stops 0', 'a cannot get 0']);
   });
 
-  it('is not unavailable because one connection broke', () => {
+  it('does not report a segment as unavailable after a single connection failure', () => {
     const { send, decide, hold, end } = setUp();
     hold('b', [0]);
     send('a', { needs: [needOf([0])] });
@@ -136,7 +139,7 @@ describe('a segment that no host has whole', () => {
     expect([...decide(230), ...decide(), ...decide()]).toEqual(['a stops 0', 'a reads 0 from b']);
   });
 
-  it('does not keep a host from later packs', () => {
+  it("does not let unavailable segments block a host's later packs", () => {
     const { send, decide, hold } = setUp();
     hold('b', [0]);
     send('a', { needs: [...range(5).map((n) => needOf(range(64), { pack: `${n}` as PackId })), needOf([0])] });
@@ -144,8 +147,8 @@ describe('a segment that no host has whole', () => {
   });
 });
 
-describe('reports that cross a notice', () => {
-  it('neither end nor revive the stream that has replaced theirs', () => {
+describe('reports that cross a notice in flight', () => {
+  it('ignores stale reports about a stream that has been replaced', () => {
     const { scheduler, send, decide, hold, end } = setUp();
     for (const name of ['b', 'c']) hold(name, [0]);
     send('a', { needs: [needOf([0])] });
@@ -158,7 +161,7 @@ describe('reports that cross a notice', () => {
     expect(scheduler.stats()).toMatchObject({ streams: 1, waitingSegments: 0 });
   });
 
-  it('do not revive a cancelled stream', () => {
+  it('does not revive a canceled stream after a stale progress report', () => {
     const { scheduler, send, decide, hold } = setUp();
     hold('b', [0]);
     send('a', { needs: [needOf([0])] });
@@ -169,14 +172,14 @@ describe('reports that cross a notice', () => {
     expect(scheduler.stats()).toMatchObject({ streams: 0, waitingSegments: 1 });
   });
 
-  it('cannot leave a host waiting for a stream that it does not run', () => {
+  it('reassigns a stream that the host is not running', () => {
     const { send, decide, hold } = setUp();
     hold('b', [0]);
     send('a', { needs: [needOf([0])] });
     expect(range(24).flatMap(() => decide())).toEqual(['a reads 0 from b', 'a reads 0 from b']);
   });
 
-  it('are not adopted if they form a circle', () => {
+  it('does not adopt streams that form a cycle', () => {
     const { send, decide } = setUp();
     send('a', { needs: [needOf([0])], progress: [{ ...from('b'), isWhole: true, permille: 10 }] });
     send('b', { needs: [needOf([0])], progress: [{ ...from('a'), isWhole: true, permille: 10 }] });
@@ -184,7 +187,7 @@ describe('reports that cross a notice', () => {
   });
 });
 
-it('has one host take all of a segment only if many hosts need parts of it', () => {
+it('makes one host fetch an entire segment only if many hosts need parts of it', () => {
   const wholeStreams = (count: number): number => {
     const { scheduler, send, hold } = setUp();
     hold('seeder', [0]);
@@ -195,7 +198,7 @@ it('has one host take all of a segment only if many hosts need parts of it', () 
   expect([wholeStreams(2), wholeStreams(10)]).toEqual([0, 1]);
 });
 
-it('sets a source aside when two hosts have received wrong bytes, but never a seeder', () => {
+it('suspends a node after two hosts receive corrupt data from it, but never a seeder', () => {
   for (const source of ['liar', 'seeder']) {
     const { scheduler, send, decide, hold, end } = setUp();
     hold(source, [0]);
@@ -210,7 +213,7 @@ it('sets a source aside when two hosts have received wrong bytes, but never a se
   }
 });
 
-it('counts a segment as at risk until it has seen streams bring it to enough hosts', () => {
+it('counts a segment as at risk until the tracker has seen it delivered to enough hosts', () => {
   const { scheduler, send, decide, hold, end } = setUp();
   hold('seeder', [0]);
   send('a', { needs: [needOf([0, 1])] });
@@ -227,7 +230,7 @@ it('counts a segment as at risk until it has seen streams bring it to enough hos
 it.each([
   ['seeder', 2 * NODE_PACKS.max],
   ['node', 64_000], // 500 GiB in packs of 8 MiB
-])('finds the oldest pack of a %s that has %i packs', (holder, count) => {
+])('still finds the oldest pack of a %s that holds %i packs', (holder, count) => {
   const { send, decide, hold } = setUp();
   hold(holder, [0]);
   send(holder, { holdings: range(count).map((n) => ({ pack: `${n}` as PackId, whole: [0], partial: [] })) });
@@ -235,7 +238,7 @@ it.each([
   expect(decide()).toEqual([`a reads 0 from ${holder}`]);
 });
 
-it('remembers a bounded number of holdings and needs for a node', () => {
+it('bounds the number of holdings and needs stored per node', () => {
   const { table, send, decide } = setUp();
   const packs = range(NODE_PACKS.max + 100).map((n) => `${n}` as PackId);
   const segments = range(64);
@@ -249,7 +252,7 @@ it('remembers a bounded number of holdings and needs for a node', () => {
 });
 
 it.each(['seeder', 'holder'])(
-  'a host that calls all its needs urgent takes no slot of a %s, and at most 12 streams',
+  'limits a host that marks all needs urgent to 12 streams, and keeps the slots of the %s free for others',
   (source) => {
     const { table, send, decide, hold } = setUp();
     hold(source, range(64));
@@ -267,7 +270,7 @@ it.each(['seeder', 'holder'])(
   },
 );
 
-describe('any sequence of updates', () => {
+describe('random sequences of updates', () => {
   function expectConsistent({ hosts, packs, roots, idleSegments }: StreamTable): void {
     const problems: string[] = [];
     const check = (isTrue: boolean, problem: string) => void (isTrue || problems.push(problem));
@@ -291,7 +294,7 @@ describe('any sequence of updates', () => {
     expect(problems).toEqual([]);
   }
 
-  it.each(range(40))('keeps the tables consistent, lets all needs be served, and leaves nothing (seed %i)', (seed) => {
+  it.each(range(40))('keeps the tables consistent, serves all needs, and leaks no state (seed %i)', (seed) => {
     const random = createSeededRandom(seed);
     const below = (count: number): number => Math.floor(random.next() * count);
     const pick = <T>(values: readonly T[]): T => values[below(values.length)] as T;
@@ -344,7 +347,7 @@ describe('any sequence of updates', () => {
   });
 });
 
-describe('a reader that does not report', () => {
+describe('readers that do not report progress', () => {
   /**
    * Eight hosts each read one segment from a seeder, but only `reporting` of them report progress. Returns the
    * resulting notices.
@@ -361,11 +364,11 @@ describe('a reader that does not report', () => {
     });
   }
 
-  it('loses its stream after five seconds', () => {
+  it('reassigns the stream of a silent reader after five seconds', () => {
     expect(noticesWith(7, 6)).toContain('h7 reads 7 from seeder');
   });
 
-  it('keeps its stream for half a minute if most readers are late too', () => {
+  it('keeps the stream of a silent reader for 30 s if most readers report late', () => {
     expect(noticesWith(2, 29)).toEqual([]);
     expect(noticesWith(2, 31)).toContain('h7 reads 7 from seeder');
   });
@@ -382,7 +385,7 @@ describe('the monitor', () => {
     progress: [{ ...from(source, segment), isWhole, permille }],
   });
 
-  it('leaves a silent source for a node that has only a part of the segment', () => {
+  it('replaces a silent source with a node that has only part of the segment', () => {
     const { send, decide, hold } = setUp();
     hold('liar', [0]);
     hold('b', [], [0]);
@@ -391,7 +394,7 @@ describe('the monitor', () => {
     expect(noticesOf(decide, 6, () => send('a', progressOf('liar', 0, 0, false)))).toContain('a reads 0 from b');
   });
 
-  it('keeps a read from the origin that waits for two seconds', () => {
+  it('keeps an origin read that stalls for two seconds', () => {
     const { send, decide } = setUp();
     const need = (segment: number) => ({ needs: [needOf([segment], { hasOrigin: true, segmentBytes: 256 * MIB })] });
     send('a', need(0));
@@ -407,7 +410,7 @@ describe('the monitor', () => {
     expect(noticesOf(decide, 2, report)).toEqual([]);
   });
 
-  it('keeps an urgent stream of a few chunks, although another host needs the segment', () => {
+  it('keeps an urgent stream of a few chunks even if another host needs the segment', () => {
     const { table, send, decide, hold } = setUp();
     hold('seeder', [0]);
     send('guest', { needs: [needOf([0], { shares: [50], urgent: [{ segment: 0, position: 0 }] })] });

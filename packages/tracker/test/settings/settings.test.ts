@@ -107,7 +107,7 @@ async function start() {
   return { ...world, seeder, a, b };
 }
 
-describe('the signed form of a setting', () => {
+describe('the signed encoding of a setting', () => {
   const changes: readonly SettingChange[] = [
     budget(3e6),
     { kind: 'configuredBudget' },
@@ -116,7 +116,7 @@ describe('the signed form of a setting', () => {
     { kind: 'seederBudget', budget: { bytesPerSecond: 5, reads: 2 } },
   ];
 
-  test('does not change, because hosts save it', async () => {
+  test('keeps the encoding of settings stable, because hosts persist it', async () => {
     const encoded = await Promise.all(changes.map(async (change) => encodeSetting(await signed(change, 1.75e12))));
     expect(createHash('sha256').update(Buffer.concat(encoded)).digest('hex')).toBe(
       'c41c8a71a0746414498f64638f20df267b3eea1d92ff1aea20db5c6eaeae99bd',
@@ -124,7 +124,7 @@ describe('the signed form of a setting', () => {
     expect(encoded.map((bytes) => decodeSetting(bytes).change)).toEqual(changes);
   });
 
-  test('is not genuine if any byte is changed', async () => {
+  test('rejects a setting in which any byte was modified', async () => {
     const bytes = encodeSetting(await signed(ban('x'), 1.75e12));
     const isAccepted = (candidate: Uint8Array): boolean => {
       try {
@@ -139,12 +139,12 @@ describe('the signed form of a setting', () => {
     );
   });
 
-  test('cannot have a reason that other hosts would refuse', async () => {
+  test('refuses to sign a ban reason that other hosts would reject', async () => {
     for (const reason of ['two\nlines', 'x'.repeat(256)])
       await expect(signed({ kind: 'ban', peer: 'x' as PeerId, reason }, 1)).rejects.toThrow(/one line|does not fit/);
   });
 
-  test('decides between two of the same time, and a full table takes only known subjects', async () => {
+  test('breaks ties between settings with the same timestamp, and accepts only known subjects when the table is full', async () => {
     const [one, other] = [await signed(budget(1), 5), await signed(budget(2), 5)];
     const table = (setting: ClusterSetting) => new Map([[subjectOf(setting), setting]]);
     expect(isNewIn(table(one), other)).not.toBe(isNewIn(table(other), one));
@@ -157,8 +157,8 @@ describe('the signed form of a setting', () => {
   });
 });
 
-describe('a setting', () => {
-  test('of a seeder is followed by all members at once, and the seeder learns by which', async () => {
+describe('distribution of settings', () => {
+  test("applies a seeder's setting on all members immediately, and reports which of them confirmed it", async () => {
     const { add, clock, seeder, a, b } = await start();
     const second = add('T');
     await clock.advance(5000);
@@ -168,12 +168,12 @@ describe('a setting', () => {
     for (const { followed } of [seeder, second, a, b]) expect(followed).toEqual([budget(3e6), ban('a')]);
   });
 
-  test('cannot come from a node', async () => {
+  test('refuses to issue a setting on a node', async () => {
     const { a } = await start();
     await expect(a.issue(budget(1))).rejects.toThrow('only a seeder');
   });
 
-  test('reaches a host that comes later, even through a tracker that has lost it', async () => {
+  test('delivers a setting to a host that joins later, even through a tracker that lost it in a restart', async () => {
     const { add, clock, seeder, a } = await start();
     for (const change of [ban('x'), ban('y'), { kind: 'unban', peer: 'x' }] as SettingChange[])
       await seeder.issue(change);
@@ -184,7 +184,7 @@ describe('a setting', () => {
     expect(a.followed).toHaveLength(3);
   });
 
-  test('reaches a new host beside more than a thousand bans', async () => {
+  test('delivers more than a thousand bans to a new host', async () => {
     const { add, clock } = createWorld();
     const saved = await Promise.all(Array.from({ length: 1100 }, (_, at) => signed(ban(`x${at}`), 1)));
     add('S', { saved });
@@ -194,7 +194,7 @@ describe('a setting', () => {
     expect(a.followed.length).toBe(1100);
   });
 
-  test('of an earlier run is passed on but not followed again, and a new one counts although that one is ahead', async () => {
+  test('distributes a saved setting without reapplying it, and supersedes it even if its timestamp is in the future', async () => {
     const { add, clock } = createWorld();
     const [seeder, node] = [add('S', { saved: [await signed(budget(8e6), 9e15)] }), add('a')];
     await clock.advance(5000);
@@ -202,7 +202,7 @@ describe('a setting', () => {
     expect([seeder.followed, node.followed]).toEqual([[budget(3e6)], [budget(8e6), budget(3e6)]]);
   });
 
-  test('that a host cannot save is not confirmed, and is followed after its next connect', async () => {
+  test('does not confirm a setting that the host cannot save, and applies it after reconnecting', async () => {
     const { add, clock, seeder } = await start();
     const saved: SettingChange[] = [];
     let isFull = true;
@@ -220,7 +220,7 @@ describe('a setting', () => {
     expect(saved).toEqual([budget(3e6)]);
   });
 
-  test('that its issuer cannot save is sent to no host', async () => {
+  test('does not distribute a setting that its issuer cannot save', async () => {
     const { add, clock, a } = await start();
     const full = add('T', { onSetting: () => Promise.reject(new Error('the disk is full')) });
     await clock.advance(5000);
@@ -229,14 +229,14 @@ describe('a setting', () => {
   });
 });
 
-describe('the list of hosts', () => {
+describe('the host list', () => {
   const peer = 'x' as PeerId;
   const approval: SettingChange = { kind: 'approval', peer, name: 'compute-1', group: 'bank' };
   const removal: SettingChange = { kind: 'removal', peer, name: 'compute-1', reason: 'sold' };
   const signEntries = (length: number) =>
     Promise.all(Array.from({ length }, (_, at) => signed(hostEntry(`x${at}`), 1)));
 
-  test('has a signed form that does not change', async () => {
+  test('keeps the signed encoding of host list entries stable', async () => {
     const seeder: SettingChange = { ...hostEntry('y'), role: 'seeder', hasClusterKey: true, zone: '' };
     const changes = [hostEntry(peer), seeder, { ...hostEntry('z'), hasClusterKey: true }, approval, removal];
     const encoded = await Promise.all(changes.map(async (change) => encodeSetting(await signed(change, 1.75e12))));
@@ -246,12 +246,12 @@ describe('the list of hosts', () => {
     );
   });
 
-  test('has changes that replace neither each other nor a ban', () => {
+  test("stores a host's entry, approval, removal and ban under separate subjects", () => {
     const subjects = [hostEntry(peer), approval, removal, ban(peer)].map((change) => subjectOf({ change }));
     expect(new Set(subjects).size).toBe(4);
   });
 
-  test('has no change that is too long for a message', async () => {
+  test('fits the largest possible host list change into a message', async () => {
     const entry = hostEntry('x'.repeat(52), 'x'.repeat(63));
     for (const change of [entry, { ...removal, peer: entry.peer, name: entry.name, reason: 'x'.repeat(255) }]) {
       const bytes = settingsChannel.update.encode({
@@ -263,17 +263,20 @@ describe('the list of hosts', () => {
     await expect(signed(hostEntry(peer, 'x'.repeat(64)), 1)).rejects.toThrow('one line');
   });
 
-  test.for([0, 1023, 1024])('goes to a tracker only as far as that lacks it, beside %i entries', async (count) => {
-    const { add, addHostile, uploads, clock } = createWorld();
-    const entries = await signEntries(count);
-    const table = [...entries, await signed({ ...approval, group: 'earlier' }, 1)].map(encodeSetting);
-    addHostile('S', (send) => messagesOf(table).forEach(({ settings }) => send(settings)));
-    add('a', { saved: [...entries, await signed(approval, 2), await signed(removal, 2)] });
-    await clock.advance(5000);
-    expect(uploads).toEqual([approval, removal]);
-  });
+  test.for([0, 1023, 1024])(
+    'uploads only the settings that the tracker is missing, with %i entries already shared',
+    async (count) => {
+      const { add, addHostile, uploads, clock } = createWorld();
+      const entries = await signEntries(count);
+      const table = [...entries, await signed({ ...approval, group: 'earlier' }, 1)].map(encodeSetting);
+      addHostile('S', (send) => messagesOf(table).forEach(({ settings }) => send(settings)));
+      add('a', { saved: [...entries, await signed(approval, 2), await signed(removal, 2)] });
+      await clock.advance(5000);
+      expect(uploads).toEqual([approval, removal]);
+    },
+  );
 
-  test('reaches all hosts of a large cluster, and the node that brings it keeps its session', async () => {
+  test('distributes the host list to a large cluster without disconnecting the node that uploads it', async () => {
     const { add, addHostile, clock } = createWorld();
     const seeder = add('S');
     const listener = add('a');
@@ -287,12 +290,12 @@ describe('the list of hosts', () => {
   });
 });
 
-describe('the limit of the seeder that is the tracker', () => {
+describe('the origin limit of the seeder acting as the tracker', () => {
   const ownLimitOf = (bytesPerSecond: () => number) => ({
     ownLimit: () => ({ bytesPerSecond: bytesPerSecond(), reads: 1 }),
   });
 
-  test('is signed once for each change, and reaches a host that was away, also without a seeder', async () => {
+  test('signs the limit once per change, and delivers it to a host that was offline, even without a seeder', async () => {
     const { add, clock } = createWorld();
     let rate = 1000.5;
     const [seeder, a, away] = [
@@ -314,7 +317,7 @@ describe('the limit of the seeder that is the tracker', () => {
     expect([a.limits, returned.limits]).toEqual([[1000, 2000], [2000]]);
   });
 
-  test.for([0, 5000])('is that of another seeder, if it has none and starts %i ms later', async (ms) => {
+  test.for([0, 5000])("keeps another seeder's limit if the tracker has none and starts %i ms later", async (ms) => {
     const { add, clock } = createWorld();
     let limit = { bytesPerSecond: 5, reads: Infinity };
     const [limited, a] = [add('T', { ownLimit: () => limit }), add('a')];
@@ -329,7 +332,7 @@ describe('the limit of the seeder that is the tracker', () => {
     expect(a.limits.at(-1)).toBe(Infinity);
   });
 
-  test('ends with a budget of an operator, also if its seeder is gone', async () => {
+  test("lets an operator's budget lift the limit of a seeder that no longer exists", async () => {
     const { add, clock } = createWorld();
     const seeder = add('S', {
       saved: [await signSetting({ kind: 'seederBudget', budget: { bytesPerSecond: 7, reads: 1 } }, 1, issuerOf('T'))],
@@ -342,7 +345,7 @@ describe('the limit of the seeder that is the tracker', () => {
     expect(seeder.limits).toEqual([Infinity]);
   });
 
-  test('wins over that of another seeder, even if the clock of that one was ahead', async () => {
+  test("overrides another seeder's limit, even if that seeder's clock was ahead", async () => {
     const { add, clock } = createWorld();
     const ahead = await signed({ kind: 'seederBudget', budget: { bytesPerSecond: 7, reads: 1 } }, 9e15);
     const hosts = [
@@ -359,13 +362,13 @@ describe('the limit of the seeder that is the tracker', () => {
   });
 });
 
-describe('a hostile', () => {
+describe('malicious hosts and trackers', () => {
   const forgeries = async (): Promise<Uint8Array[]> => {
     const genuine = await signSetting(budget(3e6), 9e12, issuerOf('T'));
     return Array.from({ length: 100 }, (_, i) => encodeSetting({ ...genuine, change: budget(i + 1) }));
   };
 
-  test('host cannot forge or roll back a setting, and the tracker verifies one forgery per session', async () => {
+  test('prevents a host from forging or rolling back a setting, and verifies only one forgery per session', async () => {
     const { addHostile, checks, clock, seeder, a } = await start();
     const send = addHostile('h');
     await clock.advance(5000);
@@ -378,7 +381,7 @@ describe('a hostile', () => {
     expect([a.followed, seeder.followed, [...checks]]).toEqual([[budget(3e6)], [budget(3e6)], [['S', 1]]]);
   });
 
-  test('host cannot confirm for another one', async () => {
+  test('prevents a host from confirming a setting on behalf of another host', async () => {
     const { add, addHostile, clock, seeder } = await start();
     const send = addHostile('h');
     add('c', {
@@ -391,7 +394,7 @@ describe('a hostile', () => {
     expect((await seeder.issue(budget(1))).notTaken).toEqual(['c']);
   });
 
-  test('tracker cannot forge or roll back a setting, and a host verifies one forgery', async () => {
+  test('prevents a tracker from forging or rolling back a setting, and verifies only one forgery', async () => {
     const { add, addHostile, checks, clock } = createWorld();
     const [old, own, forged] = [
       await signed(budget(8), 1),
@@ -404,7 +407,7 @@ describe('a hostile', () => {
     expect([node.followed, checks.get('a')]).toEqual([[], 1]);
   });
 
-  test('tracker cannot make a host try to save the same setting again and again', async () => {
+  test('prevents a tracker from making a host repeatedly try to save the same setting', async () => {
     const { add, addHostile, clock } = createWorld();
     const settings = Array<Uint8Array>(100).fill(encodeSetting(await signed(budget(8), 1)));
     addHostile('S', (send) => send(settings));

@@ -11,7 +11,7 @@ import type { Laws, PackCacheHarness } from './subject.ts';
 const scopes = [publicScope];
 
 export function discardingLaws({ open }: Laws): void {
-  test('a discarded pack is forgotten with its bytes, others are not, and listeners hear of it once', async () => {
+  test('removes a discarded pack and its data, leaves other packs intact, and notifies listeners once', async () => {
     const cache = await open();
     const [pack, other] = [await addWhole(cache, { seed: 1 }), await addWhole(cache, { seed: 2 })];
     const { id } = pack.descriptor;
@@ -32,7 +32,7 @@ export function discardingLaws({ open }: Laws): void {
     expectBytes(await cache.readChunks(other.descriptor.id, 0, 11), other.bytes);
   });
 
-  test('unknown packs are passed over', async () => {
+  test('ignores unknown packs when discarding', async () => {
     const cache = await open();
     const notified: string[] = [];
     cache.onAbsent((absent) => notified.push(absent));
@@ -41,7 +41,7 @@ export function discardingLaws({ open }: Laws): void {
     expect(notified).toEqual([]);
   });
 
-  test('a pinned pack stays as it is, and goes when it is discarded without its pins', async () => {
+  test('does not discard a pinned pack until it is unpinned', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const { id } = pack.descriptor;
@@ -54,7 +54,7 @@ export function discardingLaws({ open }: Laws): void {
     await expectForgotten(cache, pack);
   });
 
-  test('a referenced pack is gone for others at once, and can be read until its last reference is released', async () => {
+  test('hides a discarded pack immediately, but keeps it readable until its last reference is released', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const { id } = pack.descriptor;
@@ -83,7 +83,7 @@ export function discardingLaws({ open }: Laws): void {
     expect(notified).toEqual([id]);
   });
 
-  test('a pack that is wanted again while somebody still reads it has what it had', async () => {
+  test('restores the chunks of a discarded pack that is re-added while still referenced', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const { id } = pack.descriptor;
@@ -106,7 +106,7 @@ export function discardingLaws({ open }: Laws): void {
 
 /** Tests for packs that are re-added after a discard, or used during one. */
 export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCacheHarness): void {
-  test('a pack that is wanted again afterwards is empty, and can be written', async () => {
+  test('re-adds a fully removed pack as empty and writable', async () => {
     const cache = await open();
     for (const isReferenced of [false, true]) {
       const pack = await addWhole(cache, { seed: 1 });
@@ -124,7 +124,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCach
     }
   });
 
-  test('a pack that is added at the moment when it is discarded is whole, empty or unknown, and can be written', async () => {
+  test('leaves a pack complete or empty, and writable, when addPack races with discard', async () => {
     const cache = await open();
     for (let round = 0; round < 10; round += 1) {
       const pack = await addWhole(cache, { seed: 1 });
@@ -142,7 +142,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCach
     }
   });
 
-  test('a read under way when its pack is discarded gets the right bytes or an error, never others', async () => {
+  test('returns correct data or an error, never corrupt data, when a read races with discard', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1, chunkCount: 64 });
     const { id } = pack.descriptor;
@@ -158,7 +158,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCach
   });
 
   if (capabilities.isDurable) {
-    test('a discarded pack does not come back with the next start, referenced or not, and one that was wanted again does', async () => {
+    test('keeps discarded packs removed after a restart, even if referenced, but retains a re-added pack', async () => {
       const { cache, reopen } = await subject();
       const packs: SamplePack[] = [];
       for (const seed of [1, 2, 3]) packs.push(await addWhole(cache, { seed }));

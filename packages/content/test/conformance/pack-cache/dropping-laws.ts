@@ -8,7 +8,7 @@ import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws, PackCacheHarness } from './subject.ts';
 
 export function droppingLaws({ open, subject }: Laws, { capabilities }: PackCacheHarness): void {
-  test('dropped chunks are absent, the others stay, and they can be written anew', async () => {
+  test('marks only the dropped chunks as absent, and allows them to be rewritten', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const { id } = pack.descriptor;
@@ -24,7 +24,7 @@ export function droppingLaws({ open, subject }: Laws, { capabilities }: PackCach
     expect(cache.usage().presentBytes).toBe(pack.bytes.length);
   });
 
-  test('listeners hear of a drop, and of the chunks when they come back', async () => {
+  test('notifies listeners when chunks are dropped and when they are rewritten', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const notified: unknown[] = [];
@@ -35,7 +35,7 @@ export function droppingLaws({ open, subject }: Laws, { capabilities }: PackCach
     expect(notified).toEqual([pack.descriptor.id, [pack.descriptor.id, 0, 0b0010]]);
   });
 
-  test('absent chunks and unknown packs are passed over', async () => {
+  test('ignores absent chunks and unknown packs when dropping chunks', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const notified: unknown[] = [];
@@ -46,7 +46,7 @@ export function droppingLaws({ open, subject }: Laws, { capabilities }: PackCach
     expect(notified).toEqual([]);
   });
 
-  test('a good cache verifies wholly, and says how far it is', async () => {
+  test('verifies every chunk of an intact cache and reports progress', async () => {
     const cache = await open();
     const packs = [await addWhole(cache, { seed: 1 }), await addWhole(cache, { seed: 2 })];
     const partial = samplePack({ seed: 3 });
@@ -61,7 +61,7 @@ export function droppingLaws({ open, subject }: Laws, { capabilities }: PackCach
   });
 
   if (capabilities.isDamageable) {
-    test('verify finds what was damaged, drops it and keeps the rest', async () => {
+    test('detects and drops a corrupt chunk during verification, and keeps the rest', async () => {
       const { cache, damage } = await subject();
       const pack = await addWhole(cache, { seed: 1 });
       const other = await addWhole(cache, { seed: 2 });

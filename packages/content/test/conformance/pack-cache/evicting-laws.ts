@@ -5,7 +5,7 @@ import { addWhole, expectBytes, expectCode, knownIds } from './subject.ts';
 import type { Laws } from './subject.ts';
 
 export function evictingLaws({ open }: Laws): void {
-  test('nothing is evicted while everything fits', async () => {
+  test('evicts nothing while the cache is within its limit', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     expect(await cache.evict(pack.bytes.length)).toEqual({
@@ -17,7 +17,7 @@ export function evictingLaws({ open }: Laws): void {
     expect(knownIds(cache)).toEqual([pack.descriptor.id]);
   });
 
-  test('packs go in the order of their last use until the rest fits', async () => {
+  test('evicts the least recently used packs until the cache is within its limit', async () => {
     const cache = await open();
     const [a, b, c] = [
       await addWhole(cache, { seed: 1 }),
@@ -36,7 +36,7 @@ export function evictingLaws({ open }: Laws): void {
     expect(knownIds(cache)).toEqual([a.descriptor.id, c.descriptor.id].sort());
   });
 
-  test('only the packs that are named go, and not while they are in use', async () => {
+  test('evicts only the specified packs, and skips those that are referenced', async () => {
     const cache = await open();
     const [kept, gone, referenced] = [
       await addWhole(cache, { seed: 1 }),
@@ -49,28 +49,31 @@ export function evictingLaws({ open }: Laws): void {
     expect(knownIds(cache)).toEqual([kept.descriptor.id, referenced.descriptor.id].sort());
   });
 
-  test('a pack that is named goes although it takes no room', async () => {
+  test('evicts a specified pack even if it uses no space', async () => {
     const cache = await open();
     const { descriptor } = samplePack({ seed: 1 });
     await cache.addPack(descriptor);
     expect(await cache.evict(0, { only: new Set([descriptor.id]) })).toMatchObject({ evictedPacks: 1 });
   });
 
-  test.for(['readChunks', 'writePiece', 'reference'] as const)('%s counts as use', async (use) => {
-    const cache = await open();
-    const used = samplePack({ seed: 1 });
-    await cache.addPack(used.descriptor);
-    await cache.writePiece(used.piece(0));
-    const other = await addWhole(cache, { seed: 2 });
-    if (use === 'readChunks') await cache.readChunks(used.descriptor.id, 0, 1);
-    else if (use === 'writePiece') await cache.writePiece(used.piece(1));
-    else cache.reference([used.descriptor.id]).release();
-    await cache.evict(cache.usage().presentBytes - 1);
-    expect(knownIds(cache)).toEqual([used.descriptor.id]);
-    expect(await cache.findPack(other.descriptor.id)).toBeUndefined();
-  });
+  test.for(['readChunks', 'writePiece', 'reference'] as const)(
+    'treats %s as a use of the pack for LRU ordering',
+    async (use) => {
+      const cache = await open();
+      const used = samplePack({ seed: 1 });
+      await cache.addPack(used.descriptor);
+      await cache.writePiece(used.piece(0));
+      const other = await addWhole(cache, { seed: 2 });
+      if (use === 'readChunks') await cache.readChunks(used.descriptor.id, 0, 1);
+      else if (use === 'writePiece') await cache.writePiece(used.piece(1));
+      else cache.reference([used.descriptor.id]).release();
+      await cache.evict(cache.usage().presentBytes - 1);
+      expect(knownIds(cache)).toEqual([used.descriptor.id]);
+      expect(await cache.findPack(other.descriptor.id)).toBeUndefined();
+    },
+  );
 
-  test('an evicted pack is forgotten, its descriptor too', async () => {
+  test('removes the descriptor along with the chunks of an evicted pack', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const { id } = pack.descriptor;
@@ -82,7 +85,7 @@ export function evictingLaws({ open }: Laws): void {
     expect(cache.usage()).toMatchObject({ packs: 0, presentBytes: 0, pinnedPacks: 0 });
   });
 
-  test('an evicted pack can be added again and is empty then', async () => {
+  test('re-adds an evicted pack as empty', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const { id } = pack.descriptor;
@@ -94,7 +97,7 @@ export function evictingLaws({ open }: Laws): void {
     expectBytes(await cache.readChunks(id, 4, 4), pack.run(4, 4));
   });
 
-  test('a pack that is added at the moment of its eviction is whole or empty, and can be written', async () => {
+  test('leaves a pack complete or empty, and writable, when addPack races with eviction', async () => {
     const cache = await open();
     for (let round = 0; round < 10; round += 1) {
       const pack = await addWhole(cache, { seed: 1 });
@@ -111,7 +114,7 @@ export function evictingLaws({ open }: Laws): void {
 
 /** Tests that references and pins protect packs from eviction. */
 export function referenceLaws({ open }: Laws): void {
-  test('a referenced pack is kept until the last of its references is released', async () => {
+  test('keeps a referenced pack until its last reference is released', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const [first, second] = [cache.reference([pack.descriptor.id]), cache.reference([pack.descriptor.id])];
@@ -127,7 +130,7 @@ export function referenceLaws({ open }: Laws): void {
     expect(await cache.evict(0)).toMatchObject({ evictedPacks: 1, keptBytes: 0, protectedBytes: 0 });
   });
 
-  test('a reference holds also a pack that becomes known later', async () => {
+  test('protects a pack that is added after the reference was taken', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const reference = cache.reference([pack.descriptor.id]);
@@ -137,7 +140,7 @@ export function referenceLaws({ open }: Laws): void {
     expect(await cache.evict(0)).toMatchObject({ evictedPacks: 1 });
   });
 
-  test('a pinned pack is kept until its last reason is taken away', async () => {
+  test('keeps a pinned pack until all of its pins are removed', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     await cache.pin([pack.descriptor.id], 'image a');
@@ -151,7 +154,7 @@ export function referenceLaws({ open }: Laws): void {
     expect(await cache.evict(0)).toMatchObject({ evictedPacks: 1 });
   });
 
-  test('pinning again under one reason adds packs, and pins hold packs that become known later', async () => {
+  test('extends a pin when its reason is reused, and protects pinned packs that are added later', async () => {
     const cache = await open();
     const [a, b] = [samplePack({ seed: 1 }), samplePack({ seed: 2 })];
     await cache.pin([a.descriptor.id], 'golden');
@@ -163,7 +166,7 @@ export function referenceLaws({ open }: Laws): void {
     expect(await cache.evict(0)).toMatchObject({ evictedPacks: 0 });
   });
 
-  test('a weakly pinned pack is evicted last and not by its name, and can be discarded', async () => {
+  test('evicts a weakly pinned pack last and never by ID, but allows it to be discarded', async () => {
     const cache = await open();
     const weak = await addWhole(cache, { seed: 1 });
     const { id } = weak.descriptor;
@@ -178,7 +181,7 @@ export function referenceLaws({ open }: Laws): void {
     expect(await cache.discard([id])).toMatchObject({ removedPacks: [id] });
   });
 
-  test('what cannot be evicted is passed over, and others go in its stead', async () => {
+  test('skips a pinned pack and evicts newer packs instead', async () => {
     const cache = await open();
     const oldest = await addWhole(cache, { seed: 1 });
     await addWhole(cache, { seed: 2 });
@@ -193,7 +196,7 @@ export function referenceLaws({ open }: Laws): void {
     expect(knownIds(cache)).toEqual([oldest.descriptor.id]);
   });
 
-  test('listeners hear of each evicted pack once, until they stop', async () => {
+  test('notifies listeners once per evicted pack until they unsubscribe', async () => {
     const cache = await open();
     const [a, b] = [await addWhole(cache, { seed: 1 }), await addWhole(cache, { seed: 2 })];
     const notified: string[] = [];
@@ -205,7 +208,7 @@ export function referenceLaws({ open }: Laws): void {
     expect(notified).toEqual([a.descriptor.id]);
   });
 
-  test('a read under way when its pack is evicted gets the right bytes or an error, never others', async () => {
+  test('returns correct data or an error, never corrupt data, when a read races with eviction', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1, chunkCount: 64 });
     const { id } = pack.descriptor;

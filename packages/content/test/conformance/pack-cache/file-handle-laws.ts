@@ -15,7 +15,7 @@ export function fileHandleLaws({ open }: Laws): void {
     return cache.chunkFiles ? (cache as Required<PackCache>) : undefined;
   };
 
-  test('bytes that the caller of a stage puts there itself lie between those appended before and after', async () => {
+  test('stores data written through appendBy in order between the surrounding appends', async () => {
     const cache = await cacheWithHandles();
     if (!cache) return;
     const pack = samplePack({ seed: 1 });
@@ -35,7 +35,7 @@ export function fileHandleLaws({ open }: Laws): void {
     ['ENOSPC', 'CACHE_DISK_FULL'],
     ['EIO', 'CACHE_IO'],
   ] as const)(
-    'a stage fails as after any other append when its caller could not write (%s)',
+    'fails the stage like any other failed append when the appendBy callback fails with %s',
     async ([code, expected]) => {
       const cache = await cacheWithHandles();
       if (!cache) return;
@@ -51,7 +51,7 @@ export function fileHandleLaws({ open }: Laws): void {
     },
   );
 
-  test('the file of a stage stays open while a caller writes to it', async () => {
+  test("keeps a stage's file open while an appendBy callback is writing to it", async () => {
     const cache = await cacheWithHandles();
     if (!cache) return;
     const stage = await cache.stagePack();

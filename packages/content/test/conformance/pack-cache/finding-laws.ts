@@ -8,7 +8,7 @@ const red = dedupScope('project:red');
 const blue = dedupScope('project:blue');
 
 export function findingLaws({ open }: Laws): void {
-  test('each digest is answered in its place, unknown ones with undefined', async () => {
+  test('returns one result per digest in request order, with undefined for unknown digests', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const stranger = samplePack({ seed: 2 });
@@ -21,20 +21,20 @@ export function findingLaws({ open }: Laws): void {
     ]);
   });
 
-  test('thousands of digests are answered in one call', async () => {
+  test('looks up thousands of digests in one call', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1, chunkCount: 3000, chunkBytes: (chunk) => 20 + (chunk % 3) });
     const found = await cache.findChunks(pack.descriptor.digests, { scopes: [publicScope] });
     expect(found).toEqual(Array.from({ length: 3000 }, (_, chunk) => ({ pack: pack.descriptor.id, chunk })));
   });
 
-  test('no digest at all finds nothing, half a digest is a mistake of the caller', async () => {
+  test('returns nothing for an empty digest list, and throws a TypeError for a partial digest', async () => {
     const cache = await open();
     expect(await cache.findChunks(new Uint8Array(0), { scopes: [publicScope] })).toEqual([]);
     await expect(cache.findChunks(new Uint8Array(33), { scopes: [publicScope] })).rejects.toThrow(TypeError);
   });
 
-  test('a known but absent chunk is found only with allowAbsent', async () => {
+  test('finds a known but absent chunk only with allowAbsent', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -49,7 +49,7 @@ export function findingLaws({ open }: Laws): void {
     ]);
   });
 
-  test('chunks are found in the domains asked for and in no other', async () => {
+  test('finds chunks only in the requested dedup scopes', async () => {
     const cache = await open();
     const ours = await addWhole(cache, { seed: 1, dedupScope: red });
     const requested = digestsOf(ours, [0]);
@@ -60,7 +60,7 @@ export function findingLaws({ open }: Laws): void {
     ]);
   });
 
-  test('a pack is open, or needs its secret', async () => {
+  test('reports open access for a public pack, and requires the secret for a private pack', async () => {
     const cache = await open();
     const everybodys = samplePack({ seed: 1 }).descriptor;
     const secret = samplePack({ seed: 1, dedupScope: red }).descriptor;
@@ -70,7 +70,7 @@ export function findingLaws({ open }: Laws): void {
     expect(cache.access(samplePack({ seed: 2, dedupScope: red }).descriptor.id)).toBeUndefined();
   });
 
-  test('of a chunk that two packs hold, the present one is found, whichever was added first', async () => {
+  test('prefers the pack in which a shared chunk is present, regardless of the order in which packs were added', async () => {
     const cache = await open();
     const common = samplePack({ seed: 9 }).chunk(0);
     const first = samplePack({ seed: 1, shared: [common] });
@@ -82,7 +82,7 @@ export function findingLaws({ open }: Laws): void {
     expect(found).toEqual([{ pack: second.descriptor.id, chunk: 0 }]);
   });
 
-  test('a present chunk in the last domain goes before an absent one in the first', async () => {
+  test('prefers a present chunk in the last dedup scope over an absent chunk in the first', async () => {
     const cache = await open();
     const common = samplePack({ seed: 9 }).chunk(0);
     const absent = samplePack({ seed: 1, dedupScope: red, shared: [common] });
@@ -92,7 +92,7 @@ export function findingLaws({ open }: Laws): void {
     expect(found).toEqual([{ pack: present.descriptor.id, chunk: 0 }]);
   });
 
-  test('a chunk of an evicted pack is not found any more, its copy in another pack is', async () => {
+  test('no longer finds the chunks of an evicted pack, except those that another pack also contains', async () => {
     const cache = await open();
     const common = samplePack({ seed: 9 }).chunk(0);
     const evicted = await addWhole(cache, { seed: 1, shared: [common] });

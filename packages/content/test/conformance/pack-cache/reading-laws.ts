@@ -4,13 +4,13 @@ import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';
 
 export function readingLaws({ open }: Laws): void {
-  test('consecutive chunks are read across the borders of pieces', async () => {
+  test('reads consecutive chunks across piece boundaries', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     expectBytes(await cache.readChunks(pack.descriptor.id, 2, 7), pack.run(2, 7));
   });
 
-  test('chunks are read into the buffer that the reader brings', async () => {
+  test('reads chunks into a caller-supplied buffer', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const buffer = new Uint8Array(pack.run(3, 2).length + 20);
@@ -21,7 +21,7 @@ export function readingLaws({ open }: Laws): void {
     expectBytes(buffer.subarray(buffer.length - 10), new Uint8Array(10));
   });
 
-  test('a buffer of another length is a mistake of the caller', async () => {
+  test('throws a TypeError if the supplied buffer has the wrong length', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     await expect(cache.readChunks(pack.descriptor.id, 0, 1, { into: new Uint8Array(3) })).rejects.toThrow(TypeError);
@@ -33,13 +33,16 @@ export function readingLaws({ open }: Laws): void {
     [10, 2],
     [11, 1],
     [0.5, 1],
-  ] as const)('a pack of 11 chunks has no chunks from %d, %d of them', async ([first, count]) => {
-    const cache = await open();
-    const pack = await addWhole(cache, { seed: 1 });
-    await expect(cache.readChunks(pack.descriptor.id, first, count)).rejects.toThrow(TypeError);
-  });
+  ] as const)(
+    'throws a TypeError for an invalid range in an 11-chunk pack (first chunk %d, count %d)',
+    async ([first, count]) => {
+      const cache = await open();
+      const pack = await addWhole(cache, { seed: 1 });
+      await expect(cache.readChunks(pack.descriptor.id, first, count)).rejects.toThrow(TypeError);
+    },
+  );
 
-  test('the reader owns what it got: changing it changes nothing', async () => {
+  test('returns a buffer that the reader can modify without affecting the cache', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const { id } = pack.descriptor;
@@ -47,13 +50,13 @@ export function readingLaws({ open }: Laws): void {
     expectBytes(await cache.readChunks(id, 0, 4), pack.run(0, 4));
   });
 
-  test('reads of a pack that was never added say so', async () => {
+  test('rejects reads from an unknown pack with CACHE_PACK_UNKNOWN', async () => {
     const cache = await open();
     const { id } = samplePack({ seed: 1 }).descriptor;
     await expectCode(cache.readChunks(id, 0, 1), 'CACHE_PACK_UNKNOWN');
   });
 
-  test('reads of what was never written say so, and name the chunk', async () => {
+  test('rejects reads of an unwritten chunk with CACHE_CHUNK_ABSENT, and identifies the chunk', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const { id } = pack.descriptor;
@@ -66,7 +69,7 @@ export function readingLaws({ open }: Laws): void {
     });
   });
 
-  test('reads go on while other pieces are written', async () => {
+  test('serves reads while other pieces are being written', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1, chunkCount: 400 });
     await cache.addPack(pack.descriptor);

@@ -12,7 +12,7 @@ export function reopeningLaws({ subject }: Laws): void {
     return await reopen();
   };
 
-  test('reopening keeps packs, what is present of them, and what is found', async () => {
+  test('retains packs, present chunks and the digest index after reopening', async () => {
     const subjectCache = await subject();
     const whole = await addWhole(subjectCache.cache, { seed: 1 });
     const partial = samplePack({ seed: 2 });
@@ -32,7 +32,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expectBytes(await cache.readChunks(partial.descriptor.id, 4, 4), partial.run(4, 4));
   });
 
-  test('reopening keeps the access rule of a pack', async () => {
+  test("retains a pack's access rule after reopening", async () => {
     const subjectCache = await subject();
     const ours = await addWhole(subjectCache.cache, { seed: 1, dedupScope: dedupScope('project:red') });
     const { secret } = ours.descriptor;
@@ -42,7 +42,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expectBytes(await cache.readChunks(ours.descriptor.id, 0, 11), ours.bytes);
   });
 
-  test('a staged pack is there after reopening, an unfinished stage is not', async () => {
+  test('retains a finished stage after reopening, and removes an unfinished one', async () => {
     const subjectCache = await subject();
     const pack = samplePack({ seed: 1 });
     const stage = await subjectCache.cache.stagePack();
@@ -56,7 +56,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expect((await cache.verify()).strayFiles).toEqual([]);
   });
 
-  test('pins survive, references do not', async () => {
+  test('retains pins but not references after reopening', async () => {
     const subjectCache = await subject();
     const pinned = await addWhole(subjectCache.cache, { seed: 1 });
     const referenced = await addWhole(subjectCache.cache, { seed: 2 });
@@ -72,7 +72,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expect(await again.pins()).toEqual(new Map());
   });
 
-  test('the order of use survives', async () => {
+  test('retains the LRU order after reopening', async () => {
     const subjectCache = await subject();
     const a = await addWhole(subjectCache.cache, { seed: 1 });
     const b = await addWhole(subjectCache.cache, { seed: 2 });
@@ -84,7 +84,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expect(await cache.findPack(b.descriptor.id)).toBeUndefined();
   });
 
-  test('what was dropped or evicted stays away', async () => {
+  test('does not restore dropped chunks or evicted packs after reopening', async () => {
     const subjectCache = await subject();
     const evicted = await addWhole(subjectCache.cache, { seed: 1 });
     const dropped = await addWhole(subjectCache.cache, { seed: 2 });

@@ -8,7 +8,7 @@ import { expectBytes, expectCode, knownIds } from './subject.ts';
 import type { Laws } from './subject.ts';
 
 export function stagingLaws({ open }: Laws): void {
-  test('a finished stage is a pack with every chunk present', async () => {
+  test('turns a finished stage into a pack with every chunk present', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const stage = await cache.stagePack();
@@ -22,7 +22,7 @@ export function stagingLaws({ open }: Laws): void {
     ]);
   });
 
-  test('appends that overlap land in the order in which they were called', async () => {
+  test('stores overlapping appends in call order', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1, chunkCount: 40, chunkBytes: (chunk) => (chunk % 2 === 0 ? 9000 : 3) });
     const stage = await cache.stagePack();
@@ -32,7 +32,7 @@ export function stagingLaws({ open }: Laws): void {
     await expectWhole(cache, pack);
   });
 
-  test('staged bytes are invisible until they are finished', async () => {
+  test('hides staged data until the stage is finished', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const stage = await cache.stagePack();
@@ -43,7 +43,7 @@ export function stagingLaws({ open }: Laws): void {
     await stage.discard();
   });
 
-  test('several stages are filled side by side', async () => {
+  test('fills several stages concurrently', async () => {
     const cache = await open();
     const packs = [1, 2, 3].map((seed) => samplePack({ seed }));
     const stages = await Promise.all(packs.map(() => cache.stagePack()));
@@ -56,7 +56,7 @@ export function stagingLaws({ open }: Laws): void {
     for (const pack of packs) await expectWhole(cache, pack);
   });
 
-  test('finishing tells listeners of each piece once', async () => {
+  test('notifies listeners once per piece when a stage is finished', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const notified: (readonly [string, number, number])[] = [];
@@ -72,7 +72,7 @@ export function stagingLaws({ open }: Laws): void {
     ['known and empty', []],
     ['partly present', [1]],
     ['wholly present', [0, 1, 2]],
-  ] as const)('a pack that is %s becomes wholly present', async ([, pieces]) => {
+  ] as const)('finishing a stage completes a pack that was already %s', async ([, pieces]) => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -89,7 +89,7 @@ export function stagingLaws({ open }: Laws): void {
     expect(notified).toEqual([0, 1, 2].filter((piece) => !(pieces as readonly number[]).includes(piece)));
   });
 
-  test('two stages of the same pack may be finished at the same moment, while pieces of it are written', async () => {
+  test('allows two stages of the same pack to finish concurrently while its pieces are being written', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -104,7 +104,7 @@ export function stagingLaws({ open }: Laws): void {
 
 /** Stages that fail, are discarded, or outlive the cache. */
 export function stageEndLaws({ open }: Laws): void {
-  test.for([-1, 1])('a stage of %d bytes more than the pack is refused and dropped', async (more) => {
+  test.for([-1, 1])("rejects and discards a stage whose size differs from the pack's by %d byte", async (more) => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const stage = await cache.stagePack();
@@ -115,7 +115,7 @@ export function stageEndLaws({ open }: Laws): void {
     await stage.discard();
   });
 
-  test('after an append has failed, every later call but discard fails too', async () => {
+  test('rejects every later call except discard after an append fails', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const stage = await cache.stagePack();
@@ -128,7 +128,7 @@ export function stageEndLaws({ open }: Laws): void {
     expect(knownIds(cache)).toEqual([]);
   });
 
-  test('a discarded stage leaves nothing, and can be discarded again', async () => {
+  test('leaves no files behind when a stage is discarded, and allows discarding twice', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const stage = await cache.stagePack();
@@ -141,7 +141,7 @@ export function stageEndLaws({ open }: Laws): void {
     expect((await cache.verify()).strayFiles).toEqual([]);
   });
 
-  test('discarding after finishing takes nothing away', async () => {
+  test('keeps the pack when a stage is discarded after it was finished', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const stage = await cache.stagePack();
@@ -151,7 +151,7 @@ export function stageEndLaws({ open }: Laws): void {
     await expectWhole(cache, pack);
   });
 
-  test('the caller may reuse its buffers after appending them', async () => {
+  test('allows the caller to reuse its buffers after an append resolves', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const buffer = Buffer.from(pack.bytes);
@@ -162,7 +162,7 @@ export function stageEndLaws({ open }: Laws): void {
     await expectWhole(cache, pack);
   });
 
-  test('a stage that is open when its cache is closed can only be discarded', async () => {
+  test('allows only discard on a stage that was open when the cache closed', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const stage = await cache.stagePack();
@@ -173,7 +173,7 @@ export function stageEndLaws({ open }: Laws): void {
     await stage.discard();
   });
 
-  test('a staged pack can be evicted and staged again', async () => {
+  test('allows a staged pack to be evicted and staged again', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     for (let round = 0; round < 2; round += 1) {

@@ -56,7 +56,7 @@ export function stateLaws({ open }: Laws): void {
   });
 
   test.for(Object.entries({ ...calls, ...callsWithoutSignal }))(
-    '%s rejects as soon as closing has begun',
+    '%s rejects as soon as close has been called',
     async ([, call]) => {
       const cache = await open();
       await addWhole(cache, { seed: 1 });
@@ -66,7 +66,7 @@ export function stateLaws({ open }: Laws): void {
     },
   );
 
-  test('calls under way when closing begins are finished first', async () => {
+  test('completes in-flight calls before closing', async () => {
     const cache = await open();
     await cache.addPack(pack.descriptor);
     await cache.writePiece(pack.piece(0));
@@ -77,7 +77,7 @@ export function stateLaws({ open }: Laws): void {
     await write;
   });
 
-  test('closing twice is closing once, and a reference may outlive its cache', async () => {
+  test('allows closing twice, and releasing a reference after close', async () => {
     const cache = await open();
     const reference = cache.reference([id]);
     await Promise.all([cache.close(), cache.close()]);
@@ -85,15 +85,18 @@ export function stateLaws({ open }: Laws): void {
     reference.release();
   });
 
-  test.for(Object.entries(calls))('%s ends with the reason of a signal that has aborted', async ([, call]) => {
-    const cache = await open();
-    await addWhole(cache, { seed: 1 });
-    const reason = new Error('no longer wanted');
-    await expect(call(cache, { signal: AbortSignal.abort(reason) })).rejects.toBe(reason);
-    expectBytes(await cache.readChunks(id, 0, 11), pack.bytes);
-  });
+  test.for(Object.entries(calls))(
+    '%s rejects with the abort reason if the signal is already aborted',
+    async ([, call]) => {
+      const cache = await open();
+      await addWhole(cache, { seed: 1 });
+      const reason = new Error('no longer wanted');
+      await expect(call(cache, { signal: AbortSignal.abort(reason) })).rejects.toBe(reason);
+      expectBytes(await cache.readChunks(id, 0, 11), pack.bytes);
+    },
+  );
 
-  test('an empty cache has nothing to sync, evict, verify or list', async () => {
+  test('syncs, evicts, verifies and lists an empty cache without errors', async () => {
     const cache = await open();
     await cache.sync();
     expect(await cache.evict(0)).toEqual({ evictedPacks: 0, evictedBytes: 0, keptBytes: 0, protectedBytes: 0 });

@@ -5,7 +5,7 @@ import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';
 
 export function writingLaws({ open }: Laws): void {
-  test('a pack that was never added is unknown', async () => {
+  test('reports a pack that was never added as unknown', async () => {
     const cache = await open();
     const { descriptor } = samplePack({ seed: 1 });
     expect(await cache.findPack(descriptor.id)).toBeUndefined();
@@ -13,7 +13,7 @@ export function writingLaws({ open }: Laws): void {
     expect([...cache.inventory()]).toEqual([]);
   });
 
-  test('adding a pack makes its descriptor known and no chunk present', async () => {
+  test('stores the descriptor but no chunks when a pack is added', async () => {
     const cache = await open();
     const { descriptor } = samplePack({ seed: 1 });
     await cache.addPack(descriptor);
@@ -26,7 +26,7 @@ export function writingLaws({ open }: Laws): void {
     expect(cache.usage()).toMatchObject({ packs: 1, presentBytes: 0, pinnedPacks: 0 });
   });
 
-  test('adding a known pack again, even at the same moment, changes nothing', async () => {
+  test('ignores repeated and concurrent additions of a known pack', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await Promise.all([cache.addPack(pack.descriptor), cache.addPack(pack.descriptor)]);
@@ -36,7 +36,7 @@ export function writingLaws({ open }: Laws): void {
     expect([...cache.inventory()]).toHaveLength(1);
   });
 
-  test('a written piece is present and reads back', async () => {
+  test('marks a written piece as present and reads it back', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -46,7 +46,7 @@ export function writingLaws({ open }: Laws): void {
     expect(cache.usage().presentBytes).toBe(pack.run(4, 4).length);
   });
 
-  test('a partial piece makes its masked chunks present and no other', async () => {
+  test('marks only the masked chunks of a partial piece as present', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const { id } = pack.descriptor;
@@ -58,7 +58,7 @@ export function writingLaws({ open }: Laws): void {
     await expectCode(cache.readChunks(id, 1, 3), 'CACHE_CHUNK_ABSENT');
   });
 
-  test('pieces whose masks overlap add up', async () => {
+  test('merges writes of the same piece with overlapping masks', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     const { id } = pack.descriptor;
@@ -70,7 +70,7 @@ export function writingLaws({ open }: Laws): void {
     expect(cache.usage().presentBytes).toBe(pack.run(0, 4).length);
   });
 
-  test('writing present chunks changes nothing and calls no listener', async () => {
+  test('ignores writes of chunks that are already present, and does not notify listeners', async () => {
     const cache = await open();
     const pack = await addWhole(cache, { seed: 1 });
     const notified: number[] = [];
@@ -80,7 +80,7 @@ export function writingLaws({ open }: Laws): void {
     expect(cache.usage().presentBytes).toBe(pack.bytes.length);
   });
 
-  test('the same piece written twice at the same moment is counted and told once', async () => {
+  test('counts and announces a piece once when it is written twice concurrently', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -94,7 +94,7 @@ export function writingLaws({ open }: Laws): void {
 
 /** Tests for listeners, buffer ownership and unusual pack sizes. */
 export function listeningLaws({ open }: Laws): void {
-  test('listeners hear only the chunks that a piece added, until they stop', async () => {
+  test('notifies listeners of newly added chunks only, until they unsubscribe', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -110,7 +110,7 @@ export function listeningLaws({ open }: Laws): void {
     ]);
   });
 
-  test('the writer keeps its buffer: what it does to it later does not reach the cache', async () => {
+  test('is unaffected when the caller modifies its buffer after a write', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -120,13 +120,13 @@ export function listeningLaws({ open }: Laws): void {
     expectBytes(await cache.readChunks(pack.descriptor.id, 0, 4), pack.run(0, 4));
   });
 
-  test('a piece of a pack that was never added is refused', async () => {
+  test('rejects a piece of a pack that was never added', async () => {
     const cache = await open();
     await expectCode(cache.writePiece(samplePack({ seed: 1 }).piece(0)), 'CACHE_PACK_UNKNOWN');
     expect(cache.usage()).toMatchObject({ packs: 0, presentBytes: 0, pinnedPacks: 0 });
   });
 
-  test('packs of one chunk, and of pieces of 16 with a short last one, are kept like any other', async () => {
+  test('stores a single-chunk pack, and a pack with 16-chunk pieces and a short last piece', async () => {
     const cache = await open();
     const small = await addWhole(cache, { seed: 1, chunkCount: 1 });
     const large = await addWhole(cache, { seed: 2, chunkCount: 2100, chunkBytes: (chunk) => 16 + (chunk % 5) });
@@ -135,7 +135,7 @@ export function listeningLaws({ open }: Laws): void {
     expect(cache.usage().presentBytes).toBe(small.bytes.length + large.bytes.length);
   });
 
-  test('inventory and presence are copies: changing them changes nothing', async () => {
+  test('returns copies from present and inventory, so that modifying them does not affect the cache', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
