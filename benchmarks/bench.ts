@@ -164,7 +164,7 @@ function tableOf({ results, ratios, notRun, facts = {} }: Measurements): string 
     Object.entries(values).map(([name, value]) => `${name}: ${Number.isInteger(value) ? value : value.toFixed(2)}`);
   const paragraphs = [
     alignColumns(rows),
-    Object.keys(ratios).length > 0 ? ['Ratios, in bytes of the image:', ...pairs(ratios)] : [],
+    Object.keys(ratios).length > 0 ? ['Ratios (based on the image size):', ...pairs(ratios)] : [],
     pairs(facts),
     notRun.map(({ name, why }) => `not run: ${name}: ${why}`),
   ];

@@ -15,7 +15,7 @@ const BASES = 20;
 const SAVE_EVERY = 30;
 
 export const compact: Bench = {
-  about: 'memory and index of "quarry compact" for many large snapshots, without their data',
+  about: 'memory use and index size of "quarry compact" for many large snapshots, excluding their data',
   parts: [],
   sizeBytes: 20 * 2 ** 30,
   async run({ directory, sizeBytes, count = 300, signal, notify }) {
@@ -42,11 +42,11 @@ export const compact: Bench = {
     const duplicateBytes = store.countDuplicateBytes(files);
     const rows = [
       [`${count} snapshots of ${BASES} base images`, formatBytes(count * sizeBytes)],
-      ['equal blocks', formatBytes(duplicateBytes)],
+      ['duplicate blocks', formatBytes(duplicateBytes)],
       ['freed', formatBytes(freedBytes)],
       ['read', formatBytes(readBytes)],
       ['index', formatBytes(indexBytes)],
-      ['peak memory, without the worker', formatBytes(peakBytes)],
+      ['peak memory, excluding the worker', formatBytes(peakBytes)],
     ];
     const stats = { runs: 1, count, duplicateBytes, freedBytes, readBytes, indexBytes, peakBytes };
     return { text: alignColumns(rows).join('\n'), stats };

@@ -38,7 +38,7 @@ export async function checkSame(expected: string, received: string, signal: Abor
   // If one file is shorter, cmp reports that on standard error instead of standard output.
   const { stdout, stderr } = await runToEnd(['cmp', '--', expected, received], { signal, fine: [0, 1] });
   const difference = (stdout + stderr).trim();
-  if (difference !== '') throw new Error(`what was received is not what was sent: ${difference}`);
+  if (difference !== '') throw new Error(`the received file differs from the original: ${difference}`);
 }
 
 const BLOCK_BYTES = 1024 * 1024;

@@ -19,7 +19,7 @@ const partNames = ['first-download', 'download', 'upload', 'first-byte'] as cons
 const names = {
   first: 'download without a seeder',
   glance: 'download from Glance',
-  warm: 'download of an image that this host has',
+  warm: 'download of a cached image',
   nginx: 'download from nginx',
   upload: 'upload',
   uploadGlance: 'upload to Glance',
@@ -33,7 +33,7 @@ const IDLE_MS = 500;
 const SIGNATURE_POLL = { everyMs: 200, limitMs: 600_000 };
 
 export const gateway: Bench = {
-  about: 'downloads and uploads through the gateway of a node, compared with nginx and Glance',
+  about: "downloads and uploads through a node's gateway, compared with nginx and Glance",
   parts: partNames,
   async run(options) {
     const why = whyNot();
@@ -54,7 +54,7 @@ function whyNot(): NotRun | undefined {
   const missing = ['nginx', 'curl'].filter((name) => !findCommand(name));
   if (!isGlanceInstalled()) missing.push('glance-api', 'uwsgi-plugin-python3');
   if (missing.length === 0) return undefined;
-  const why = `${missing.join(' and ')} is not installed; benchmarks/install-peers.sh and deploy/install-test-packages.sh install it`;
+  const why = `not installed: ${missing.join(' and ')}; run benchmarks/install-peers.sh and deploy/install-test-packages.sh`;
   return { name: 'gateway', why };
 }
 
@@ -75,7 +75,7 @@ interface Setup {
 
 async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle): Promise<Setup> {
   const { sizeBytes, signal, notify } = options;
-  notify('making an image, starting Glance, nginx, a seeder and a node with a gateway');
+  notify('creating an image, and starting Glance, nginx, a seeder and a node with a gateway');
   const image = join(root, 'image.raw');
   await writeRandomDisk(image, sizeBytes, signal);
   const glance = await startGlance({ dir: join(root, 'glance'), signal });
@@ -130,9 +130,9 @@ async function measure(setup: Setup): ReturnType<Bench['run']> {
   const results = resultsOf(await interleaved(contestants, setup.options), sizeBytes);
   const find = (name: string): Result | undefined => results.find((result) => result.name === name);
   const ratios = ratiosOf([
-    ['without a seeder, to Glance', find(names.first), find(names.glance)],
-    ['image that this host has, to nginx', find(names.warm), find(names.nginx)],
-    ['upload, to Glance', find(names.upload), find(names.uploadGlance)],
+    ['download without a seeder vs. Glance', find(names.first), find(names.glance)],
+    ['cached download vs. nginx', find(names.warm), find(names.nginx)],
+    ['upload vs. Glance', find(names.upload), find(names.uploadGlance)],
   ]);
   const facts = isChosen('first-byte') ? await firstBytes(setup) : {};
   return reportOf({ results, ratios, notRun: [], facts });
@@ -257,9 +257,9 @@ async function firstBytes({ node, glance, imageId, image, options }: Setup): Pro
   }
   const [whole, show, probe] = [median(times.gateway), median(times.show), median(times.probe)];
   return {
-    'first byte through the gateway, ms': whole,
-    'first byte from Glance, ms': median(times.glance),
-    'added by the gateway to the two answers of Glance that it needs, ms': whole - show - probe,
+    'time to first byte through the gateway (ms)': whole,
+    'time to first byte from Glance (ms)': median(times.glance),
+    'gateway overhead beyond its two Glance requests (ms)': whole - show - probe,
   };
 }
 

@@ -43,11 +43,11 @@ async function ingest({ packs: cache, images: catalog }: DiskCache, path: string
 async function rebuild({ packs: cache, images: catalog }: DiskCache, path: string): Promise<void> {
   for await (const record of catalog.listRecords()) {
     const manifest = await catalog.findManifest(record.manifest);
-    if (!manifest) throw new Error(`the cache has no manifest ${record.manifest}`);
+    if (!manifest) throw new Error(`manifest ${record.manifest} is missing from the cache`);
     const deps = { cache, random: systemRandom, logger: silentLogger, compute };
     return await writeCachedImage(deps, manifest, path);
   }
-  throw new Error('nothing was ingested into this cache');
+  throw new Error('cannot rebuild an image: nothing was ingested into this cache');
 }
 
 const cache = await createDiskCache({ clock: systemClock, logger: silentLogger }, { directory: order.cache });

@@ -14,7 +14,7 @@ const parts = Object.keys(contents) as (keyof typeof contents)[];
 
 /** Ingests an image into an empty cache. */
 export const ingest: Bench = {
-  about: 'a file into an empty cache, compared with cp of the file',
+  about: 'chunking a file into an empty cache, compared with cp',
   parts,
   run: (options) =>
     againstCp('ingest', options, async (path) => (cache) => runOurs({ doing: 'ingest', cache, path }, options)),
@@ -22,7 +22,7 @@ export const ingest: Bench = {
 
 /** Rebuilds an image from a cache whose packs are in the page cache. */
 export const rebuild: Bench = {
-  about: 'an image out of a warm cache, compared with cp of the file',
+  about: 'reassembling an image from a warm cache, compared with cp',
   parts,
   run: (options) =>
     againstCp('rebuild', options, async (path) => {
@@ -47,7 +47,7 @@ async function againstCp(
   const target = join(directory, 'target');
   const measured: Measurements[] = [];
   for (const part of parts.filter((name) => only.length === 0 || only.includes(name))) {
-    notify(`making a ${part}`);
+    notify(`creating a ${part}`);
     const image = join(directory, part);
     await contents[part](image, sizeBytes, signal);
     await warm(image, signal);

@@ -16,7 +16,7 @@ const JOINS_AT_ONCE = 50;
 const POLL = { everyMs: 250, limitMs: 60_000 };
 
 export const joins: Bench = {
-  about: `time until ${HOSTS} scripted hosts have joined a real seeder`,
+  about: `time for ${HOSTS} scripted hosts to join a real seeder`,
   parts: [],
   async run({ directory, notify, signal }) {
     const lifecycle = createLifecycle();
@@ -33,11 +33,12 @@ export const joins: Bench = {
       const joinHost = async (name: string): Promise<void> => {
         const identity = await createIdentity(systemRandom);
         const credentials = await waitForAdmission(token, { identity, name, zone: '' }, { clock, signal });
-        if ('clusterKey' in credentials) throw new Error('the seeder has sent the cluster key to a node');
+        if ('clusterKey' in credentials)
+          throw new Error('the seeder sent the cluster key to a node, which must not receive it');
         const host = await startScriptedHost({ credentials, address: seeder.address, counts });
         lifecycle.onClose(name, () => host.close());
       };
-      notify(`${HOSTS} hosts join, ${JOINS_AT_ONCE} at a time`);
+      notify(`joining ${HOSTS} hosts, ${JOINS_AT_ONCE} at a time`);
       const before = await seeder.usage();
       const beganMs = clock.now();
       const slots = createSemaphore(JOINS_AT_ONCE);

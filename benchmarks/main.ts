@@ -50,14 +50,14 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE     size of the image (default 1GiB; of offers: 8MiB; of chunks: 64GiB; of compact: 20GiB),
-                  or of the changes in a night (512MiB)
-  --runs N        rounds; the median counts (default 5)
-  --dir DIR       where files are made, and removed again (default: the system's temporary directory)
-  --only NAMES    of a benchmark with many parts: these alone, separated by commas
-  --count N       number of images (default of offers and compact: 300; of snapshots: 3000)
-  --json FILE     write the figures there
-  --help          this`;
+  --size SIZE     image size (default 1GiB; offers: 8MiB; chunks: 64GiB; compact: 20GiB);
+                  for night, the size of the changed blocks (default 512MiB)
+  --runs N        number of rounds, of which the median is reported (default 5)
+  --dir DIR       directory for temporary files (default: the system's temporary directory)
+  --only NAMES    run only these comma-separated parts of a benchmark
+  --count N       number of images (default for offers and compact: 300; for snapshots: 3000)
+  --json FILE     write the results to this file
+  --help          show this help`;
 
 class UsageError extends Error {}
 
@@ -88,12 +88,13 @@ function parse(args: string[]): Arguments | 'help' {
   const { size, dir, json } = values;
   if (values.help === true) return 'help';
   const known = Object.keys(benches).join(', ');
-  if (names.length === 0) throw new UsageError(`Which benchmark? There are: ${known}.`);
+  if (names.length === 0) throw new UsageError(`Specify a benchmark: ${known}.`);
   for (const name of names)
-    if (!Object.hasOwn(benches, name)) throw new UsageError(`There is no benchmark "${name}". There are: ${known}.`);
+    if (!Object.hasOwn(benches, name))
+      throw new UsageError(`Unknown benchmark "${name}". Available benchmarks: ${known}.`);
   const sizeBytes = size === undefined ? undefined : parseBytes(size);
   if (size !== undefined && !(Number(sizeBytes) >= 2 ** 22))
-    throw new UsageError(`--size takes a size from 4MiB, not "${size}".`);
+    throw new UsageError(`--size must be at least 4MiB, not "${size}".`);
   const runs = values.runs === undefined ? undefined : parseCount('--runs', values.runs);
   const count = values.count === undefined ? undefined : parseCount('--count', values.count);
   const only = values.only.split(',').filter((part) => part !== '');
@@ -101,7 +102,9 @@ function parse(args: string[]): Arguments | 'help' {
     const { parts } = benches[name] as Bench;
     const unknown = parts && only.find((part) => !parts.includes(part));
     if (unknown !== undefined) {
-      const known = parts?.length ? `It has: ${parts.join(', ')}.` : 'It has none.';
+      const known = parts?.length
+        ? `Available parts: ${parts.join(', ')}.`
+        : 'This benchmark is not divided into parts.';
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
@@ -110,8 +113,7 @@ function parse(args: string[]): Arguments | 'help' {
 
 function parseCount(flag: string, text: string): number {
   const count = Number(text);
-  if (!Number.isInteger(count) || count < 1)
-    throw new UsageError(`${flag} takes a whole number from 1, not "${text}".`);
+  if (!Number.isInteger(count) || count < 1) throw new UsageError(`${flag} must be a positive integer, not "${text}".`);
   return count;
 }
 

@@ -25,7 +25,7 @@ export const memory: Bench = {
         slots.run(() => cluster.startNode(`node-${i + 2}`, ['--bootstrap', first.address]), { signal }),
       );
       const nodes = [first, ...(await Promise.all(others))];
-      notify(`idle for ${IDLE_MS / 1000} s`);
+      notify(`idling for ${IDLE_MS / 1000} s`);
       const pids = nodes.map(({ process: { pid } }) => pid);
       const cpuSeconds = (): Promise<readonly number[]> =>
         Promise.all(pids.map(async (pid) => (await usageOfTree(pid)).cpuSeconds));
@@ -42,7 +42,7 @@ export const memory: Bench = {
         cpuPercent: medianOf(after.map((seconds, i) => (100_000 * (seconds - (before[i] ?? 0))) / COUNTED_MS)),
       };
       const { pssMiB, rssMiB, privateMiB, cpuPercent } = stats;
-      const text = `An idle node has ${pssMiB} MiB of memory with shared pages divided (${rssMiB} MiB resident, ${privateMiB} MiB private), and uses ${cpuPercent} % of a core.`;
+      const text = `An idle node uses ${pssMiB} MiB of memory (PSS; ${rssMiB} MiB resident, ${privateMiB} MiB private) and ${cpuPercent}% of a core.`;
       return { text, stats };
     } finally {
       await cluster.stop();

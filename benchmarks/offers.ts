@@ -29,7 +29,7 @@ const MAX_RSS_MIB = 400;
 const POLL = { everyMs: 250, limitMs: 1_800_000 };
 
 export const offers: Bench = {
-  about: 'CPU time and memory of a seeder that gets many offers at once',
+  about: 'CPU time and memory of a seeder that receives many offers at the same time',
   parts: [],
   sizeBytes: 8 * 2 ** 20,
   async run(options) {
@@ -100,7 +100,7 @@ async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): P
   const member = seeder.member();
   await pollUntilSolved(polling, { ...POLL, everyMs: 50 }, async () => {
     const { queued, seeded } = await countImages(member, signal);
-    return queued + seeded > 0 ? undefined : 'the seeder has got no offer';
+    return queued + seeded > 0 ? undefined : 'the seeder has not received any offers';
   });
   const before = await member.process.usage();
   const begunMs = systemClock.now();
@@ -136,10 +136,10 @@ async function countImages({ client }: Member, signal: AbortSignal): Promise<Rec
 function reportOf(stats: Stats, { count: offerCount = DEFAULT_OFFERS, sizeBytes }: BenchOptions): Report {
   const { offered, chunked, maxQueued, glanceBytes, seconds, peakRssMiB, cpuSecondsPerGb, usedCores } = stats;
   const text = [
-    `${offerCount} offers of ${formatBytes(sizeBytes)}, of which up to ${maxQueued} were in the queue at once`,
+    `${offerCount} offers of ${formatBytes(sizeBytes)} each, with up to ${maxQueued} queued at a time`,
     '',
-    `signed as offered / cut   ${offered} / ${chunked}`,
-    `read from Glance          ${formatBytes(glanceBytes)}, records included`,
+    `signed from offer/chunked ${offered} / ${chunked}`,
+    `read from Glance          ${formatBytes(glanceBytes)}, including image metadata`,
     `time                      ${seconds.toFixed(1)} s`,
     `peak RSS of the seeder    ${peakRssMiB} MiB (limit: ${MAX_RSS_MIB} MiB)`,
     `CPU seconds per GB        ${cpuSecondsPerGb.toFixed(2)}`,

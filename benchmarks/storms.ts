@@ -34,12 +34,13 @@ const rows = [
 ];
 
 export const storms: Bench = {
-  about: 'simulated storms against their bound (about half an hour; --only same-image,killed for some)',
+  about:
+    'simulated scenarios compared with their lower bound (about 30 minutes; select some with --only same-image,killed)',
   async run(options) {
     const chosen = rows.filter(([, scenario = '']) => options.only.length === 0 || options.only.includes(scenario));
-    if (chosen.length === 0) throw new Error(`no storm is called ${options.only.join(', ')}`);
+    if (chosen.length === 0) throw new Error(`no benchmarked scenario is named ${options.only.join(', ')}`);
     const lines = [
-      '| storm | hosts | T* s | makespan / T* | origin × | finished | real s |',
+      '| scenario | hosts | lower bound T* (s) | makespan / T* | read amplification | finished | wall time (s) |',
       '|---|---|---|---|---|---|---|',
     ];
     const results: object[] = [];

@@ -17,7 +17,7 @@ const ours = 'quarry fetch';
 const theirs = 'curl from nginx over TLS';
 
 export const transfer: Bench = {
-  about: 'one image from a seeder to a file, the first one after the start, compared with curl from nginx',
+  about: 'the first image transfer from a seeder to a file after startup, compared with curl from nginx',
   parts: [],
   async run(options) {
     const root = join(options.directory, 'transfer');
@@ -25,10 +25,10 @@ export const transfer: Bench = {
     await mkdir(dirname(image), { recursive: true });
     const lifecycle = createLifecycle();
     try {
-      options.notify('making an image');
+      options.notify('creating an image');
       await writeRandomDisk(image, options.sizeBytes, options.signal);
       const missing = ['nginx', 'curl', 'openssl'].filter((name) => findCommand(name) === undefined);
-      const why = `${missing.join(' and ')} is not installed; benchmarks/install-peers.sh installs it`;
+      const why = `not installed: ${missing.join(' and ')}; run benchmarks/install-peers.sh`;
       const contestants = [
         await quarry({ ...options, root, image }),
         ...(missing.length === 0 ? [await curl({ ...options, root, image }, lifecycle)] : []),
@@ -56,9 +56,9 @@ function comparedWithCurl([quarry, curl]: readonly Result[]): Record<string, num
   const cpu = (side: 'senderCpuSecondsPerGb' | 'receiverCpuSecondsPerGb'): number =>
     rounded((quarry[side] ?? Number.NaN) / (curl[side] ?? Number.NaN));
   return {
-    'speed, to curl': ratio(quarry, curl),
-    'CPU of the sender, to nginx': cpu('senderCpuSecondsPerGb'),
-    'CPU of the receiver, to curl': cpu('receiverCpuSecondsPerGb'),
+    'throughput vs. curl': ratio(quarry, curl),
+    'sender CPU time vs. nginx': cpu('senderCpuSecondsPerGb'),
+    'receiver CPU time vs. curl': cpu('receiverCpuSecondsPerGb'),
   };
 }
 

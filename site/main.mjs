@@ -41,7 +41,7 @@ if (args.includes('--serve')) {
   // Use Vite's preview server, because the VitePress one always listens on all interfaces.
   const { preview } = await import('vite');
   const server = await preview({ appType: 'mpa', build: { outDir: 'dist/html' }, preview: { host: '127.0.0.1' } });
-  console.log(`Read the manual at ${server.resolvedUrls.local[0]} (Ctrl-C stops the server).`);
+  console.log(`Serving the documentation at ${server.resolvedUrls.local[0]} (press Ctrl-C to stop).`);
 } else {
-  console.log('The site is in site/dist/html. To read it, run: npm run site -- --serve');
+  console.log('Built the site in site/dist/html. To view it, run: npm run site -- --serve');
 }

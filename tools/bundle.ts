@@ -106,7 +106,7 @@ export async function makeBundle(
     plugins: [lazyHttp, ...replacements.map((replacement) => replacing(replacement, used))],
   });
   const unused = replacements.find(({ module }) => !used.has(module));
-  if (unused) throw new Error(`${unused.module} is not in the bundle, so nothing can stand instead of it`);
+  if (unused) throw new Error(`cannot replace ${unused.module}: the module is not part of the bundle`);
   const manifest = { name: 'quarry-bundle', version, private: true, type: 'module' };
   writeFileSync(join(directory, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`);
   writeFileSync(join(directory, 'quarry.mjs'), "#!/usr/bin/env node\nimport './lib/quarry.js';\n");
@@ -124,7 +124,7 @@ export async function makeBundle(
 function replacing({ module, instead }: Replacement, used: Set<string>): Plugin {
   const [path, insteadPath] = [join(root, module), join(root, instead)];
   return {
-    name: `instead of ${module}`,
+    name: `replace ${module}`,
     setup(bundling) {
       bundling.onResolve({ filter: /^replaced:/ }, ({ path: wanted }) =>
         wanted === `replaced:${module}` ? { path } : undefined,
@@ -140,7 +140,7 @@ function replacing({ module, instead }: Replacement, used: Set<string>): Plugin 
 
 function parseReplacement(word: string): Replacement {
   const [module, instead] = word.split('=');
-  if (!module || !instead) throw new TypeError(`${JSON.stringify(word)} does not read MODULE=INSTEAD`);
+  if (!module || !instead) throw new TypeError(`invalid argument ${JSON.stringify(word)}: expected MODULE=REPLACEMENT`);
   return { module, instead };
 }
 

@@ -13,7 +13,7 @@ const bin = (name: string): string => `node_modules/.bin/${name}`;
 const steps: Readonly<Record<string, Step>> = {
   types: { script: bin('tsc'), args: ['-b'], onFailure: 'npm run build' },
   lint: { script: bin('oxlint'), args: ['--type-aware', '--deny-warnings'], onFailure: 'npm run lint' },
-  format: { script: bin('biome'), args: ['format'], onFailure: 'npm run format puts it right' },
+  format: { script: bin('biome'), args: ['format'], onFailure: 'fix with npm run format' },
   unused: { script: bin('knip'), args: ['--no-progress', '--no-config-hints'], onFailure: 'npm run check -- unused' },
   layers: {
     script: bin('vitest'),
@@ -44,7 +44,7 @@ function run({ script, args }: Step): Promise<{ isGood: boolean; output: string 
 const requested = process.argv.slice(2);
 const unknown = requested.filter((name) => !Object.hasOwn(steps, name));
 if (unknown.length > 0) {
-  console.error(`There is no step ${unknown.join(', ')}. The steps are: ${Object.keys(steps).join(', ')}.`);
+  console.error(`Unknown step: ${unknown.join(', ')}. Available steps: ${Object.keys(steps).join(', ')}.`);
   process.exit(2);
 }
 
@@ -62,6 +62,6 @@ for (const [name, step] of Object.entries(steps)) {
   console.log(output.trimEnd().replaceAll(/^/gm, '        '));
 }
 console.log(
-  failed.length === 0 ? `\nAll ${done} checks are good.` : `\n${failed.length} of ${done} failed: ${failed.join(', ')}`,
+  failed.length === 0 ? `\nAll ${done} checks passed.` : `\n${failed.length} of ${done} failed: ${failed.join(', ')}`,
 );
 process.exitCode = failed.length === 0 ? 0 : 1;

@@ -20,7 +20,9 @@ export function printCoverage(): void {
       entries.map(([, { lines }]) => lines),
     );
   if (total) printRow('total', [total.lines]);
-  console.log('\nReports: coverage/index.html and coverage/lcov.info. Not counted: killed processes and the browser.');
+  console.log(
+    '\nReports: coverage/index.html and coverage/lcov.info. Code run in killed processes or in the browser is not counted.',
+  );
 }
 
 function printRow(name: string, files: readonly Lines[]): void {

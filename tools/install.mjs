@@ -28,7 +28,7 @@ const NPM_CI = [
 /** A user-facing error that states the problem, its cause and the fix. Printed without a stack trace. */
 export class InstallError extends Error {
   constructor(what, why, whatToDo) {
-    super(`${what}\n  why:  ${why}\n  do:   ${whatToDo}`);
+    super(`${what}\n  cause: ${why}\n  fix:   ${whatToDo}`);
     this.name = 'InstallError';
   }
 }
@@ -99,12 +99,12 @@ async function lockInstallation(root) {
     }
     if (Date.now() > giveUpAtMs) {
       throw new InstallError(
-        'Another installation of the dependencies has not finished.',
-        `${lock} is held by a process that is still alive.`,
-        'Look at that process; if it has nothing to do with this project, delete the directory and try again.',
+        'Timed out waiting for another process to install the dependencies.',
+        `${lock} is held by a running process.`,
+        'Check that process. If it is unrelated to this project, delete the lock directory and try again.',
       );
     }
-    if (isFirst) console.error('Another process is installing the dependencies; waiting for it ...');
+    if (isFirst) console.error('Waiting for another process to finish installing the dependencies ...');
     await sleep(POLL_MS);
   }
 }
@@ -112,29 +112,29 @@ async function lockInstallation(root) {
 const CAUSES = [
   [
     /ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ECONNRESET|ETIMEDOUT|ENETUNREACH|EHOSTUNREACH|ERR_SOCKET_TIMEOUT/,
-    'npm cannot reach its registry.',
+    'npm cannot reach the registry.',
     'Check the network, the proxy settings and `npm config get registry`, then run the same command again.',
   ],
   [
     /\bEUSAGE\b|in sync/,
-    'package.json and package-lock.json disagree.',
+    'package.json and package-lock.json are out of sync.',
     'Run `npm install --ignore-scripts` once, and commit package-lock.json.',
   ],
   [/\bENOSPC\b/, 'The disk is full.', 'Free about 500 MB, then run the same command again.'],
   [
     /\bE(ACCES|PERM|ROFS)\b/,
-    'npm may not write here.',
+    'npm does not have write permission.',
     "Make the checkout and npm's cache writable for this user, then run the same command again.",
   ],
   [
     /\bE40[13]\b/,
-    'The registry refused the request.',
+    'The registry denied access.',
     'Check the credentials in your .npmrc, then run the same command again.',
   ],
   [
     /\bE404\b|\bETARGET\b/,
-    'The registry does not have one of the packages.',
-    'Check `npm config get registry`: a mirror may be incomplete.',
+    'A required package was not found in the registry.',
+    'Check `npm config get registry`. If it is a mirror, it may be incomplete.',
   ],
 ];
 
@@ -166,7 +166,7 @@ function runNpmCi(root) {
         new InstallError(
           'npm could not be started.',
           error.message,
-          'Install npm 10 or newer, and see that it is in PATH.',
+          'Install npm 10 or newer and make sure that it is in PATH.',
         ),
       );
     });
@@ -175,14 +175,18 @@ function runNpmCi(root) {
       if (code === 0) return resolve();
       if (wasStopped)
         return reject(
-          new InstallError('The installation was stopped.', 'A signal arrived.', 'Run the same command again.'),
+          new InstallError(
+            'The installation was interrupted.',
+            'The process received a signal.',
+            'Run the same command again.',
+          ),
         );
       const [, why, whatToDo] = CAUSES.find(([pattern]) => pattern.test(output)) ?? [];
       reject(
         new InstallError(
-          `The dependencies could not be installed: \`npm ci\` ended with code ${code}.`,
-          why ?? 'npm says so above.',
-          whatToDo ?? 'Settle what npm complains about, then run the same command again.',
+          `Could not install the dependencies: \`npm ci\` exited with code ${code}.`,
+          why ?? 'See the npm output above.',
+          whatToDo ?? 'Fix the problem that npm reported, then run the same command again.',
         ),
       );
     });

@@ -26,7 +26,7 @@ const oneAssignment: Rule = {
         if (element) values.push(textOf(withoutCast(element)));
       }
       const isSwap = textOf(left) === `[${values.toReversed().join(', ')}]`;
-      if (!isSwap) context.report({ node: left, message: 'Write one statement for each variable.' });
+      if (!isSwap) context.report({ node: left, message: 'Assign each variable in a separate statement.' });
     };
     return {
       VariableDeclarator({ id, init }) {
@@ -35,7 +35,7 @@ const oneAssignment: Rule = {
       AssignmentExpression({ left, right }) {
         check(left, right);
         if (right.type === 'AssignmentExpression' && right.operator === '=')
-          context.report({ node: left, message: 'Write one statement for each variable.' });
+          context.report({ node: left, message: 'Assign each variable in a separate statement.' });
       },
     };
   },
@@ -78,7 +78,7 @@ function errorHandlerOf({ callee, arguments: [first, second] }: NodeOf<'CallExpr
 /** Disallows handlers that swallow an error, unless a comment or the handler's name explains why. */
 const noSilentError: Rule = {
   create(context) {
-    const message = 'Handle, log or pass on this error. If it does not matter, write the reason in a comment.';
+    const message = 'Handle, log or rethrow this error. If it is safe to ignore, explain why in a comment.';
     return {
       CatchClause(node) {
         const { start, end } = node.loc;
@@ -99,7 +99,7 @@ const noSilentError: Rule = {
 /** Disallows conditionals disguised as expressions: `void (a && act())` and `set[a ? 'add' : 'delete'](item)`. */
 const noHiddenIf: Rule = {
   create(context) {
-    const message = 'Write an if statement.';
+    const message = 'Use an if statement.';
     return {
       UnaryExpression(node) {
         if (node.operator === 'void' && node.argument.type === 'LogicalExpression') context.report({ node, message });
@@ -118,7 +118,7 @@ const noHiddenIf: Rule = {
  */
 const noHiddenStatement: Rule = {
   create(context) {
-    const message = 'Write this as a statement of its own.';
+    const message = 'Move this into a separate statement.';
     return {
       SequenceExpression(node) {
         if (node.parent.type !== 'ForStatement') context.report({ node, message });
@@ -139,7 +139,7 @@ const noHiddenStatement: Rule = {
  */
 const noHiddenCase: Rule = {
   create(context) {
-    const message = 'Test for undefined, or give this value a name.';
+    const message = 'Check for undefined explicitly, or assign this value to a named variable.';
     const hasInfiniteDefault = (value: NodeOf<'BinaryExpression'>['left']): boolean =>
       value.type === 'LogicalExpression' && /^-?Infinity$/.test(context.sourceCode.getText(value.right));
     return {
@@ -156,7 +156,7 @@ const noHiddenCase: Rule = {
 /** Disallows doc comments that start with a pronoun, because editors display them without the surrounding code. */
 const namedSubject: Rule = {
   create(context) {
-    const message = 'Begin with the name of the thing.';
+    const message = 'Start the doc comment with its subject instead of a pronoun.';
     return {
       Program() {
         for (const { type, value, loc } of context.sourceCode.getAllComments())

@@ -91,6 +91,8 @@ async function git(...words: readonly string[]): Promise<string> {
 
 if (import.meta.main) {
   if (!(await hasPreviousCommit()))
-    throw new Error(`This clone lacks the previous build, ${previousCommit}. Run "git fetch --unshallow".`);
+    throw new Error(
+      `Commit ${previousCommit} of the previous build is missing from this clone. Run "git fetch --unshallow".`,
+    );
   console.log(await packagePrevious());
 }

@@ -19,40 +19,62 @@ const bin = (name) => `node_modules/.bin/${name}`;
  * that relative paths resolve as the user expects.
  */
 const TASKS = {
-  test: { command: ['tools/test.ts'], about: 'run the quick tests; `-- <filter>` runs some' },
+  test: { command: ['tools/test.ts'], about: 'run the fast tests; `-- <filter>` selects tests' },
   'test:all': { command: ['tools/test.ts', '--all'], about: 'run all tests' },
-  'test:cloud': { command: ['test/cloud/run.sh'], about: 'scenarios in a real OpenStack cloud; root, Debian 12' },
-  'test:vm': { command: ['test/vm/run.sh'], about: 'checks with AppArmor, NFS and cgroups in a virtual machine; root' },
-  coverage: { command: ['tools/test.ts', '--coverage'], about: 'tests with line coverage; `-- --all` runs all' },
-  check: { command: ['tools/check.ts'], about: 'types, lint, format, unused code, architecture, links' },
+  'test:cloud': {
+    command: ['test/cloud/run.sh'],
+    about: 'run scenarios against a real OpenStack cloud (requires root and Debian 12)',
+  },
+  'test:vm': { command: ['test/vm/run.sh'], about: 'test with AppArmor, NFS and cgroups in a VM (requires root)' },
+  coverage: {
+    command: ['tools/test.ts', '--coverage'],
+    about: 'run tests with line coverage; `-- --all` runs all tests',
+  },
+  check: { command: ['tools/check.ts'], about: 'check types, lint, formatting, unused code, architecture and links' },
   demo: {
     command: ['tools/demo.ts'],
     here: true,
-    about: 'what Quarry saves, shown in a minute',
+    about: "run a one-minute demo of Quarry's savings",
   },
-  bench: { command: ['benchmarks/main.ts'], here: true, about: 'benchmarks; `-- <name>` runs one' },
+  bench: { command: ['benchmarks/main.ts'], here: true, about: 'run the benchmarks; `-- <name>` selects one' },
   simulate: {
     command: ['packages/simulator/src/main.ts'],
     here: true,
-    about: 'storms in virtual time; `-- --list` names them',
+    about: 'simulate unshelve storms in virtual time; `-- --list` lists the scenarios',
   },
   storm: {
     command: ['packages/storm/src/main.ts'],
     here: true,
-    about: 'storms with real processes on shaped links; root',
+    about: 'run a load test with real processes and traffic shaping (requires root)',
   },
-  results: { command: ['benchmarks/results/main.ts'], about: 'measure the figures of the README; root' },
-  screenshots: { command: ['tools/screenshots.ts'], about: 'the screenshots in docs/, from a storm; root, Chromium' },
-  site: { command: ['site/main.mjs'], about: 'the manual as a site; `-- --serve` also serves it' },
-  quarry: { command: ['packages/daemon/src/main.ts'], here: true, about: 'the command line' },
-  bundle: { command: ['tools/bundle.ts'], about: 'make dist/quarry.mjs, which takes less memory: what hosts run' },
-  deb: { command: ['tools/package/main.ts', 'deb'], about: 'a package for Debian and Ubuntu, into deploy/dist/' },
-  rpm: { command: ['tools/package/main.ts', 'rpm'], about: 'a package for Rocky Linux and RHEL, into deploy/dist/' },
-  image: { command: ['tools/package/image.ts'], here: true, about: 'the container image; podman or Docker' },
-  release: { command: ['tools/package/release.ts'], about: 'deb, rpm, the weigher, an SBOM and SHA256SUMS' },
+  results: {
+    command: ['benchmarks/results/main.ts'],
+    about: 'measure the results published in the README (requires root)',
+  },
+  screenshots: {
+    command: ['tools/screenshots.ts'],
+    about: 'take the screenshots in docs/ during a load test (requires root and Chromium)',
+  },
+  site: { command: ['site/main.mjs'], about: 'build the documentation site; `-- --serve` also serves it' },
+  quarry: { command: ['packages/daemon/src/main.ts'], here: true, about: 'run the quarry CLI' },
+  bundle: {
+    command: ['tools/bundle.ts'],
+    about: 'build dist/quarry.mjs, the bundle that hosts run, which uses less memory',
+  },
+  deb: { command: ['tools/package/main.ts', 'deb'], about: 'build the Debian and Ubuntu package in deploy/dist/' },
+  rpm: { command: ['tools/package/main.ts', 'rpm'], about: 'build the Rocky Linux and RHEL package in deploy/dist/' },
+  image: {
+    command: ['tools/package/image.ts'],
+    here: true,
+    about: 'build the container image (requires podman or Docker)',
+  },
+  release: {
+    command: ['tools/package/release.ts'],
+    about: 'build the deb, the rpm, the Nova weigher, an SBOM and SHA256SUMS',
+  },
   build: { command: [bin('tsc'), '-b'], about: 'compile every package to dist/' },
-  lint: { command: [bin('oxlint'), '--type-aware'], about: 'lint, with types' },
-  format: { command: [bin('biome'), 'format', '--write'], about: 'format in place' },
+  lint: { command: [bin('oxlint'), '--type-aware'], about: 'run the linter with type information' },
+  format: { command: [bin('biome'), 'format', '--write'], about: 'format the source files in place' },
 };
 
 const MINIMUM_NODE_MAJOR = 24;
@@ -65,11 +87,11 @@ function findNode() {
   if (existsSync(pinned)) return pinned;
   if (Number(process.versions.node.split('.')[0]) >= MINIMUM_NODE_MAJOR) return process.execPath;
   throw new InstallError(
-    `There is no pinned Node ${MINIMUM_NODE_MAJOR} for ${process.platform}-${process.arch}, and this one is ${process.version}.`,
-    `Quarry runs its TypeScript directly, which takes Node ${MINIMUM_NODE_MAJOR} or newer.`,
+    `No pinned Node ${MINIMUM_NODE_MAJOR} is available for ${process.platform}-${process.arch}, and the current version is ${process.version}.`,
+    `Quarry runs TypeScript directly, which requires Node ${MINIMUM_NODE_MAJOR} or newer.`,
     process.platform === 'linux' && ['x64', 'arm64'].includes(process.arch)
       ? 'Check that npm does not omit optional dependencies (`npm config get omit`), delete node_modules and try again.'
-      : `Install Node ${MINIMUM_NODE_MAJOR} (.node-version names the tested one), put it first in PATH, and try again.`,
+      : `Install Node ${MINIMUM_NODE_MAJOR} (see .node-version for the tested version), put it first in PATH, and try again.`,
   );
 }
 
@@ -122,7 +144,7 @@ async function main([name, ...args]) {
   if (task === undefined) {
     const lines = Object.entries(TASKS).map(([known, { about }]) => `  ${known.padEnd(10)} ${about}`);
     console.error(`Usage: node tools/run.mjs <task> [arguments]\n\n${lines.join('\n')}`);
-    if (name !== undefined) console.error(`\nThere is no task "${name}".`);
+    if (name !== undefined) console.error(`\nUnknown task "${name}".`);
     return 2;
   }
   await ensureInstalled(root);

@@ -36,13 +36,13 @@ async function takePicture(url: string, name: string): Promise<boolean> {
       .first()
       .waitFor({ state: 'detached', timeout: NOTICE_MS })
       .catch(() => {
-        console.error(`docs/${name} shows a notice: the daemon answers slowly`);
+        console.error(`docs/${name} includes a notice because the daemon is responding slowly`);
       });
     await page.screenshot({ path: join(root, 'docs', name), fullPage: true });
     console.error(`Wrote docs/${name}`);
     return true;
   } catch (error) {
-    console.error(`Cannot take docs/${name}: ${String(error)}`);
+    console.error(`Cannot capture docs/${name}: ${String(error)}`);
     return false;
   }
 }
@@ -67,6 +67,7 @@ createInterface(storm.stderr).on('line', (line) => {
 });
 const [code] = (await once(storm, 'close')) as [number | null];
 const hasConsole = (await watching) === true;
-if (!hasConsole) console.error('docs/console.png is not new: the storm needs a seeder, and must last a minute.');
+if (!hasConsole)
+  console.error('docs/console.png was not updated: the load test must include a seeder and run for at least a minute.');
 const hasReport = existsSync(report) && (await takePicture(pathToFileURL(report).href, 'load-test.png'));
 process.exitCode = code === 0 ? Number(!hasConsole || !hasReport) : (code ?? 1);

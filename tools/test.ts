@@ -88,16 +88,16 @@ if (options.coverage?.enabled && passed + failed > 0) printCoverage();
 
 let exitCode = failed > 0 || process.exitCode ? 1 : 0;
 if (missing.size > 0) {
-  console.log('\nNot run, because this machine lacks (deploy/install-test-packages.sh installs the packages):');
+  console.log('\nSkipped because of missing prerequisites (deploy/install-test-packages.sh installs the packages):');
   for (const [need, suites] of missing) console.log(`  ${need}: ${suites} ${suites === 1 ? 'suite' : 'suites'}`);
 }
 if (skippedForOtherReasons.length > 0) console.log(`\nSkipped:\n  ${skippedForOtherReasons.join('\n  ')}`);
 if (missing.size > 0 && isAll && process.env.CI) {
-  console.log('\nCI must run all of them: install there what is missing.');
+  console.log('\nCI must run every suite. Install the missing prerequisites on the CI machine.');
   exitCode = 1;
 }
 if (passed + failed === 0) {
-  console.log('\nNo test ran.');
+  console.log('\nNo tests were run.');
   exitCode = 1;
 }
 // Exit only after the output has been flushed, because stdout may be a slow pipe.

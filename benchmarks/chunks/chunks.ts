@@ -8,7 +8,7 @@ import type { Bench } from '../bench.ts';
 import type { StepStats } from './steps.ts';
 
 export const chunks: Bench = {
-  about: 'memory for the lists of chunks of one large image, without its data',
+  about: 'memory used by the chunk lists of one large image, excluding its data',
   parts: [],
   sizeBytes: 64 * 2 ** 30,
   async run({ directory, sizeBytes, signal }) {

@@ -56,7 +56,7 @@ async function ingest(packs: PackCache, chunkCount: number): Promise<Manifest> {
   const compute = { ...createCompute({ maxThreads: 0 }), digests };
   const packer = new ChunkPacker({ cache, compute }, { dedupScope: project, seed: randomBytes(limits.digestBytes) });
   const run = Array.from({ length: RUN_CHUNKS }, () => new Uint8Array(CHUNK_BYTES));
-  await measure('cut and cache', async () => {
+  await measure('chunk and cache', async () => {
     for (let added = 0; added < chunkCount; added += RUN_CHUNKS) {
       packer.add(run);
       await packer.endBatch(() => {}, CHUNK_BYTES);
@@ -102,12 +102,12 @@ const cache = await measure('open an empty cache', () =>
 );
 const manifest = await ingest(cache.packs, Number(chunkCount));
 await measure('save the manifest', () => cache.images.putManifest(manifest));
-await measure('prove the offer', () => digestOfContent(cache.packs, manifest));
-await measure('make the raw image', () =>
+await measure('digest the offered data', () => digestOfContent(cache.packs, manifest));
+await measure('build the raw image', () =>
   reorderChunks(randomBytes(limits.digestBytes), manifest, async (offset, length) =>
     qcow2Cluster(offset / CHUNK_BYTES, manifest.imageBytes).subarray(0, length),
   ),
 );
-await measure('hold all descriptors', () => Array.fromAsync(manifest.packs, (pack) => cache.packs.findPack(pack)));
+await measure('load all descriptors', () => Array.fromAsync(manifest.packs, (pack) => cache.packs.findPack(pack)));
 await cache.close();
 console.log(JSON.stringify(steps));

@@ -130,7 +130,8 @@ export async function checkDisk(paths: readonly [string, string], disk: Disk, { 
       const kind = disk[cluster] ?? HOLE;
       const found = block.subarray(inBlock, inBlock + CLUSTER_BYTES);
       const isRight = data ? fillCluster(expected, cluster, kind).equals(found) : kind === HOLE;
-      if (!isRight || start + at !== cluster * CLUSTER_BYTES) throw new Error(`cluster ${cluster} of ${path} is wrong`);
+      if (!isRight || start + at !== cluster * CLUSTER_BYTES)
+        throw new Error(`cluster ${cluster} of ${path} differs from the guest's disk`);
     }
-  if (cluster !== disk.length) throw new Error(`${path} has the wrong size`);
+  if (cluster !== disk.length) throw new Error(`the size of ${path} differs from the guest's disk`);
 }

@@ -59,7 +59,7 @@ export function tableOf(heading: string, steps: readonly Step[]): string {
   const times = ['seconds', 'cpuSeconds', 'mainSeconds'] as const;
   const sizes = ['peakBytes', 'readBytes', 'diskReadBytes', 'diskWrittenBytes', 'storeBytes'] as const;
   return alignColumns([
-    [heading, 's', 'CPU s', 'main s', 'peak MiB', 'read', 'from disk', 'to disk', 'from the store'],
+    [heading, 's', 'CPU s', 'main thread s', 'peak MiB', 'read', 'disk read', 'disk write', 'store read'],
     ...steps.map((step) => [
       step.title,
       ...times.map((name) => step[name].toFixed(1)),

@@ -18,7 +18,7 @@ const BASE_PART = 0.2;
 const fileSystems = Object.keys(MKFS) as readonly (keyof typeof MKFS)[];
 
 export const night: Bench = {
-  about: 'what each machine reads and computes for a shelve, its copies and its unshelves',
+  about: 'I/O and CPU time on each machine for shelving, replicating and unshelving one snapshot',
   parts: fileSystems,
   sizeBytes: 512 * 2 ** 20,
   runs: 1,
@@ -41,14 +41,15 @@ export const night: Bench = {
     }
     const changedRuns = countRuns(disk);
     const tables = Object.entries(nights).map(([fileSystem, steps]) => tableOf(fileSystem, steps));
-    const heading = `${formatBytes(sizeBytes)} changed in ${changedRuns} runs. Sizes are in MiB.`;
+    const heading = `${formatBytes(sizeBytes)} of changed blocks in ${changedRuns} extents. Sizes are in MiB.`;
     return { text: [heading, ...tables].join('\n\n'), stats: { runs: 1, changedRuns, nights } };
   },
 };
 
 function whyNot(): string | undefined {
-  if (!['qemu-img', 'mkfs.xfs'].every((name) => findCommand(name))) return 'it needs qemu-utils and xfsprogs';
-  if (process.getuid?.() !== 0 || !existsSync('/dev/fuse')) return 'its mounts need root and /dev/fuse';
+  if (!['qemu-img', 'mkfs.xfs'].every((name) => findCommand(name))) return 'requires qemu-utils and xfsprogs';
+  if (process.getuid?.() !== 0 || !existsSync('/dev/fuse'))
+    return 'requires root privileges and /dev/fuse to mount file systems';
   return undefined;
 }
 
@@ -62,9 +63,9 @@ async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): P
   const a = await site.startHost('a', { hasBaseFile: true });
   const b = await site.startHost('b', { hasBaseFile: false });
   const evening = [
-    await begin('A shelves, and sends two copies', a.pids()),
-    await begin('the seeder signs', [seeder.member().process.pid]),
-    await begin('B gets its copy and the base image', b.pids()),
+    await begin('A shelves, and sends the data to the seeder and B', a.pids()),
+    await begin('the seeder signs the snapshot', [seeder.member().process.pid]),
+    await begin('B fetches its replica and the base image', b.pids()),
   ];
   const image = await shelve(site, a, disk, { signal });
   for (const host of [a, b]) await waitForCopy(host, { signal });
@@ -80,14 +81,14 @@ async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): P
     await checkDisk([diskPathOf(host, image), host.baseFile], disk, { signal });
     await destroy(host, image, { signal });
   };
-  await morning('unshelve on A, with a touched base file', a);
+  await morning('unshelve on A, after its base file was touched', a);
   await morning('unshelve on B, without a base file', b);
   await a.restart();
   await waitForCopy(a, { signal });
-  await morning('on A after a restart of its node', a);
-  await morning('on A once more', a);
+  await morning('unshelve on A, after a node restart', a);
+  await morning('unshelve on A again', a);
   await a.remove(); // only to free disk space
-  await morning('unshelve on C, without a copy', await site.startHost('c', { hasBaseFile: true }));
+  await morning('unshelve on C, without a replica', await site.startHost('c', { hasBaseFile: true }));
   return steps;
 }
 
@@ -95,7 +96,7 @@ function waitForCopy(host: Host, { signal }: Abortable): Promise<void> {
   const findProblem = async (): Promise<string | undefined> => {
     const metrics = await host.node().client.call(showMetrics, {}, { signal });
     const lines = ['quarry_pins{owner="shelve"} 1\n', 'quarry_incomplete_pins{owner="shelve"} 0\n'];
-    return lines.every((line) => metrics.includes(line)) ? undefined : 'a host has no whole copy';
+    return lines.every((line) => metrics.includes(line)) ? undefined : 'the host does not have a complete replica';
   };
   return waitFor(findProblem, { signal });
 }

@@ -21,7 +21,7 @@ function beginAction(host: Host, { signal }: Abortable) {
     const sent = request(`${host.node().url}/v2/images/${path}`, { headers, agent, signal, ...ofBody });
     const [[answer]] = await Promise.all([once(sent, 'response'), body ? pipeline(body, sent) : sent.end()]);
     const { statusCode = 0 } = answer as IncomingMessage;
-    if (statusCode >= 300) throw new Error(`the gateway has answered ${statusCode} for ${path}`);
+    if (statusCode >= 300) throw new Error(`the gateway returned HTTP ${statusCode} for ${path}`);
     return answer as IncomingMessage;
   };
   const finish = async (...args: Parameters<typeof call>): Promise<void> =>
@@ -55,7 +55,7 @@ export async function unshelve({ prefix }: Site, host: Host, image: Image, { sig
     await action.finish(image.id);
     const answer = await action.call(`${image.id}/file`);
     await writeFile(`${snapshotFile}.part`, '');
-    for await (const _ of answer) throw new Error('the host has not prepared the disk');
+    for await (const _ of answer) throw new Error('the gateway sent image data instead of preparing the disk');
     await action.finish(image.id);
     await acceptDownload(snapshotFile, { isQcow2: false }, { prefix, signal });
   }

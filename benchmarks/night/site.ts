@@ -91,7 +91,11 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const { url } = glance;
   const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility: 'public', owner: 'operator' });
   const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, '--watch', '1m'] });
-  await waitFor(async () => ((await seeder.hasRawImage(baseImage)) ? undefined : 'no raw image'), { signal });
+  await waitFor(
+    async () =>
+      (await seeder.hasRawImage(baseImage)) ? undefined : "the seeder has not created the base image's raw image",
+    { signal },
+  );
 
   // Use a private mount namespace, so that the `quarry fuse` mounts disappear with it.
   const namespace = startProcess('unshare', ['unshare', '--mount', 'sh', '-c', 'echo ready; exec cat'], { signal });
@@ -118,7 +122,9 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
     const files = startService('fuse', { data: node.directory, 'unshelve-instances': instances });
     const findProblem = async (): Promise<string | undefined> => {
       const mounts = await readFile(`/proc/${namespace.pid}/mounts`, 'utf8');
-      return mounts.includes(`/${name}-instances/`) && existsSync(socket) ? undefined : 'the services do not start';
+      return mounts.includes(`/${name}-instances/`) && existsSync(socket)
+        ? undefined
+        : 'the disk writer or the FUSE server has not started';
     };
     await Promise.race([waitFor(findProblem, { signal }), writer.fails, files.fails]);
     return {

@@ -20,12 +20,12 @@ const EXIT = { ok: 0, failed: 1, usage: 2, interrupted: 130 };
 
 const usage = `Usage: npm run results -- [PART…] [--list] [--tables]
 
-Measures the figures of ${pages.join(' and ')}, and writes their tables and pictures.
-Without a PART, it measures all parts. It saves each result at once, so after an interruption name only the rest.
-All parts together need root, deploy/install-test-packages.sh, 60 GiB of disk space, and two quiet hours.
+Runs the benchmarks quoted in ${pages.join(' and ')}, and updates their tables and screenshots.
+Runs all parts by default. Each result is saved immediately, so after an interruption, specify only the remaining parts.
+A full run requires root, deploy/install-test-packages.sh, 60 GiB of disk space, and two hours on an idle machine.
 
-  --list     list the parts with their commands
-  --tables   measure nothing, and write the tables from ${RESULTS_FILE}`;
+  --list     list the parts and their commands
+  --tables   run nothing, and only regenerate the tables from ${RESULTS_FILE}`;
 
 const git = (...args: readonly string[]): string => execFileSync('git', args, { encoding: 'utf8' }).trim();
 
@@ -35,7 +35,8 @@ const git = (...args: readonly string[]): string => execFileSync('git', args, { 
  */
 function readSetup(): Setup {
   const changed = git('status', '--porcelain', '--untracked-files=no', ...CODE);
-  if (changed !== '') throw new Error(`Each figure names its commit. Commit these changes first:\n${changed}`);
+  if (changed !== '')
+    throw new Error(`Each result records the commit that it was measured on. Commit these changes first:\n${changed}`);
   const model = cpus()[0]?.model.replaceAll(/\((R|TM)\)/g, '');
   return {
     commit: git('log', '-1', '--format=%h', '--abbrev=8', ...CODE),
@@ -46,7 +47,7 @@ function readSetup(): Setup {
 /** Runs one part. If the signal aborts, waits for the command to clean up its processes and files. */
 async function measure(name: PartName, { signal }: { readonly signal: AbortSignal }): Promise<PartResult> {
   const setup = readSetup();
-  await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-figures-'));
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-results-'));
   const file = join(directory.path, 'result.json');
   const { script, args } = parts[name];
   const words = [script, ...args.split(' ').filter(Boolean), '--json', file];
@@ -56,7 +57,7 @@ async function measure(name: PartName, { signal }: { readonly signal: AbortSigna
   signal.addEventListener('abort', interrupt);
   await once(child, 'exit');
   signal.removeEventListener('abort', interrupt);
-  if (child.exitCode !== 0) throw new Error(`it ended with ${child.exitCode ?? child.signalCode}`);
+  if (child.exitCode !== 0) throw new Error(`the command exited with ${child.exitCode ?? child.signalCode}`);
   return { command: commandOf(name), ...setup, values: valuesOf(JSON.parse(await readFile(file, 'utf8'))) };
 }
 
@@ -86,7 +87,7 @@ async function measureAll(names: readonly PartName[]): Promise<number> {
       await save({ ...(await load()), [name]: result });
     } catch (error) {
       if (stop.signal.aborted) return EXIT.interrupted;
-      failures.push(`The part ${name} failed: ${messageOf(error)}`);
+      failures.push(`Part ${name} failed: ${messageOf(error)}`);
     }
   }
   console.log(`\n${names.length - failures.length} parts measured, ${failures.length} failed`);
@@ -96,7 +97,7 @@ async function measureAll(names: readonly PartName[]): Promise<number> {
 
 function parsePartName(word: string): PartName {
   if (Object.hasOwn(parts, word)) return word as PartName;
-  throw new Error(`There is no part "${word}". Use --list to see the names.`);
+  throw new Error(`Unknown part "${word}". Use --list to see the available parts.`);
 }
 
 async function main(): Promise<number> {

@@ -12,7 +12,7 @@ const simulation = (args: string): Part => ({ script: 'simulate', args: `--scena
 
 /** The parts run in this order. */
 export const parts = {
-  mission: { script: 'pictures', args: '' },
+  mission: { script: 'screenshots', args: '' },
   month: { script: 'storm', args: 'month --seed 3' },
   unshelve: { script: 'test:cloud', args: '--timings' },
   clone: { script: 'test:cloud', args: '--replica-timings --volume-timings' },

@@ -15,7 +15,7 @@ type Table = (results: Results) => string;
 
 const seconds = (value: number): string => `${value.toFixed(value < 20 ? 1 : 0)} s`;
 const mebibytes = (value: number): string => `${value.toFixed(0)} MiB`;
-const ratio = (value: number): string => value.toFixed(2);
+const ratio = (value: number): string => `${value.toFixed(2)}x`;
 
 /** Formats one load test metric as two cells: the baseline tool's value, then Quarry's. */
 const versus = (other: string, key: string, format: (value: number) => string) => (value: ValueOf) =>
@@ -31,36 +31,48 @@ const unshelveAt = (changedMiB: number) =>
   times(`off.${changedMiB}.unshelve`, `copy.${changedMiB}.unshelve`, 'volume.unshelve');
 
 const gains = tableOf(
-  ['', 'Nova alone', 'with Quarry', 'a Cinder volume'],
-  ['**One unshelve:** image of 2 GiB, 128 MiB changed', ['unshelve', 'clone'], unshelveAt(128)],
-  ['… the same image, 2 GiB changed', ['unshelve', 'clone'], unshelveAt(2048)],
+  ['', 'Without Quarry', 'With Quarry', 'Instance on a Cinder volume'],
   [
-    '**Bytes from the store** while 25 hosts unshelve 300 snapshots of 10 MiB',
+    '**Time to unshelve one instance** (2 GiB image, 128 MiB changed by the guest)',
+    ['unshelve', 'clone'],
+    unshelveAt(128),
+  ],
+  [
+    '**Time to unshelve one instance** (2 GiB image, 2 GiB changed by the guest)',
+    ['unshelve', 'clone'],
+    unshelveAt(2048),
+  ],
+  [
+    '**Data read from the Glance store** while 25 hosts unshelve 300 snapshots of 10 MiB each',
     'mission',
     (value) => [...versus('direct', 'originBytes', formatBytes)(value), '–'],
   ],
   [
-    '**The slowest `image list`** during 6 unshelves of 32 MiB, if Glance has 3 workers',
+    '**Slowest `image list` response** during 6 unshelves of 32 MiB each (Glance with 3 workers)',
     'busy-glance',
     (value) => [...times('off.listing', 'prepared.listing')(value), '–'],
   ],
 );
 
 const losses = tableOf(
-  ['if', 'without Quarry', 'with Quarry'],
-  ['you shelve an instance with 2 GiB of changes', 'unshelve', times('off.2048.shelve', 'prepared.2048.shelve')],
+  ['Case', 'Without Quarry', 'With Quarry'],
   [
-    'your store is as fast as all hosts together: 4 hosts download 512 MiB',
+    'Time to shelve an instance with 2 GiB of changed blocks',
+    'unshelve',
+    times('off.2048.shelve', 'prepared.2048.shelve'),
+  ],
+  [
+    'Time for 4 hosts to download a 512 MiB image when the Glance store is as fast as all hosts combined',
     'fast-store',
     versus('direct', 'makespanSeconds', seconds),
   ],
   [
-    'snapshots share nothing, and no host has kept them: bytes from the store',
+    'Data read from the Glance store when snapshots share no data and no host has them cached',
     'unrelated',
     versus('direct', 'originBytes', formatBytes),
   ],
   [
-    '4 hosts need one image of 1 GiB, CPU time is scarce, and you can use BitTorrent',
+    'Time for 4 CPU-limited hosts to download a 1 GiB image, when the alternative is BitTorrent',
     'four-hosts',
     versus('aria2', 'makespanSeconds', seconds),
   ],
@@ -69,28 +81,36 @@ const losses = tableOf(
 function unshelveRows(changedMiB: number): readonly Row[] {
   const shelveAndUnshelve = (way: string) => times(`${way}.${changedMiB}.shelve`, `${way}.${changedMiB}.unshelve`);
   return [
-    [`**${mebibytes(changedMiB)} changed:** Nova alone`, 'unshelve', shelveAndUnshelve('off')],
-    ['Quarry, with a copy on XFS', 'clone', (value) => ['', seconds(value(`copy.${changedMiB}.unshelve`))]],
-    ['… with a copy on ext4', 'unshelve', shelveAndUnshelve('prepared')],
-    ['… on ext4, and the host lacks the base image', 'unshelve', shelveAndUnshelve('lacking')],
+    [`**${mebibytes(changedMiB)} changed by the guest:** without Quarry`, 'unshelve', shelveAndUnshelve('off')],
+    [
+      'With Quarry: host has a replica, on XFS',
+      'clone',
+      (value) => ['', seconds(value(`copy.${changedMiB}.unshelve`))],
+    ],
+    ['With Quarry: host has a replica, on ext4', 'unshelve', shelveAndUnshelve('prepared')],
+    ['With Quarry: host does not have the base image, on ext4', 'unshelve', shelveAndUnshelve('lacking')],
   ];
 }
 
 const unshelves = tableOf(
-  ['base image of 2 GiB, flavor of 20 GiB', 'shelve', 'unshelve'],
+  ['Instance with a 2 GiB base image and a 20 GiB flavor disk', 'Shelve time', 'Unshelve time'],
   ...[128, 2048].flatMap(unshelveRows),
-  ['**an instance on a volume**', 'clone', (value) => ['', seconds(value('volume.unshelve'))]],
+  ['**For comparison:** instance on a Cinder volume', 'clone', (value) => ['', seconds(value('volume.unshelve'))]],
 );
 
 const month = tableOf(
-  ['bytes from the store', 'Nova alone', 'with Quarry'],
-  ['on the first day, when Quarry copies the existing snapshots', 'month', monthBytes('first')],
-  ['on days 2 to 30', 'month', monthBytes('later')],
+  ['Data read from the Glance store', 'Without Quarry', 'With Quarry'],
+  ['Day 1, while Quarry replicates the existing snapshots', 'month', monthBytes('first')],
+  ['Days 2 to 30, in total', 'month', monthBytes('later')],
 );
 
 const boot = tableOf(
-  ['at 100 Mbit/s', 'Nova alone', 'with a lazy file'],
-  ['from the request to the login of Debian, with 1.4 GiB of data', 'boot', times('off.login', 'lazy.login')],
+  ['First boot of an image over a 100 Mbit/s link', 'Without Quarry', 'With Quarry (lazy base file)'],
+  [
+    'Time from the create request to the login prompt (Debian image with 1.4 GiB of data)',
+    'boot',
+    times('off.login', 'lazy.login'),
+  ],
 );
 
 function stormRow(label: string, part: PartName, other: 'direct' | 'aria2'): Row {
@@ -100,22 +120,29 @@ function stormRow(label: string, part: PartName, other: 'direct' | 'aria2'): Row
     versus(other, 'cpuSecondsPerGb', (cpu) => cpu.toFixed(1)),
   ];
   const cellsOf = (value: ValueOf): Cells => [
-    other === 'direct' ? 'Glance' : other,
+    other === 'direct' ? 'Glance without Quarry' : 'BitTorrent (aria2)',
     ...columns.map((column) => column(value).join(' → ')),
-    `${value('quarry.cpuIdlePercent').toFixed(0)} %`,
+    `${value('quarry.cpuIdlePercent').toFixed(0)}%`,
   ];
   return [label, part, cellsOf];
 }
 
 const storms = tableOf(
-  ['storm', 'against', 'time', 'from the store', 'CPU seconds per GB', 'idle'],
-  stormRow('300 unshelves that begin within 4 minutes, 25 hosts, 20 Mbit/s', 'mission', 'direct'),
-  stormRow('snapshots that only the store has, 4 hosts, 1 Gbit/s', 'distinct', 'direct'),
-  stormRow('… that share nothing, 8 hosts, 20 Mbit/s', 'unrelated', 'direct'),
-  stormRow('one image, a fast store, 4 hosts, 1 Gbit/s', 'fast-store', 'direct'),
-  stormRow('one image, 4 hosts, 1 Gbit/s', 'four-hosts', 'aria2'),
-  stormRow('one image, 20 hosts, 100 Mbit/s', 'twenty-hosts', 'aria2'),
-  stormRow('one image, 8 hosts, 20 Mbit/s', 'slow-links', 'aria2'),
+  [
+    'Load test',
+    'Baseline',
+    'Total time (baseline → Quarry)',
+    'Data read from the Glance store (baseline → Quarry)',
+    'CPU seconds per GB (baseline → Quarry)',
+    'Idle CPU with Quarry',
+  ],
+  stormRow('300 unshelves arriving within 4 minutes (25 hosts, 20 Mbit/s links)', 'mission', 'direct'),
+  stormRow('Uncached snapshots of one base image (4 hosts, 1 Gbit/s links)', 'distinct', 'direct'),
+  stormRow('Uncached snapshots that share no data (8 hosts, 20 Mbit/s links)', 'unrelated', 'direct'),
+  stormRow('Same image on all hosts, fast Glance store (4 hosts, 1 Gbit/s links)', 'fast-store', 'direct'),
+  stormRow('Same image on all hosts (4 hosts, 1 Gbit/s links)', 'four-hosts', 'aria2'),
+  stormRow('Same image on all hosts (20 hosts, 100 Mbit/s links)', 'twenty-hosts', 'aria2'),
+  stormRow('Same image on all hosts (8 hosts, 20 Mbit/s links)', 'slow-links', 'aria2'),
 );
 
 const simulated = (value: ValueOf): Cells => [
@@ -125,27 +152,35 @@ const simulated = (value: ValueOf): Cells => [
 ];
 
 const simulations = tableOf(
-  ['simulated', 'hosts', 'time ÷ shortest possible time', 'copies from the store'],
-  ['one image', 'simulated-image', simulated],
-  ['a snapshot for each host', 'simulated-snapshots', simulated],
-  ['racks with slow uplinks', 'simulated-racks', simulated],
-  ['some hosts lie', 'simulated-liars', simulated],
-  ['the seeder dies', 'simulated-seeder-dies', simulated],
+  ['Simulated scenario', 'Hosts', 'Total time vs. theoretical minimum', 'Read amplification at the Glance store'],
+  ['All hosts download the same image', 'simulated-image', simulated],
+  ['Each host unshelves a different snapshot', 'simulated-snapshots', simulated],
+  ['Same image, in racks with oversubscribed uplinks', 'simulated-racks', simulated],
+  ['Same image, with 10% of the hosts sending corrupt data', 'simulated-liars', simulated],
+  ['Same image, with the only seeder crashing mid-transfer', 'simulated-seeder-dies', simulated],
 );
 
 const tracker = tableOf(
-  ['1,000 scripted hosts over libp2p', ''],
-  ['time until all have joined a seeder', 'joins', times('seconds')],
-  ['messages per second while all download', 'tracker', (value) => [value('messagesPerSecond').toLocaleString('en')]],
-  ['… cores of the tracker', 'tracker', (value) => [ratio(value('trackerCores'))]],
-  ['… its memory', 'tracker', (value) => [mebibytes(value('trackerRssMiB'))]],
-  ['… time ÷ shortest possible time', 'tracker', (value) => [ratio(value('timeOverBound'))]],
+  ['Tracker with 1,000 scripted hosts over libp2p', 'Result'],
+  ['Time for all hosts to join a seeder', 'joins', times('seconds')],
+  [
+    'Tracker messages per second while all hosts download',
+    'tracker',
+    (value) => [value('messagesPerSecond').toLocaleString('en')],
+  ],
+  ['Tracker CPU usage while all hosts download (cores)', 'tracker', (value) => [value('trackerCores').toFixed(2)]],
+  ['Tracker memory usage (RSS)', 'tracker', (value) => [mebibytes(value('trackerRssMiB'))]],
+  ['Total download time vs. theoretical minimum', 'tracker', (value) => [ratio(value('timeOverBound'))]],
 );
 
 const memory = tableOf(
-  ['', 'memory'],
-  ['an idle node (PSS)', 'idle-host', (value) => [mebibytes(value('pssMiB'))]],
-  ['node and writer, 20 prepared disks at once', 'busy-host', (value) => [mebibytes(value('quarry.peakRssMiB'))]],
+  ['Processes', 'Memory usage'],
+  ['Idle node daemon (PSS)', 'idle-host', (value) => [mebibytes(value('pssMiB'))]],
+  [
+    'Node daemon and disk writer, preparing 20 disks concurrently (peak)',
+    'busy-host',
+    (value) => [mebibytes(value('quarry.peakRssMiB'))],
+  ],
 );
 
 const commands: Table = (results) => {
@@ -153,7 +188,7 @@ const commands: Table = (results) => {
     const result = results[name];
     return result ? [[name, `\`${result.command}\``, result.commit]] : [];
   });
-  return markdownOf(['part', 'command', 'commit'], rows);
+  return markdownOf(['Part', 'Command', 'Commit'], rows);
 };
 
 const tables = new Map(
@@ -167,7 +202,7 @@ const tables = new Map(
 export function fillTables(page: string, results: Results): string {
   return page.replaceAll(TABLE_PATTERN, (_, name: string) => {
     const table = tables.get(name);
-    if (!table) throw new Error(`there is no table "${name}"`);
+    if (!table) throw new Error(`unknown results table "${name}"`);
     return `<!-- results: ${name} -->\n${table(results)}\n<!-- end -->`;
   });
 }
@@ -178,7 +213,7 @@ function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
     if (names.some((name) => !results[name])) return [label, 'not measured'];
     const values = Object.fromEntries(names.flatMap((name) => Object.entries(results[name]?.values ?? {})));
     const valueOf: ValueOf = (key) => {
-      if (values[key] === undefined) throw new Error(`the part "${names.join('" or "')}" has not measured ${key}`);
+      if (values[key] === undefined) throw new Error(`part "${names.join('" or "')}" has not measured ${key}`);
       return values[key];
     };
     return [label, ...cellsOf(valueOf)];

@@ -32,7 +32,7 @@ interface Stats {
 }
 
 export const snapshots: Bench = {
-  about: 'CPU time for one snapshot among few and among many, and the memory of that seeder',
+  about: "a seeder's CPU time per snapshot with few and with many snapshots, and its memory usage",
   parts: [],
   async run(options) {
     const { directory, signal, notify, count = MANY.snapshots } = options;
@@ -87,7 +87,7 @@ async function measureCosts(site: Site, glance: TinyImages, { runs }: BenchOptio
     const signedMs = await cpuMs();
     for (const id of ids) {
       await glance.remove(site.gatewayUrl, id);
-      await site.logged('seeder', 'image forgotten', [id]);
+      await site.logged('seeder', 'image deleted from the cache', [id]);
     }
     signing.push(signedMs - beganMs);
     deleting.push((await cpuMs()) - signedMs);
@@ -101,10 +101,10 @@ function reportOf(stats: Stats): Report {
   const compare = (cost: keyof Costs): string =>
     `${few[cost].toFixed(0)} → ${many[cost].toFixed(0)} CPU ms, ratio ${ratioOf(cost).toFixed(2)} (limit: ${LIMITS.ratio})`;
   const text = [
-    `${Math.min(count, FEW_SNAPSHOTS)} snapshots → ${count} snapshots among ${records} records`,
+    `${Math.min(count, FEW_SNAPSHOTS)} snapshots → ${count} snapshots among ${records} Glance images`,
     '',
-    `signing one    ${compare('signMs')}`,
-    `deleting one   ${compare('deleteMs')}`,
+    `per signature  ${compare('signMs')}`,
+    `per deletion   ${compare('deleteMs')}`,
     `peak RSS       ${peakRssMiB} MiB (limit: ${LIMITS.rssMiB} MiB)`,
     `restart        ${restartSeconds.toFixed(1)} CPU s (limit: ${LIMITS.restartSeconds} s)`,
   ].join('\n');

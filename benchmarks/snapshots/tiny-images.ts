@@ -56,7 +56,7 @@ export async function startTinyImages(
     const sent = request(target, { method, headers, agent, signal }).end(body);
     const [response] = (await once(sent, 'response')) as [IncomingMessage];
     const answer = await text(response);
-    if (Number(response.statusCode) >= 300) throw new Error(`${method} ${target} has failed: ${answer}`);
+    if (Number(response.statusCode) >= 300) throw new Error(`${method} ${target} failed: ${answer}`);
   };
   const create = (fields: object) => send('POST', `${url}/v2/images`, JSON.stringify({ ...FIELDS, ...fields }));
   return {

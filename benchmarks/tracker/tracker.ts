@@ -12,7 +12,7 @@ const HOSTS = 1000;
 const STARTS_AT_ONCE = 16;
 
 export const tracker: Bench = {
-  about: `a real tracker and ${HOSTS} scripted hosts over libp2p, at the message rate of 1 Gbit/s`,
+  about: `a real tracker serving ${HOSTS} scripted hosts over libp2p, with the message rate of 1 Gbit/s downloads`,
   sizeBytes: 2 ** 32,
   parts: [],
   async run({ sizeBytes, notify, signal }) {
@@ -34,7 +34,7 @@ export const tracker: Bench = {
       };
       await Promise.all(Array.from({ length: HOSTS }, () => slots.run(start, { signal })));
       await systemClock.sleep(3000, { signal });
-      notify('all hosts download');
+      notify('starting downloads on all hosts');
       const [before, beganMs] = [await request<{ cpuMs: number }>({}), systemClock.now()];
       counts.messages = 0;
       await Promise.all(hosts.map((host) => host.download(packsOf(sizeBytes))));
@@ -48,7 +48,7 @@ export const tracker: Bench = {
         lostSessions: counts.lostSessions,
       };
       const text = [
-        `${HOSTS} hosts took ${stats.seconds.toFixed(1)} s, ${stats.timeOverBound.toFixed(2)} times the bound.`,
+        `${HOSTS} hosts took ${stats.seconds.toFixed(1)} s, ${stats.timeOverBound.toFixed(2)}x the theoretical minimum.`,
         `The tracker sent and received ${stats.messagesPerSecond} messages per second.`,
         `It used ${stats.trackerCores.toFixed(2)} cores and ${stats.trackerRssMiB} MiB, and lost ${stats.lostSessions} sessions.`,
       ].join('\n');

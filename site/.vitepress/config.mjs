@@ -14,7 +14,7 @@ function escapeBraces({ renderer: { rules } }) {
 
 export default {
   title: 'Quarry',
-  description: 'The manual of Quarry',
+  description: 'Quarry documentation',
   srcDir: 'dist/pages',
   outDir: 'dist/html',
   cacheDir: 'dist/cache',

@@ -29,7 +29,7 @@ export async function serveConsole(routes: readonly ControlRoute[], port = 0): P
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/`,
     close: () =>
       new Promise((resolve) => {
-        closing.abort(new Error('the test is over'));
+        closing.abort(new Error('the test has finished'));
         server.close(() => resolve());
         server.closeAllConnections();
       }),

@@ -44,7 +44,7 @@ const run = promisify(execFile);
  */
 export async function makeCorpus(options: MakeCorpusOptions): Promise<CorpusImage[]> {
   const { dir, scale, seed, signal = new AbortController().signal } = options;
-  if (!(scale >= 0.25)) throw new RangeError(`the scale must be a number from 0.25 on, not ${scale}`);
+  if (!(scale >= 0.25)) throw new RangeError(`the scale must be a number of at least 0.25, got ${scale}`);
   await mkdir(dir, { recursive: true });
   const workDir = await mkdtemp(join(dir, '.making-'));
   try {

@@ -100,7 +100,7 @@ export async function startNovaClient(
   child.stdin.on('error', () => {}); // the process has exited, which the 'close' handler reports
   const exited = new Promise<void>((resolve) => {
     child.once('close', () => {
-      for (const call of waiting.values()) call.reject(new Error(`the Nova client ended: ${lastWords}`));
+      for (const call of waiting.values()) call.reject(new Error(`the Nova client exited: ${lastWords}`));
       resolve();
     });
   });

@@ -60,7 +60,7 @@ export async function spawnService(service: Service): Promise<ServiceProcess> {
     child.stdout.on('data', look);
     child.stderr.on('data', look);
     child.once('error', reject);
-    void exited.then(() => reject(new Error(`${command} ended before it was ready. The end of its log:\n${tail}`)));
+    void exited.then(() => reject(new Error(`${command} exited before it was ready. Last log output:\n${tail}`)));
     signal?.addEventListener('abort', () => reject(signal.reason), { once: true });
   });
   try {
@@ -70,7 +70,7 @@ export async function spawnService(service: Service): Promise<ServiceProcess> {
     throw error;
   }
   const pid = child.pid;
-  if (pid === undefined) throw new Error(`${command} started without a pid`);
+  if (pid === undefined) throw new Error(`${command} started without a PID`);
   return {
     pid,
     stop,

@@ -151,9 +151,9 @@ export async function checkBase(
   for (const name of (await readdir(directory)).filter((each) => /^[0-9a-f]{40}$/.test(each))) {
     const path = join(directory, name);
     const image = byPath.get(path);
-    if (!image) throw new Error(`${path} has the name of no image`);
+    if (!image) throw new Error(`the name of ${path} does not match any known image`);
     const what = `${image.label} in ${basename(instancesPath)}/_base`;
-    if (image.isRefused) throw new Error(`there is ${what}, although Nova refuses it`);
+    if (image.isRefused) throw new Error(`found ${what}, although Nova rejects that image`);
     const isLink = (await kindOf(path)) === 'link';
     if ((isLink && staysLazy) || (await isChecked([path], image.content))) continue;
     // Quarry can remove the unused symlink of a deleted snapshot at any time, even during this read.
@@ -173,6 +173,7 @@ function checkBytes(what: string, actual: Buffer, content: Content): void {
   const expected = rendered.get(content) ?? bytesOf(content);
   rendered.set(content, expected);
   if (actual.equals(expected)) return;
-  if (actual.length !== expected.length) throw new Error(`${what} has ${actual.length} bytes, not ${expected.length}`);
-  throw new Error(`${what} has wrong data at byte ${actual.findIndex((byte, index) => byte !== expected[index])}`);
+  if (actual.length !== expected.length)
+    throw new Error(`${what} has ${actual.length} bytes, expected ${expected.length}`);
+  throw new Error(`${what} has incorrect data at byte ${actual.findIndex((byte, index) => byte !== expected[index])}`);
 }

@@ -138,7 +138,7 @@ export const emptyModel: Model = { images: [], instances: [] };
 /** Like `list[index]`, but throws if the item does not exist. */
 export function itemOf<Item>(list: readonly Item[], index: number | undefined): Item {
   const item = list[index ?? -1];
-  if (item === undefined) throw new Error(`a list of ${list.length} items has no item ${index}`);
+  if (item === undefined) throw new Error(`index ${index} is out of range for a list of ${list.length} items`);
   return item;
 }
 

@@ -81,7 +81,7 @@ export async function playStep(world: World, step: Step, tally: Tally): Promise<
       isRetry,
       tally,
     });
-    if (error !== undefined && !isHit) throw new Error(`${isRetry ? 'the second try' : 'Nova'} failed: ${error}`);
+    if (error !== undefined && !isHit) throw new Error(`${isRetry ? 'the retry' : 'Nova'} failed: ${error}`);
     if (error === undefined) world.model = next;
     for (const instance of world.model.instances.keys()) world.save(instance, world.model);
     if (!AWAY_FROM_DISKS.includes(step.do)) tally.links += await world.check({ staysLazy: step.staysLazy ?? false });
@@ -179,7 +179,7 @@ async function spawn(step: StepOf<'create' | 'rebuild'>, attempt: Try): Promise<
     return outcome;
   }
   if (outcome.error === undefined || existsSync(join(directory, 'disk')))
-    throw new Error(`instance ${instance} has a disk from an image that Nova refuses`);
+    throw new Error(`instance ${instance} has a disk, although Nova should have rejected its image`);
   const { isRefused } = itemOf(next.images, step.image);
   if (!outcome.error.startsWith(isRefused ? 'ImageUnacceptable' : 'FlavorDiskSmallerThanImage')) return outcome;
   if (isRefused) attempt.tally.refused += 1;
@@ -234,7 +234,7 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
   if (outcome.error !== undefined) return outcome;
   if (damage) {
-    await checkQcow2('the disk on a damaged base file', disk, shelved.content, world.site);
+    await checkQcow2('the disk backed by a corrupt base file', disk, shelved.content, world.site);
     tally.damaged += 1;
   }
   if (!attempt.fault && !attempt.outage) tally.unshelves += 1;
@@ -294,7 +294,7 @@ async function runNova(attempt: Try, instance: number, index: HostIndex, call: N
 
 function hostOf({ lastHosts }: World, { instance }: { readonly instance: number }): HostIndex {
   const host = lastHosts.get(instance);
-  if (host === undefined) throw new Error(`instance ${instance} was never sent to a host`);
+  if (host === undefined) throw new Error(`instance ${instance} was never scheduled to a host`);
   return host;
 }
 

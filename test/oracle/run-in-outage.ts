@@ -33,7 +33,7 @@ export async function runInOutage(
 ): Promise<Outcome & { readonly hasWaited: boolean }> {
   const { host } = attempt;
   const { seeder } = site;
-  if (!seeder) throw new Error('Nova alone has no outages');
+  if (!seeder) throw new Error('cannot simulate a node outage without Quarry');
   const ended = new AbortController();
   const outcome = Promise.withResolvers<Outcome>();
   let hasWaited = false;

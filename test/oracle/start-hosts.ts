@@ -98,7 +98,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   let node: GatewayNode | undefined;
   let files: FuseService | undefined;
   const daemon = (): GatewayNode => {
-    if (!node) throw new Error(`the daemon of ${name} does not run`);
+    if (!node) throw new Error(`the daemon on ${name} is not running`);
     return node;
   };
   const startWriter = async (): Promise<void> => {

@@ -66,7 +66,7 @@ export function startNovaCompute(dir: string, { prefix }: Mounts): NovaCompute {
       let error: string | undefined;
       for (;;) {
         const line = await lines.next();
-        if (line.done) throw new Error(`nova-compute.py has ended: ${lastOutput}`);
+        if (line.done) throw new Error(`nova-compute.py exited unexpectedly: ${lastOutput}`);
         const report = JSON.parse(line.value) as Report;
         pid = report.pid ?? pid;
         error ??= report.error;
@@ -76,7 +76,7 @@ export function startNovaCompute(dir: string, { prefix }: Mounts): NovaCompute {
         }
         if (report.status === undefined) continue;
         pid = undefined;
-        return report.status === 0 ? error : `nova-compute ended with status ${report.status}`;
+        return report.status === 0 ? error : `nova-compute exited with status ${report.status}`;
       }
     },
     kill: () => send('SIGKILL'),

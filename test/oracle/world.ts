@@ -112,7 +112,7 @@ export class World {
       const actual = await readBackingFile(disk);
       if (actual !== expected)
         throw new Error(
-          `${what} is backed by ${this.#label(hosts[host], actual)}, not by ${this.#label(hosts[host], expected)}`,
+          `${what} is backed by ${this.#label(hosts[host], actual)}, expected ${this.#label(hosts[host], expected)}`,
         );
       if (staysLazy && (await kindOf(actual)) === 'link') continue;
       const { content } = itemOf(instances, instance);
@@ -121,7 +121,7 @@ export class World {
     }
     for (const [n, { isDeleted }] of images.entries())
       if (!isDeleted && !existsSync(join(cloud.glance.imagesDir, itemOf(this.imageIds, n))))
-        throw new Error(`Glance has lost image ${n}`);
+        throw new Error(`image ${n} is missing from the Glance store`);
     return links;
   }
 

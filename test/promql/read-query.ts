@@ -25,15 +25,15 @@ export function readQuery(query: string): QueryTerms {
   const groupedBy: string[] = [];
   parser.parse(text).iterate({
     enter(node) {
-      if (node.type.isError) throw new SyntaxError(`no PromQL at ${node.from} of ${text}`);
+      if (node.type.isError) throw new SyntaxError(`invalid PromQL at offset ${node.from} of ${text}`);
       if (node.name === 'GroupingLabels') groupedBy.push(...node.node.getChildren('LabelName').map(read));
       if (node.name !== 'VectorSelector') return;
       const identifier = node.node.getChild('Identifier');
-      if (!identifier) throw new SyntaxError(`a selector without a metric in ${text}`);
+      if (!identifier) throw new SyntaxError(`selector without a metric name in ${text}`);
       const matchers = (node.node.getChild('LabelMatchers')?.getChildren('UnquotedLabelMatcher') ?? []).map(
         (matcher) => {
           const [label, op, value] = ['LabelName', 'MatchOp', 'StringLiteral'].map((kind) => matcher.getChild(kind));
-          if (!label || !op || !value) throw new SyntaxError(`a matcher that is not understood in ${text}`);
+          if (!label || !op || !value) throw new SyntaxError(`unsupported label matcher in ${text}`);
           return { label: read(label), isRegex: read(op).includes('~'), value: read(value).slice(1, -1) };
         },
       );

@@ -20,7 +20,7 @@ let before = new Map<string, number>();
 function leaked(): string[] {
   return [...countActive()].flatMap(([kind, count]) => {
     const extra = count - (before.get(kind) ?? 0);
-    return extra > 0 ? [`${extra} × ${kind}`] : [];
+    return extra > 0 ? [`${extra} x ${kind}`] : [];
   });
 }
 
@@ -36,5 +36,7 @@ afterAll(async () => {
   }
   const left = leaked();
   if (left.length > 0)
-    throw new Error(`This test file left open: ${left.join(', ')}. Close what it opens, or stop what it starts.`);
+    throw new Error(
+      `This test file leaked handles: ${left.join(', ')}. Close or stop everything that it opens or starts.`,
+    );
 });

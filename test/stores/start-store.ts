@@ -28,7 +28,7 @@ const PACKAGES: Readonly<Record<string, readonly DebianPackage[]>> = {
  */
 export function packagesOf(kind: string): readonly DebianPackage[] {
   const packages = PACKAGES[kind];
-  if (!packages) throw new Error(`There is no store "${kind}". Choose among ${Object.keys(PACKAGES).join(', ')}.`);
+  if (!packages) throw new Error(`Unknown store "${kind}". Choose one of: ${Object.keys(PACKAGES).join(', ')}.`);
   return [...glancePackages, ...packages];
 }
 

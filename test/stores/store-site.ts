@@ -103,7 +103,9 @@ export async function statusOf(url: string, request: RequestInit): Promise<numbe
 export async function download(hosts: readonly GatewayNode[], { id, bytes }: Image): Promise<void> {
   const downloadOn = async ({ url }: GatewayNode): Promise<void> => {
     const answer = await fetch(`${url}/v2/images/${id}/file`);
-    expect(bytes.equals(Buffer.from(await answer.arrayBuffer())), `the bytes of HTTP ${answer.status}`).toBe(true);
+    expect(bytes.equals(Buffer.from(await answer.arrayBuffer())), `body of the HTTP ${answer.status} response`).toBe(
+      true,
+    );
   };
   await Promise.all(hosts.map(downloadOn));
 }

@@ -8,7 +8,7 @@ import { root } from './stage-files.ts';
 export function findEngine(): string {
   const engine = ['podman', 'docker'].find((name) => spawnSync(name, ['--version']).status === 0);
   if (engine !== undefined) return engine;
-  console.error('The image needs podman or docker, and neither is installed.');
+  console.error('Building the container image requires podman or docker, but neither is installed.');
   return process.exit(2);
 }
 

@@ -1,13 +1,14 @@
 /** The package maintainer. Set DEB_MAINTAINER when you build your own packages. */
 export const maintainer: string = process.env.DEB_MAINTAINER || 'Quarry packagers <quarry@example.com>';
 
-export const summary = 'disk images into OpenStack compute hosts, from peers first';
+export const summary = 'peer-to-peer image cache for OpenStack Nova and Glance';
 
-export const description = `Quarry cuts images into content-addressed chunks. A compute host that needs an
-image takes each chunk from its own disk, else from a peer, and only as a last
-resort from the store behind Glance, and puts the image together bit for bit.
-However many hosts unshelve at once, the link of the store carries each byte
-once. Nova needs no change: the daemon is a Glance for the Nova of its host.`;
+export const description = `Quarry splits disk images into content-addressed chunks. A compute host that
+needs an image reads each chunk from its local cache or from a peer, uses the
+Glance store only as a last resort, and reassembles the image bit for bit.
+However many hosts unshelve instances concurrently, each byte is read from the
+Glance store once. Nova needs no code changes, because the Quarry daemon serves
+the Glance API to Nova on each compute host.`;
 
 /** Listed in startup order. */
 const UNITS =
@@ -27,19 +28,19 @@ fi
 install -d -o quarry -g quarry -m 0700 /var/lib/quarry
 chgrp quarry /etc/quarry
 chmod 0750 /etc/quarry
-# A daemon loads parts of its code later, also while it stops. It uses this copy, which an upgrade does not replace.
+# Daemons load some code lazily, even during shutdown, so they run from this copy, which an upgrade does not overwrite.
 code=$(mktemp -d /usr/lib/quarry/lib.XXXXXX)
 cp -al /usr/lib/quarry/lib/. "$code"
 ln -sfn "\${code##*/}" /usr/lib/quarry/lib.current
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
     systemctl try-restart quarry-node.service quarry-seeder.service quarry-writer.service || true
-    # The old standby has served Nova meanwhile.
+    # The old standby served Nova while the daemons restarted, and can now be replaced.
     systemctl try-reload-or-restart quarry-standby.service || true
-    # Only a restart keeps the mount. A stop would give I/O errors to guests.
+    # Only a restart preserves the FUSE mount. Stopping the service would cause I/O errors in guests.
     systemctl try-restart quarry-fuse.service || true
     if [ -e ${REMOVED} ]; then
-        # RPM renames changed settings when it removes the package.
+        # RPM renames modified configuration files to *.rpmsave when it removes the package.
         for saved in /etc/quarry/quarry.toml.rpmsave /etc/quarry/seeder.toml.rpmsave; do
             if [ -e "$saved" ]; then mv "$saved" "\${saved%.rpmsave}"; fi
         done
@@ -56,19 +57,19 @@ export const beforeRemove = `for_each_daemon() {
     done
 }
 for_each_daemon dependents
-# This comes before the unmount, which ends quarry-fuse.
+# Record the service states before unmounting, because the unmount stops quarry-fuse.
 services=$(for unit in ${UNITS}; do
     if systemctl is-enabled -q $unit 2>/dev/null; then echo "enable $unit"; fi
     if systemctl is-active -q $unit 2>/dev/null; then echo "start $unit"; fi
 done)
-# Guests would get I/O errors if the server of their lazy files ended.
+# Guests would see I/O errors if the FUSE server stopped while they still use lazy files.
 unmount_lazy_files() {
     grep -s ' fuse[.]quarry ' /proc/self/mounts | while read -r _ path _; do
         umount "$(printf %b "$path")" || return 1
     done
 }
 if ! unmount_lazy_files; then
-    echo 'A program still has a lazy file of Quarry open. "quarry status" names it.' >&2
+    echo 'Cannot remove Quarry: a process still has a lazy file open. Run "quarry status" to identify it.' >&2
     exit 1
 fi
 if [ -d /run/systemd/system ]; then
@@ -78,7 +79,7 @@ if [ -d /run/systemd/system ]; then
     systemctl disable --now quarry-fuse.service || true
     unmount_lazy_files || true
     systemctl disable --now quarry-node.service quarry-seeder.service quarry-writer.socket || true
-    # The socket refuses "systemctl stop".
+    # The socket unit refuses "systemctl stop", so stop it by starting a conflicting unit.
     systemd-run -q --wait -p Conflicts=quarry-gateway.socket -p After=quarry-gateway.socket true || true
     systemctl disable --now quarry-standby.service || true
 fi`;
@@ -103,13 +104,13 @@ Priority: optional
 Description: ${summary}
 ${description.replaceAll(/^/gm, ' ')}
  .
- The package brings its own Node.js. Nothing is started before it is configured:
+ The package bundles Node.js. No service starts until Quarry is configured:
  see /usr/share/doc/quarry/install.md.gz.
 `,
     conffiles: '/etc/quarry/quarry.toml\n/etc/quarry/seeder.toml\n',
     postinst: `#!/bin/sh
 set -e
-# A removal that was refused late has already stopped the services.
+# Also run after a removal that was aborted when it had already stopped the services.
 [ "$1" = configure ] || [ -e ${REMOVED} ] || exit 0
 ${afterInstall}
 `,
@@ -117,7 +118,7 @@ ${afterInstall}
 set -e
 [ "$1" = remove ] || exit 0
 ${beforeRemove}
-# This also stops what was started by hand. A daemon in a container has the same path, but another root.
+# Also stop manually started processes. Skip containerized daemons, which have the same path but a different root.
 signal_all() {
     found=1
     for process in /proc/[0-9]*; do

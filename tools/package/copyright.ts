@@ -9,8 +9,8 @@ export function copyright(modules: readonly InstalledModule[]): string {
   return [
     `Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/
 Upstream-Name: Quarry
-Comment: The program is one bundle of Quarry and of the modules named below; beside it lie the
- modules that have native code, and a Node.js to run it.
+Comment: The program is a single bundle of Quarry and the modules listed below. Modules with
+ native code and the Node.js runtime are installed next to the bundle.
 
 Files: *
 Copyright: 2026 the authors of Quarry
@@ -19,17 +19,17 @@ License: Apache-2.0
  /usr/share/common-licenses/Apache-2.0.
 
 Files: usr/lib/quarry/bin/node
-Copyright: the Node.js contributors, and those whom its licence names
+Copyright: the Node.js contributors, and others named in the Node.js license
 License: Node.js
- The licence of Node.js, and those of what it contains, are in
- /usr/share/doc/quarry/node.LICENSE.gz, word for word.
+ The licenses of Node.js and its bundled components are reproduced verbatim in
+ /usr/share/doc/quarry/node.LICENSE.gz.
 `,
     ...modules.map(
       ({ name, version, licence }) => `Files: usr/lib/quarry/lib/*
 Copyright: the authors of ${name}
 License: ${licence.replaceAll(/[()]/g, '')}
- ${name} ${version}: its licence is in /usr/share/doc/quarry/modules.LICENSES.gz, word for
- word as it came with it.
+ ${name} ${version}: the license distributed with this module is reproduced verbatim in
+ /usr/share/doc/quarry/modules.LICENSES.gz.
 `,
     ),
   ].join('\n');
@@ -40,7 +40,9 @@ export function licenceTexts(modules: readonly InstalledModule[]): string {
   return modules
     .map(({ name, version, licence, texts }) => {
       const output =
-        texts.length > 0 ? texts.join('\n') : 'It came without a text. The standard text of its licence applies.\n';
+        texts.length > 0
+          ? texts.join('\n')
+          : 'This module does not include a license file. The standard text of its license applies.\n';
       return `==== ${name} ${version}: ${licence}\n\n${output.replaceAll('\r', '')}\n`;
     })
     .join('\n');
@@ -67,7 +69,7 @@ export function modulesOf(root: string, files: readonly string[]): readonly Inst
   const paths = new Set(files.flatMap((file) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file) ?? []));
   const modules = [...paths].sort().map((path) => {
     const integrity = lock.packages[path]?.integrity;
-    if (integrity === undefined) throw new Error(`package-lock.json has no hash for ${path}.`);
+    if (integrity === undefined) throw new Error(`package-lock.json has no integrity hash for ${path}.`);
     return describe(join(root, path), integrity);
   });
   const unique = new Map(modules.map((module) => [`${module.name} ${module.version}`, module]));
@@ -80,7 +82,7 @@ function describe(directory: string, integrity: string): InstalledModule {
     readonly version: string;
     readonly license?: unknown;
   };
-  if (typeof license !== 'string') throw new Error(`The package.json of ${name} names no licence.`);
+  if (typeof license !== 'string') throw new Error(`The package.json of ${name} does not specify a license.`);
   const files = readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter(
     (file) =>
       /(^|\/)(licen[cs]e|notice|copying)[^/]*(?<![.][cm]?[jt]s|[.]map)$/i.test(file) && !file.includes('node_modules/'),

@@ -8,9 +8,9 @@ import { makeDeb } from './main.ts';
 
 const USAGE = `Usage: npm run image -- [OPTION...]
 
-  --tag NAME       name of the image (localhost/quarry)
-  --base IMAGE     an image of Debian or Ubuntu (debian:13-slim)
-  --package FILE   install this .deb, instead of one that is built from this checkout`;
+  --tag NAME       image name (default: localhost/quarry)
+  --base IMAGE     Debian or Ubuntu base image (default: debian:13-slim)
+  --package FILE   install this .deb instead of building one from this checkout`;
 
 const options = {
   tag: { type: 'string', default: 'localhost/quarry' },

@@ -41,10 +41,10 @@ export function makeDeb(directory: string, { isSmall = true } = {}): Promise<str
   });
 }
 
-const overrides = `# Node.js as its authors build it: the version that Quarry is tested with, which no Debian release has
+const overrides = `# Upstream Node.js binary: no Debian release ships the version that Quarry is tested with
 quarry: embedded-library *usr/lib/quarry/bin/node*
 quarry: hardening-no-pie *usr/lib/quarry/bin/node*
-# the scripts are few, and guarded by whether systemd runs
+# The maintainer scripts are short, and check whether systemd is running
 quarry: maintainer-script-calls-systemctl *
 `;
 
@@ -53,7 +53,7 @@ function changelog(version: string, date: Date): string {
     .toUTCString()
     .replace('GMT', '+0000')
     .replace(/^(\w+), (\d) /, '$1, 0$2 ');
-  return `quarry (${version}) unstable; urgency=medium\n\n  * What is new for operators is in NEWS.md.gz.\n\n -- ${maintainer}  ${day}\n`;
+  return `quarry (${version}) unstable; urgency=medium\n\n  * See NEWS.md.gz for changes that affect operators.\n\n -- ${maintainer}  ${day}\n`;
 }
 
 function md5(path: string): string {
@@ -162,7 +162,7 @@ function fileLine(file: string): string {
 // `npm run deb` and `npm run rpm` write to the given directory, or to deploy/dist/ by default.
 if (import.meta.main) {
   const [kind, directory = join(root, 'deploy/dist'), option] = process.argv.slice(2);
-  console.error('Building the package. That takes a minute or two.');
+  console.error('Building the package. This takes a minute or two.');
   const path = await (kind === 'rpm'
     ? makeRpm(resolve(directory))
     : makeDeb(resolve(directory), { isSmall: option !== '--fast' }));

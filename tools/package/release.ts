@@ -11,9 +11,9 @@ import { makeWheel } from './wheel.ts';
 
 const USAGE = `Usage: npm run release -- [OPTION...] [DIRECTORY]
 
-Writes the deb, the rpm, the weigher, an SBOM and SHA256SUMS into DIRECTORY (deploy/dist).
+Builds the deb, the rpm, the Nova weigher wheel, an SBOM and SHA256SUMS in DIRECTORY (default: deploy/dist).
 
-  --image-base IMAGE   also write the container image, on this image of Debian or Ubuntu. Needs podman or Docker`;
+  --image-base IMAGE   also build the container image from this Debian or Ubuntu image (requires podman or Docker)`;
 
 /**
  * Writes the SBOM, the wheel and SHA256SUMS next to the packages, which must all be in the same directory. Returns the
@@ -56,7 +56,7 @@ if (import.meta.main) {
   if (spawnSync('/usr/bin/python3', ['-c', 'import setuptools, wheel']).status !== 0) missing.push('python3-wheel');
   if (missing.length > 0) {
     console.error(
-      `A release needs ${missing.join(', ')}. On Debian or Ubuntu: apt install rpm binutils python3-setuptools python3-wheel`,
+      `Building a release requires ${missing.join(', ')}. On Debian or Ubuntu: apt install rpm binutils python3-setuptools python3-wheel`,
     );
     process.exit(1);
   }

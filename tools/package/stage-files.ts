@@ -64,7 +64,9 @@ export interface StagedFiles {
 export async function withStagedFiles<T>(use: (staged: StagedFiles) => T): Promise<T> {
   const node = join(root, 'node_modules', `node-linux-${process.arch}`);
   if (process.platform !== 'linux' || !existsSync(node))
-    throw new Error(`A package is made on Linux, x64 or arm64, where npm has installed node-linux-${process.arch}.`);
+    throw new Error(
+      `Packages can only be built on Linux (x64 or arm64), after npm has installed node-linux-${process.arch}.`,
+    );
   const epoch = process.env.SOURCE_DATE_EPOCH ?? git('log', '-1', '--format=%ct');
   const date = new Date(Number(epoch) * 1000);
   const version = versionAt(date);

@@ -83,9 +83,9 @@ export function findLinkErrors({ files, read }: Repository): string[] {
       if (address === undefined) continue;
       const { path, anchor } = resolveLink(page, address);
       if (!files.some((file) => file === path || file.startsWith(`${path}/`)))
-        errors.push(`${page}: there is no file ${address}`);
+        errors.push(`${page}: link target not found: ${address}`);
       else if (anchor !== '' && !(path.endsWith('.md') && anchorsOf(read(path)).has(anchor)))
-        errors.push(`${page}: there is no heading ${address}`);
+        errors.push(`${page}: heading not found: ${address}`);
     }
   }
   return errors;

@@ -65,7 +65,10 @@ async function makeSpareIndex(path: string): Promise<void> {
     await makeDirectory(dirname(path), { mode: 0o755 });
     await makeDirectory(path, { mode: PRIVATE_DIRECTORY });
   } catch (error) {
-    throw ioError(error, `the file system of the cache cannot sync a directory, and creating ${path}`);
+    throw ioError(
+      error,
+      `the cache's file system cannot sync directories, and creating the fallback index directory ${path}`,
+    );
   }
 }
 
@@ -87,7 +90,7 @@ async function checkFormat(path: string): Promise<void> {
   if (Number(version) > VERSION) {
     throw new CacheError(
       'CACHE_VERSION',
-      `the cache in ${path} has format ${version}, but this version of Quarry only supports ${VERSION}. Run the newer version, or choose another directory`,
+      `the cache in ${path} has format version ${version}, but this release of Quarry supports only version ${VERSION}. Run the newer release, or choose another directory`,
       { details: { directory: path, found: Number(version), known: VERSION } },
     );
   }
@@ -123,7 +126,7 @@ async function writeFormat(path: string, file: string): Promise<void> {
   if (names.length > 0) {
     throw new CacheError(
       'CACHE_UNUSABLE',
-      `${path} has files of another program (${names.slice(0, 3).join(', ')}). Choose an empty directory for the cache`,
+      `${path} contains files that do not belong to Quarry (${names.slice(0, 3).join(', ')}). Choose an empty directory for the cache`,
       { details: { directory: path } },
     );
   }
@@ -146,9 +149,9 @@ function directoryError(cause: unknown, path: string): CacheError {
   if (isDiskFull(cause)) return ioError(cause, `creating a cache in ${path}`, { directory: path });
   const why: Readonly<Record<string, string>> = {
     EEXIST: 'is a file. Choose a directory',
-    ENOTDIR: 'has a file in its path. Choose a directory',
-    EACCES: 'is not writable for this user. Change its owner, or choose another directory',
-    EPERM: 'does not belong to this user. Change its owner, or choose another directory',
+    ENOTDIR: 'has a path component that is a file. Choose a directory',
+    EACCES: 'is not writable by this user. Change its owner, or choose another directory',
+    EPERM: 'is not owned by this user. Change its owner, or choose another directory',
     EROFS: 'is on a read-only file system. Remount it, or choose another directory',
   };
   const reason = why[errorCode(cause) ?? ''];
@@ -161,7 +164,10 @@ export async function writeLockHolder(directory: CacheDirectory, logger: Logger)
   try {
     await writeFile(join(directory.path, 'holder'), `${process.pid}\n`, { mode: PRIVATE_FILE });
   } catch (error) {
-    logger.warn('could not save the process id in the cache', { directory: directory.path, error: errorCode(error) });
+    logger.warn("could not write the process ID to the cache's holder file", {
+      directory: directory.path,
+      error: errorCode(error),
+    });
   }
 }
 
@@ -176,7 +182,7 @@ export async function lockedError(directory: CacheDirectory, cause: unknown): Pr
   const who = pid === undefined ? 'another process' : `process ${pid}`;
   return new CacheError(
     'CACHE_LOCKED',
-    `${who} uses the cache in ${directory.path}. Stop it, or choose another directory`,
+    `${who} is using the cache in ${directory.path}. Stop it, or choose another directory`,
     { cause, details: { directory: directory.path, pid: pid === undefined ? undefined : Number(pid) } },
   );
 }

@@ -63,9 +63,9 @@ export const cacheDefaults: Readonly<Omit<CacheSettings, 'directory'>> = Object.
  */
 export function cacheSettings(options: CacheOptions): CacheSettings {
   const { directory, spareIndex: _index, keepsDescriptors: _keeps, ...tuning } = options;
-  if (typeof directory !== 'string' || directory === '') throw new TypeError('a cache needs a directory');
+  if (typeof directory !== 'string' || directory === '') throw new TypeError('the cache directory is required');
   for (const [name, value] of Object.entries(tuning)) {
-    if (!Object.hasOwn(cacheDefaults, name)) throw new TypeError(`a cache has no option ${name}`);
+    if (!Object.hasOwn(cacheDefaults, name)) throw new TypeError(`unknown cache option ${name}`);
     if (typeof value !== 'number' || !(value >= 0)) throw new TypeError(`${name} must be 0 or more, not ${value}`);
   }
   return { ...cacheDefaults, ...options };

@@ -30,7 +30,7 @@ export function createCatalogEntries(database: Database, logger: Logger): Catalo
       return parse();
     } catch (error) {
       if (!(error instanceof ContentError)) throw error;
-      logger.error('skipped a damaged entry of the image catalog', { what, error: error.message });
+      logger.error('skipped a corrupt entry in the image catalog', { what, error: error.message });
       return undefined;
     }
   };

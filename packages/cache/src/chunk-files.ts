@@ -50,7 +50,7 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
       const end = first + count;
       const isAligned = first % chunksPerPiece === 0 && (end % chunksPerPiece === 0 || end === chunkCount);
       if (!isAligned || first < 0 || count < 1 || end > chunkCount)
-        throw new TypeError(`chunks ${first} to ${end - 1} are not whole pieces of pack ${pack.id}`);
+        throw new TypeError(`chunks ${first} to ${end - 1} are not a range of complete pieces in pack ${pack.id}`);
       known.touch(pack);
       return await work({ pack, descriptor, first, count });
     });
@@ -199,7 +199,7 @@ async function fill(
     if (pack.isRemoved) throw unknownPackError(pack.id);
     if (!isIntact()) {
       const options = { details: { pack: pack.id }, canRetry: true };
-      throw new CacheError('CACHE_IO', `pack ${pack.id} could not be synced while it was written`, options);
+      throw new CacheError('CACHE_IO', `syncing pack ${pack.id} failed during a write`, options);
     }
   };
   await withHandle(pack, { firstPiece, pieceCount }, async (recall, end) => {

@@ -88,7 +88,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
       await update(pack, descriptor, true);
       await database.write([{ key: unindexedKey(pack.id), value: undefined }], { isDurable: false });
     } catch (error) {
-      logger.warn('some chunks of a pack are missing in the index. The next start adds them', {
+      logger.warn('could not index some chunks of a pack; they will be indexed at the next startup', {
         pack: pack.id,
         error: errorCode(error),
       });

@@ -70,7 +70,7 @@ export function checkPresent(job: ImageJob): void {
 }
 
 export function lostChunksError({ image: { name } }: ImageJob): CacheError {
-  const message = `chunks of image ${name} are missing in the cache, or were damaged. Download them again`;
+  const message = `chunks of image ${name} are missing from the cache or corrupt. Download them again`;
   return new CacheError('CACHE_CHUNK_ABSENT', message, { details: { image: name }, canRetry: true });
 }
 

@@ -113,7 +113,7 @@ export async function openDatabase(
     try {
       await level.close();
       await open();
-      if (isSick) options.logger.info('opened the index again after a failure', { location });
+      if (isSick) options.logger.info('reopened the cache index after a failure', { location });
       isSick = false;
     } catch (error) {
       isSick = true;
@@ -198,11 +198,11 @@ async function openRepaired(level: Index, location: string, logger: Logger): Pro
     await rm(join(location, 'lost'), { recursive: true, force: true }); // readable entries were salvaged
     await level.open();
     for (const prefix of [packPrefix, usesPrefix]) await level.clear({ gte: prefix, lt: afterPrefix(prefix) });
-    logger.warn('repaired the damaged index of the cache', { location });
+    logger.warn('repaired the corrupt cache index', { location });
     return true;
   } catch (error) {
     if (isDiskFull(error)) throw error;
-    logger.warn('cannot repair the index of the cache', { location, error });
+    logger.warn('cannot repair the cache index', { location, error });
     await level.close();
     return false;
   }
@@ -214,7 +214,7 @@ async function openReplacement(level: Index, location: string, logger: Logger): 
   await rm(aside, { recursive: true, force: true });
   await rename(location, aside);
   await level.open({ createIfMissing: true });
-  logger.warn('replaced the damaged index of the cache with an empty one', { location, aside });
+  logger.warn('replaced the corrupt cache index with an empty one', { location, aside });
 }
 
 /** Classifies a failure by the LevelDB error that abstract-level wraps in its generic error. */

@@ -62,7 +62,8 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
   const logger = deps.logger.child({ cache: settings.directory });
   const directory = await openCacheDirectory(settings.directory, settings.spareIndex);
   if (directory.index === settings.spareIndex) {
-    const message = 'this file system cannot sync a directory. The index is kept elsewhere, and a reboot removes pins';
+    const message =
+      "the cache's file system cannot sync directories, so the index is stored elsewhere and pins are lost on reboot";
     logger.warn(message, { index: directory.index });
   }
   const lifecycle = createLifecycle();
@@ -75,9 +76,9 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
     await emptyOlderCache(directory, database, { logger, onEmptied: deps.onOlderCacheEmptied });
     await clearStages(directory);
     const packs = await openDiskPackCache({ clock, logger, database, directory, fileNames, comparisons }, settings);
-    lifecycle.onClose('the packs', () => packs.close());
+    lifecycle.onClose('the pack cache', () => packs.close());
     const images = createDiskImageCatalog({ database, logger, directory: directory.path });
-    lifecycle.onClose('the images', () => images.close());
+    lifecycle.onClose('the image catalog', () => images.close());
     return {
       packs,
       images,

@@ -90,7 +90,7 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
     },
     findChunks: (digests, { scopes, allowAbsent = false, where, signal }) =>
       calls.run(signal, async () => {
-        if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');
+        if (digests.length % limits.digestBytes !== 0) throw new TypeError('each digest must be 32 bytes');
         return await index.find(digests, { scopes, allowAbsent, where, signal });
       }),
     writePiece: (piece, { signal } = {}) =>
@@ -164,10 +164,10 @@ async function readChunks(
     const descriptor = await lifecycle.descriptorOf(pack);
     if (!descriptor) throw unknownPackError(pack.id);
     if (!isRun(descriptor, first, count))
-      throw new TypeError(`pack ${id} has no chunks ${first} to ${first + count - 1}`);
+      throw new TypeError(`chunks ${first} to ${first + count - 1} are out of range for pack ${id}`);
     const bytes = bytesOfRun(descriptor, run);
     if (into && into.length !== bytes)
-      throw new TypeError(`the chunks have ${bytes} bytes, but the buffer has ${into.length}`);
+      throw new TypeError(`the chunks total ${bytes} bytes, but the buffer is ${into.length} bytes`);
     const out = into ?? allocateBlock(bytes);
     await reader.read(pack, descriptor, run, out);
     known.touch(pack);

@@ -43,7 +43,7 @@ export function createDiskWatch(
   { directory, hangMs }: { readonly directory: string; readonly hangMs: number },
 ): DiskWatch {
   const calls = new Set<{ ageMs: number; readonly giveUp: () => void }>();
-  const hangText = `the disk has not answered for ${Math.round(hangMs / 1000)} s`;
+  const hangText = `the disk has not responded for ${Math.round(hangMs / 1000)} s`;
   let failure: { readonly text: string; isRecent: boolean } | undefined;
   let ticks = 0;
   let isTesting = false;

@@ -18,7 +18,7 @@ export async function emptyOlderCache(
 ): Promise<void> {
   const older = await findOlderFormat(directory.path);
   if (!older) return;
-  logger.warn('the cache has an older format. Quarry deletes its images and pins, and starts with an empty one', {
+  logger.warn('the cache has an older format; deleting its images and pins and starting with an empty cache', {
     ...older,
   });
   await database.clear();

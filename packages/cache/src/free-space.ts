@@ -46,7 +46,7 @@ export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
 
   const request = async (): Promise<void> => {
     const { bavail, blocks, bsize } = await statfs(directory).catch((error: unknown) => {
-      throw ioError(error, `reading the free space of ${directory}`, { directory });
+      throw ioError(error, `checking the free space in ${directory}`, { directory });
     });
     freeBytes = bavail * bsize;
     reserved = Math.max(reserveBytes, reservePart * blocks * bsize);
@@ -64,7 +64,7 @@ export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
     if (freeBytes - bytes < keep()) {
       throw new CacheError(
         'CACHE_DISK_FULL',
-        `${directory} has ${formatBytes(freeBytes)} free, and ${formatBytes(keep())} of it are reserved for other programs. Free some space, or lower cache.maxBytes`,
+        `${directory} has ${formatBytes(freeBytes)} free, and ${formatBytes(keep())} is reserved for other programs. Free some space, or lower cache.maxBytes`,
         { details: { directory, freeBytes, reserveBytes: keep() }, canRetry: true },
       );
     }

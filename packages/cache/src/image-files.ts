@@ -28,7 +28,7 @@ interface FoundFile {
    * - `intact`: finished, and unchanged since then.
    * - `suspect`: finished, but its mtime has changed or it has lost a pack.
    */
-  readonly condition: 'filling' | 'intact' | 'doubtful';
+  readonly condition: 'filling' | 'intact' | 'suspect';
 }
 
 export function createImageFiles(
@@ -122,7 +122,7 @@ async function findFiles(parts: PackCacheParts, { image, prefix, directory }: Im
     else if ([process.geteuid?.(), (await stat(directory)).uid].includes(Number(stats.uid))) {
       // Linux allows only a file's owner to hard-link it, and libvirt changes the owner of base files.
       const isIntact = source.state === finishedState(fileState(stats), packs.length);
-      found.push({ path, condition: isIntact ? 'intact' : 'doubtful' });
+      found.push({ path, condition: isIntact ? 'intact' : 'suspect' });
     }
   }
   return found;
@@ -166,7 +166,7 @@ async function checkFreeSpace(parts: PackCacheParts, { image, directory }: Image
   const dataBytes = image.runs.reduce((sum, run) => sum + bytesOfRun(run.descriptor, run), 0);
   const neededBytes = dataBytes - BLOCK_BYTES * (await stat(path)).blocks;
   if (freeBytes >= neededBytes) return;
-  const message = `${directory} has ${formatBytes(freeBytes)} free, but the image needs ${formatBytes(neededBytes)}`;
+  const message = `${directory} has ${formatBytes(freeBytes)} free, but the image requires ${formatBytes(neededBytes)}`;
   throw new CacheError('CACHE_DISK_FULL', message, { details: { directory, freeBytes }, canRetry: true });
 }
 

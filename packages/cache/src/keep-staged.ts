@@ -89,6 +89,6 @@ async function readStaged({ file, descriptor }: StagedPack, piece: number): Prom
   const start = chunkOffset(descriptor, first);
   const bytes = new Uint8Array(chunkOffset(descriptor, first + count) - start);
   if ((await readFully(file.handle, bytes, start)) < bytes.length)
-    throw new Error('a temporary file of the cache became shorter');
+    throw new Error('a staging file in the cache was truncated');
   return hashedPiece(descriptor, piece, bytes);
 }

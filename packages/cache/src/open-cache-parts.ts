@@ -65,7 +65,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
         () => {},
       );
       if (report.evictedPacks > 0)
-        logger.warn('the disk is nearly full, so packs that were not used recently were evicted', { ...report });
+        logger.warn('the disk is nearly full, so the least recently used packs were evicted', { ...report });
     },
   });
   const descriptors = createDescriptorFiles({ packs, cacheBytes: settings.descriptorCacheBytes });
@@ -118,7 +118,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   await sweeper.sweep({ mayEvict: false }); // the daemon has not acquired its references yet
   if (cut.length > 0) {
     const report = await verifyPacks({ reader, marks, lifecycle }, cut, { totalBytes: 0, check: () => {} });
-    logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });
+    logger.warn('found truncated pack files and dropped their incomplete chunks', { chunks: report.badChunks.length });
   }
   await indexTheRest(opened, database);
   return { ...opened, compared, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };

@@ -100,7 +100,9 @@ export async function openOptionalCache(
     async close() {
       isClosed = true;
       const closing = slot.cache?.close() ?? opening ?? Promise.resolve();
-      const closed = closing.catch((error: unknown) => logger.warn('the cache could not save everything', { error }));
+      const closed = closing.catch((error: unknown) =>
+        logger.warn('could not save all cache data while closing', { error }),
+      );
       watch.stop();
       if (!watch.isHanging) await closed;
     },

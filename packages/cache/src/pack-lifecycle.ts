@@ -102,7 +102,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       if (!isDescriptorLost(error)) {
         throw ioError(error, `reading the descriptor of pack ${pack.id}`, { pack: pack.id });
       }
-      logger.error('deleted a pack with a damaged descriptor', { pack: pack.id, error: errorCode(error) });
+      logger.error('deleted a pack whose descriptor is missing or corrupt', { pack: pack.id, error: errorCode(error) });
       await locks.run(pack.id, () => removal.remove(pack, { isForced: true }));
       return undefined;
     }
@@ -196,7 +196,7 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
     const deletes = [packKey(id), lastUseKey(id)].map((key) => ({ key, value: undefined }));
     await database.write([...deletes, ...others], { isDurable: true }).catch((error: unknown) => {
       undeleted.add(id);
-      logger.warn('could not delete the record of a deleted pack', { pack: id, error: errorCode(error) });
+      logger.warn('could not delete the index record of a removed pack', { pack: id, error: errorCode(error) });
     });
   };
   /** Deletes a pack's files and chunk index entries. Returns false if some remain, which is harmless. */

@@ -52,9 +52,11 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
         descriptor.offsets.findLastIndex((offset) => offset <= endOfFile),
       )
     )
-      logger.info('the source file of a pack was deleted or replaced, so the pack is missing', { path: source.path });
+      logger.info('the image file that stored a pack was deleted or replaced, so the pack is no longer cached', {
+        path: source.path,
+      });
     else
-      logger.error('a pack file became shorter. The missing chunks were removed from the index', {
+      logger.error('a pack file was truncated; removed the missing chunks from the index', {
         pack: pack.id,
         endOfFile,
       });
@@ -138,7 +140,7 @@ function checkPresent(pack: KnownPack, run: ChunkRun): void {
 }
 
 export function absentError(pack: PackId, chunk: number): CacheError {
-  return new CacheError('CACHE_CHUNK_ABSENT', `the cache does not have chunk ${chunk} of pack ${pack}. Download it`, {
+  return new CacheError('CACHE_CHUNK_ABSENT', `chunk ${chunk} of pack ${pack} is not in the cache. Download it`, {
     details: { pack, chunk },
   });
 }

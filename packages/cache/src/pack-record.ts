@@ -45,7 +45,7 @@ const CHECK_BYTES = 8;
 export function encodePackRecord(record: PackRecord): Uint8Array {
   const { secret, source } = record;
   if ((secret === undefined) !== (record.dedupScope === publicScope))
-    throw new TypeError('a pack has a secret if and only if it is private');
+    throw new TypeError('a pack must have a secret if and only if it is private');
   const writer = new ByteWriter(128 + record.bits.length);
   writer.u8(source ? IMAGE_FILE : NO_SOURCE);
   writer.varint(record.number);
@@ -69,11 +69,11 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   const reader = new ByteReader(bytes, 'pack record');
   const body = reader.view(Math.max(0, bytes.length - CHECK_BYTES));
   if (!digestEquals(digestOf(body).subarray(0, CHECK_BYTES), reader.view(CHECK_BYTES))) {
-    throw reader.malformed('has a wrong digest');
+    throw reader.malformed('does not match its digest');
   }
   const fields = new ByteReader(body, 'pack record');
   const kind = fields.u8();
-  if (kind !== NO_SOURCE && kind !== IMAGE_FILE) throw fields.malformed(`has the unknown kind ${kind}`);
+  if (kind !== NO_SOURCE && kind !== IMAGE_FILE) throw fields.malformed(`has unknown source type ${kind}`);
   const number = fields.varint();
   const scopeText = fields.text();
   const dedupScope = fields.checked(() => checkedScope(scopeText));
@@ -100,7 +100,7 @@ function writeSource(writer: ByteWriter, { path, state, runs, placedBytes }: Pac
 }
 
 function readSource(fields: ByteReader, chunkCount: number): PackSource {
-  const path = Buffer.from(fields.copy(fields.count('bytes of a path', MAX_PATH_BYTES, 1))).toString();
+  const path = Buffer.from(fields.copy(fields.count('path bytes', MAX_PATH_BYTES, 1))).toString();
   const state = fields.text();
   const runs = Array.from({ length: fields.u16() }, () => {
     const chunk = fields.u16();
@@ -108,6 +108,7 @@ function readSource(fields: ByteReader, chunkCount: number): PackSource {
     return { chunk, position: position === NO_PLACE ? NOWHERE : position };
   });
   const isInOrder = runs.every(({ chunk }, i) => chunk < chunkCount && chunk > (runs[i - 1]?.chunk ?? -1));
-  if (runs[0]?.chunk !== 0 || !isInOrder) throw fields.malformed('has a source that does not belong to this pack');
+  if (runs[0]?.chunk !== 0 || !isInOrder)
+    throw fields.malformed('has source file ranges that are invalid for this pack');
   return { path, state, runs, placedBytes: fields.varint() };
 }

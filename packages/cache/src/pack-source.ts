@@ -70,7 +70,7 @@ export function isUnchanged({ state }: SourceFile, now: string): boolean {
  */
 export function imageSource(path: string, descriptor: PackDescriptor, positions: readonly number[]): PackSource {
   if (positions.length !== descriptor.chunkCount)
-    throw new TypeError(`${positions.length} places for ${descriptor.chunkCount} chunks`);
+    throw new TypeError(`got ${positions.length} positions for ${descriptor.chunkCount} chunks`);
   const runs: SourceRun[] = [];
   let placedBytes = 0;
   let end: number | undefined;

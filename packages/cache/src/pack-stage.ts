@@ -47,7 +47,7 @@ async function openStage(
   /** Once a call has failed, all later calls fail too, because the staging file is incomplete. */
   const attempt = async (signal: AbortSignal | undefined, work: () => Promise<void>): Promise<void> => {
     if (failure !== undefined) throw failure;
-    if (end) throw new TypeError(`this stage was ${end}. Open another`);
+    if (end) throw new TypeError(`this pack stage was already ${end}. Open a new one`);
     try {
       await calls.run(signal, work);
     } catch (error) {
@@ -99,7 +99,7 @@ async function openStage(
           await remove();
           throw mismatchError(descriptor, stagedBytes);
         }
-        if (end) throw new TypeError(`this stage was ${end} before it was finished`);
+        if (end) throw new TypeError(`this pack stage was ${end} before it could be finished`);
         end = 'finished';
         try {
           await parts.batcher.awaitSpace(signal);
@@ -124,7 +124,7 @@ function mismatchError(descriptor: PackDescriptor, stagedBytes: number): CacheEr
   const expectedBytes = packBytes(descriptor);
   return new CacheError(
     'CACHE_STAGE_MISMATCH',
-    `pack ${descriptor.id} has ${expectedBytes} bytes, but ${stagedBytes} were written`,
+    `pack ${descriptor.id} should be ${expectedBytes} bytes, but ${stagedBytes} bytes were written`,
     { details: { pack: descriptor.id, expectedBytes, stagedBytes } },
   );
 }
@@ -150,7 +150,7 @@ export function createPackStages(parts: PackCacheParts, calls: Calls): PackStage
       return { path, handle: await open(path, 'wx+', PRIVATE_FILE) };
     } catch (error) {
       files.delete(path);
-      throw ioError(error, `creating a file in ${directory}`);
+      throw ioError(error, `creating a staging file in ${directory}`);
     }
   };
   const stagedFiles: StagedFiles = { open: openFile, forget: ({ path }) => void files.delete(path) };

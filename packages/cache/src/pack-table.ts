@@ -172,7 +172,7 @@ function required(id: PackId, pack: KnownPack | undefined): KnownPack {
 }
 
 export function unknownPackError(id: PackId): CacheError {
-  return new CacheError('CACHE_PACK_UNKNOWN', `the cache does not have pack ${id}. Add it first`, {
+  return new CacheError('CACHE_PACK_UNKNOWN', `pack ${id} is not in the cache. Add it first`, {
     details: { pack: id },
   });
 }

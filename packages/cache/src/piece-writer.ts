@@ -93,7 +93,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     });
     if (pack.isRemoved) throw absentError(pack.id, first);
     if (pack.failures !== failures) {
-      throw new CacheError('CACHE_IO', `pack ${pack.id} could not be synced while piece ${piece} was written`, {
+      throw new CacheError('CACHE_IO', `syncing pack ${pack.id} failed while piece ${piece} was being written`, {
         details: { pack: pack.id, piece },
         canRetry: true,
       });

@@ -34,7 +34,7 @@ export function createRecency(
   };
   const flushInBackground = (): void => {
     flush().catch((error: unknown) => {
-      deps.logger.warn('could not save which packs were used', { error: errorCode(error) });
+      deps.logger.warn('could not save the last-use times of packs', { error: errorCode(error) });
     });
   };
   return {

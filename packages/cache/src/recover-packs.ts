@@ -57,7 +57,7 @@ export async function recoverPacks(deps: {
     if (isEmpty(presence.source ? chunksInOwnFile(presence) : presence.present)) return;
     const bytes = await fileBytes(packFile(packs, pack.id));
     if (bytes === undefined) {
-      logger.warn('a data file (pack) of the cache is missing. Quarry gets its data again when it is needed', {
+      logger.warn('a cache data file (pack) is missing; its data will be downloaded again when needed', {
         pack: pack.id,
       });
       loseAll(presence);
@@ -68,9 +68,9 @@ export async function recoverPacks(deps: {
     const record = readRecord(value);
     if (record && names.descriptors.has(id)) restore(id, record);
     else {
-      logger.warn('the description of a data file (pack) is lost. Quarry gets its data again when it is needed', {
+      logger.warn('the metadata of a cache data file (pack) is lost; its data will be downloaded again when needed', {
         pack: id,
-        why: record ? 'no descriptor' : 'damaged record',
+        why: record ? 'missing descriptor' : 'corrupt record',
       });
       forgotten.push({ key: packKey(id), value: undefined });
     }
@@ -85,7 +85,7 @@ export async function recoverPacks(deps: {
   if (known.size >= MANY_PACKS) await database.reopen();
   if (forgotten.length > 0) await database.write(forgotten, { isDurable: true });
   if (names.others.length > 0)
-    logger.warn('the cache has files that belong to no pack. Quarry does not use them', {
+    logger.warn('ignoring files in the cache that do not belong to any pack', {
       files: names.others.length,
       examples: names.others.slice(0, 10),
     });
@@ -189,13 +189,13 @@ async function recoverFiles(
       sums.bytes += bytes;
     } catch (error) {
       check();
-      logger.warn('could not check a pack without a record. The next start tries again', {
+      logger.warn('could not recover a pack that has no index record; will retry at the next startup', {
         pack: id,
         error: errorCode(error),
       });
     }
   }
-  logger.info('checked the packs without a record', sums);
+  logger.info('finished checking packs that had no index record', sums);
 }
 
 /** Returns the number of valid bytes recovered, or undefined if the pack was added again in the meantime. */

@@ -70,7 +70,7 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
       unheard = (await deps.flush()) ?? unheard;
       if (unheard)
         deps.logger.error(
-          'could not save packs to the disk, so their data is lost. Check the disk and the system log',
+          'could not sync packs to disk, so their unsynced data is lost. Check the disk and the system log',
           { error: unheard.message },
         );
     } catch (error) {
@@ -83,7 +83,7 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
   };
   const flushInBackground = (): void => {
     mutex.run(flush).catch((error: unknown) => {
-      deps.logger.error('could not save packs to the disk. Trying again', {
+      deps.logger.error('could not save packs to disk; retrying', {
         error: errorCode(error) ?? String(error),
       });
     });

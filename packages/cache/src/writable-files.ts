@@ -28,7 +28,7 @@ export async function withWritableFiles<T>(
 ): Promise<T> {
   const ownPath = packFile(packs, pack.id);
   const source = places.find((place) => place.source)?.source;
-  if (source && !isFilling(source)) throw new TypeError(`${source.path} is read-only`);
+  if (source && !isFilling(source)) throw new TypeError(`image file ${source.path} is read-only`);
   const needsOwnFile = places.some((place) => !place.source);
   const isNew = needsOwnFile && !pack.hasFile;
   if (isNew) pack.hasFile = true;

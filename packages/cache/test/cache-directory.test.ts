@@ -45,7 +45,7 @@ describe('cache directory', () => {
     for await (const line of child.lines) if (line === 'open') break;
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
       code: 'CACHE_LOCKED',
-      message: `process ${child.process.pid} uses the cache in ${directory}. Stop it, or choose another directory`,
+      message: `process ${child.process.pid} is using the cache in ${directory}. Stop it, or choose another directory`,
       details: { directory, pid: child.process.pid },
     });
     child.process.stdin?.end();
@@ -120,9 +120,9 @@ describe('cache directory', () => {
 
   test.for([
     ['empty', ''],
-    ['cut', 'quarry-ca'],
-    ['full of zeros', '\0\0\0\0'],
-    ['gone', undefined],
+    ['truncated', 'quarry-ca'],
+    ['filled with zeros', '\0\0\0\0'],
+    ['missing', undefined],
   ] as const)(
     'opens the cache and retains its packs if the FORMAT file is %s after a power failure',
     async ([, text]) => {
@@ -150,7 +150,7 @@ describe('cache directory', () => {
     await writeFile(join(directory, 'thesis.tex'), 'important');
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
       code: 'CACHE_UNUSABLE',
-      message: `${directory} has files of another program (thesis.tex). Choose an empty directory for the cache`,
+      message: `${directory} contains files that do not belong to Quarry (thesis.tex). Choose an empty directory for the cache`,
     });
     expect(await readdir(directory)).toEqual(['thesis.tex']);
   });
@@ -178,7 +178,7 @@ describe('cache directory', () => {
     await asOrdinaryUser(async () => {
       await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
         code: 'CACHE_UNUSABLE',
-        message: `${directory} is not writable for this user. Change its owner, or choose another directory`,
+        message: `${directory} is not writable by this user. Change its owner, or choose another directory`,
       });
     });
   });
@@ -186,8 +186,8 @@ describe('cache directory', () => {
 
 describe('cache options', () => {
   test.for([
-    [{ directory: '' }, 'a cache needs a directory'],
-    [{ directory: '/x', syncBites: 1 }, 'a cache has no option syncBites'],
+    [{ directory: '' }, 'the cache directory is required'],
+    [{ directory: '/x', syncBites: 1 }, 'unknown cache option syncBites'],
     [{ directory: '/x', syncBytes: -1 }, 'syncBytes must be 0 or more, not -1'],
     [{ directory: '/x', syncDelayMs: Number.NaN }, 'syncDelayMs must be 0 or more, not NaN'],
   ] as const)('rejects the invalid options %j', async ([options, message]) => {

@@ -58,13 +58,13 @@ const find = (digests: Uint8Array, scopes: readonly DedupScope[] = [publicScope]
   temporary.cache.packs.findChunks(digests, { scopes, allowAbsent: true });
 
 test.for([
-  ['another chunk of the pack', withByte(5, 3)],
-  ['a chunk that the pack does not have', withByte(4, 15)],
-  ['another pack', withByte(3, 2)],
-  ['a pack that is no more', withByte(3, 77)],
-  ['the right place with a wrong check', withByte(9, 0x55)],
-  ['half a place', (entry: Uint8Array) => entry.subarray(0, 9)],
-  ['no place', () => new Uint8Array(0)],
+  ['a different chunk of the same pack', withByte(5, 3)],
+  ['a chunk number beyond the end of the pack', withByte(4, 15)],
+  ['a different pack', withByte(3, 2)],
+  ['a pack that does not exist', withByte(3, 77)],
+  ['the correct location with a bad checksum', withByte(9, 0x55)],
+  ['a truncated location', (entry: Uint8Array) => entry.subarray(0, 9)],
+  ['no location', () => new Uint8Array(0)],
 ] as const)('ignores an index entry that points to %s', async ([, change]) => {
   await addWhole(pack);
   await addWhole(samplePack({ seed: 2 }));
@@ -152,7 +152,7 @@ test('logs a failed index update and leaves it for the next startup', async () =
   await index.add(added, descriptor);
   const options = { scopes: [publicScope], allowAbsent: true };
   expect(await index.find(digestsOf(pack, [0]), options)).toEqual([undefined]);
-  expect(warnings).toEqual(['some chunks of a pack are missing in the index. The next start adds them']);
+  expect(warnings).toEqual(['could not index some chunks of a pack; they will be indexed at the next startup']);
   await database.close();
 });
 

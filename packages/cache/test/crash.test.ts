@@ -74,7 +74,7 @@ test(`after each of ${KILLS} random kills, present chunks are correct, synced ch
           compared += 1;
           expect(
             Buffer.compare(bytes, sample.chunk(index)),
-            `kill ${kill}, seed ${seed}: chunk ${index} is wrong`,
+            `kill ${kill}, seed ${seed}: chunk ${index} is corrupt`,
           ).toBe(0);
         }
       }
@@ -83,7 +83,10 @@ test(`after each of ${KILLS} random kills, present chunks are correct, synced ch
       for (const { descriptor } of samples) {
         if (!discarded.has(descriptor.id)) continue;
         discardedPacks += 1;
-        expect(packs.present(descriptor.id), `kill ${kill}, seed ${seed}: ${descriptor.id} is back`).toBeUndefined();
+        expect(
+          packs.present(descriptor.id),
+          `kill ${kill}, seed ${seed}: discarded pack ${descriptor.id} reappeared`,
+        ).toBeUndefined();
         expect(report.strayFiles.filter((path) => path.includes(descriptor.id))).toEqual([]);
       }
       await cache.close();
@@ -96,5 +99,5 @@ test(`after each of ${KILLS} random kills, present chunks are correct, synced ch
 });
 
 function never(): never {
-  throw new Error('the process named a pack that it does not have');
+  throw new Error('the child process reported an unknown pack');
 }

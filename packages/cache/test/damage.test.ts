@@ -107,9 +107,12 @@ describe('pack file corruption', () => {
 
 describe('descriptor corruption', () => {
   test.for([
-    ['half written', (path: string) => truncate(path, 100)],
-    ['gone', (path: string) => rm(path)],
-    ['of another pack', async (path: string) => await copyFile(descriptorPath(other.descriptor.id), path)],
+    ['partially written', (path: string) => truncate(path, 100)],
+    ['missing', (path: string) => rm(path)],
+    [
+      'replaced with that of another pack',
+      async (path: string) => await copyFile(descriptorPath(other.descriptor.id), path),
+    ],
   ] as const)('forgets a pack whose descriptor is %s, and allows it to be added again', async ([, damage]) => {
     await writeBoth();
     const cache = await whileClosed(() => damage(descriptorPath(id)));
@@ -207,16 +210,16 @@ describe('index corruption', () => {
 
   test.for([
     ['CURRENT is empty', 'repaired', () => truncateAll(/^CURRENT$/, 0)],
-    ['CURRENT is gone', 'repaired', () => removeAll(/^CURRENT$/)],
-    ['CURRENT names another file', 'repaired', () => writeFile(join(index(), 'CURRENT'), 'MANIFEST-999999\n')],
-    ['MANIFEST is cut', 'repaired', () => truncateAll(/^MANIFEST/, 10)],
-    ['MANIFEST is gone', 'repaired', () => removeAll(/^MANIFEST/)],
+    ['CURRENT is missing', 'repaired', () => removeAll(/^CURRENT$/)],
+    ['CURRENT points to the wrong file', 'repaired', () => writeFile(join(index(), 'CURRENT'), 'MANIFEST-999999\n')],
+    ['MANIFEST is truncated', 'repaired', () => truncateAll(/^MANIFEST/, 10)],
+    ['MANIFEST is missing', 'repaired', () => removeAll(/^MANIFEST/)],
     ['all tables are empty', 'repaired', () => truncateAll(/ldb$/, 0)],
-    ['all tables are cut', 'repaired', () => truncateAll(/ldb$/, 100)],
-    ['all tables are gone', 'repaired', () => removeAll(/ldb$/)],
+    ['all tables are truncated', 'repaired', () => truncateAll(/ldb$/, 100)],
+    ['all tables are missing', 'repaired', () => removeAll(/ldb$/)],
     ['every file is empty', 'repaired', () => truncateAll(/./, 0)],
     ['the log is empty', undefined, () => truncateAll(/log$/, 0)],
-    ['the index is gone', 'lost', () => rm(index(), { recursive: true })],
+    ['the index directory is missing', 'lost', () => rm(index(), { recursive: true })],
   ] as const)('opens the cache and recovers its chunks when %s', async ([, damage, harm]) => {
     await writeBoth();
     const large = samplePack({ seed: 4, chunkBytes: () => 8192 });

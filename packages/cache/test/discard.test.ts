@@ -20,7 +20,7 @@ test("deletes a discarded pack's files immediately, or if it is referenced, on r
     }
     await packs.sync();
     const [free, referenced, held] = samples.map(({ descriptor }) => descriptor.id);
-    if (!free || !referenced || !held) throw new Error('there are three');
+    if (!free || !referenced || !held) throw new Error('expected three sample packs');
     const reference = packs.reference([referenced]);
     packs.reference([held]);
     await packs.discard([free, referenced, held]);

@@ -31,8 +31,8 @@ async function temporaryIndex() {
 }
 
 test.each([
-  ['the counts', usesPrefix, 2],
-  ['a record', refPrefix(sampleRecord({ ref: 'a' }).ref), 1],
+  ['the use counts', usesPrefix, 2],
+  ['an image record', refPrefix(sampleRecord({ ref: 'a' }).ref), 1],
 ])('rebuilds the pack use counts after the index loses %s', async (_what, prefix, uses) => {
   const { database, open } = await temporaryIndex();
   const catalog = open();

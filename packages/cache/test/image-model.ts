@@ -123,8 +123,8 @@ class Host {
     const isSynced = !crash && (action.kind === 'sync' || action.kind === 'restart');
     this.#durable = isSynced ? new Set(after.keys()) : this.#durable.intersection(after);
     for (const { path, image, mtimeMs } of this.#novaFiles) {
-      expect(readFileSync(path).equals(image.bytes), `${path} has the bytes of ${image.name}`).toBe(true);
-      expect(statSync(path).mtimeMs, `${path} was not written`).toBe(mtimeMs);
+      expect(readFileSync(path).equals(image.bytes), `${path} matches the contents of ${image.name}`).toBe(true);
+      expect(statSync(path).mtimeMs, `${path} was not modified`).toBe(mtimeMs);
     }
   }
 
@@ -276,7 +276,9 @@ class Host {
     // Skip `.taken` links, which a crash can leave behind and which the cache deletes after a minute.
     for (const path of this.#cacheFiles(/(?<!\.taken)$/))
       for (const chunk of chunksOf(fullChunkSet(secret.descriptor.chunkCount)))
-        expect(readFileSync(path).includes(Buffer.from(secret.chunk(chunk))), `${path} has private bytes`).toBe(false);
+        expect(readFileSync(path).includes(Buffer.from(secret.chunk(chunk))), `${path} contains private data`).toBe(
+          false,
+        );
   }
 
   /**

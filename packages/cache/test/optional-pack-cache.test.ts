@@ -6,7 +6,7 @@ import { damageChunk, deps, parentDirectory } from './temporary-cache.ts';
 
 const HOUR_MS = 3_600_000;
 
-packCacheSuite('the optional cache, while its disk works', {
+packCacheSuite('the optional cache on a healthy disk', {
   create: async () => {
     const directory = await mkdtemp(join(parentDirectory(), 'quarry-optional-'));
     const open = () => openOptionalCache({ ...deps, onFault() {} }, { directory, hangMs: HOUR_MS });

@@ -45,12 +45,12 @@ function check(presence: PresentChunks, recorded: PresenceMark): void {
   const durable = [...chunksOf(presence.durable)];
   expect(
     durable.filter((chunk) => !present.has(chunk)),
-    'durable is part of present',
+    'durable is a subset of present',
   ).toEqual([]);
   expect(presence.presentBytes).toBe(bytesOf(present));
   expect(presence.durableBytes).toBe(bytesOf(durable));
   const named = [...chunksOf({ chunkCount: 30, bits: recorded.bits })];
-  if (!presence.isRecordAhead) expect(named, 'the record names what is durable').toEqual(durable);
+  if (!presence.isRecordAhead) expect(named, 'the record lists exactly the durable chunks').toEqual(durable);
   expect(recorded.presentBytes).toBe(bytesOf(named));
   for (const chunk of named) expect(recorded.dataEnd).toBeGreaterThanOrEqual(descriptor.offsets[chunk + 1] ?? 0);
 }

@@ -107,7 +107,7 @@ test('a blocked writer rejects with the abort reason of its signal', async () =>
   const { batcher, clock } = setUp();
   batcher.noteWritten(301);
   const controller = new AbortController();
-  const reason = new Error('no longer wanted');
+  const reason = new Error('canceled');
   const space = batcher.awaitSpace(controller.signal);
   await clock.advance(0);
   controller.abort(reason);
@@ -118,7 +118,7 @@ test('retries a failed background flush, and sync succeeds if the retry succeede
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(10);
   await clock.advance(500);
-  flushes[0]?.reject(new Error('no room'));
+  flushes[0]?.reject(new Error('no space'));
   await clock.advance(4999);
   expect(flushes).toHaveLength(1);
   await clock.advance(1);

@@ -55,7 +55,7 @@ export function packPath(directory: string, id: PackId): string {
 /** Corrupts a chunk by inverting its first byte directly in the pack file, bypassing the cache. */
 export async function damageChunk(directory: string, cache: PackCache, id: PackId, chunk: number): Promise<void> {
   const descriptor = await cache.findPack(id);
-  if (!descriptor) throw new TypeError(`no pack ${id}`);
+  if (!descriptor) throw new TypeError(`unknown pack ${id}`);
   const file = await open(packPath(directory, id), 'r+');
   try {
     const byte = new Uint8Array(1);

@@ -30,7 +30,7 @@ export class ByteReader {
 
   u8(): number {
     const value = this.bytes[this.at];
-    if (value === undefined) throw this.malformed('ends too early');
+    if (value === undefined) throw this.malformed('is truncated');
     this.at += 1;
     return value;
   }
@@ -54,9 +54,9 @@ export class ByteReader {
     for (let scale = 0x80; ; scale *= 0x80) {
       const byte = this.u8();
       value += (byte & 0x7f) * scale;
-      if (value > Number.MAX_SAFE_INTEGER) throw this.malformed('has a number above 2^53 - 1');
+      if (value > Number.MAX_SAFE_INTEGER) throw this.malformed('contains a number greater than 2^53 - 1');
       if (byte >= 0x80) continue;
-      if (byte === 0) throw this.malformed('has a number with superfluous bytes');
+      if (byte === 0) throw this.malformed('contains a number with a non-minimal encoding');
       return value;
     }
   }
@@ -75,13 +75,13 @@ export class ByteReader {
         },
       );
     }
-    if (value * itemBytes > this.remaining) throw this.malformed(`declares ${value} ${name} and ends too early`);
+    if (value * itemBytes > this.remaining) throw this.malformed(`declares ${value} ${name} but is truncated`);
     return value;
   }
 
   /** Returns the next `length` bytes as a view of the input, without copying. */
   view(length: number): Uint8Array {
-    if (length > this.remaining) throw this.malformed('ends too early');
+    if (length > this.remaining) throw this.malformed('is truncated');
     this.at += length;
     return this.bytes.subarray(this.at - length, this.at);
   }
@@ -102,13 +102,13 @@ export class ByteReader {
     try {
       return UTF8.decode(view);
     } catch (cause) {
-      throw this.malformed('has text that is not UTF-8', { cause });
+      throw this.malformed('contains text that is not valid UTF-8', { cause });
     }
   }
 
   magic(expected: string): void {
     for (let i = 0; i < expected.length; i += 1) {
-      if (this.u8() !== expected.charCodeAt(i)) throw this.malformed(`does not begin with "${expected}"`);
+      if (this.u8() !== expected.charCodeAt(i)) throw this.malformed(`does not start with "${expected}"`);
     }
   }
 
@@ -124,7 +124,7 @@ export class ByteReader {
   }
 
   end(): void {
-    if (this.remaining > 0) throw this.malformed(`has ${this.remaining} extra bytes at its end`);
+    if (this.remaining > 0) throw this.malformed(`has ${this.remaining} unexpected trailing bytes`);
   }
 
   malformed(problem: string, options: CodedErrorOptions = {}): ContentError {
@@ -170,8 +170,7 @@ export class ByteWriter {
   }
 
   varint(value: number): void {
-    if (!Number.isSafeInteger(value) || value < 0)
-      throw new TypeError(`not a whole number from 0 to 2^53 - 1: ${value}`);
+    if (!Number.isSafeInteger(value) || value < 0) throw new TypeError(`not an integer from 0 to 2^53 - 1: ${value}`);
     let rest = value;
     while (rest >= 0x80) {
       this.u8((rest % 0x80) | 0x80);
@@ -195,7 +194,8 @@ export class ByteWriter {
   /** Writes a one-byte length, followed by the text in UTF-8. */
   text(text: string): void {
     const bytes = Buffer.from(text);
-    if (bytes.length > 255) throw new TypeError(`text of ${bytes.length} bytes does not fit one length byte`);
+    if (bytes.length > 255)
+      throw new TypeError(`text of ${bytes.length} bytes is too long for a one-byte length prefix`);
     this.u8(bytes.length);
     this.raw(bytes);
   }

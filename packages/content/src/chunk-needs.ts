@@ -35,7 +35,7 @@ export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => P
     if (problem !== undefined) {
       throw new ContentError(
         'CONTENT_MALFORMED',
-        `extent ${i} of manifest ${manifest.id} does not fit pack ${pack.descriptor.id}: it ${problem}`,
+        `extent ${i} of manifest ${manifest.id} does not match pack ${pack.descriptor.id}: the extent ${problem}`,
         { details: { manifest: manifest.id, pack: pack.descriptor.id, extent: i } },
       );
     }
@@ -55,7 +55,7 @@ export function packMisuse(manifest: Manifest, descriptor: PackDescriptor): stri
     return `manifest ${manifest.id} of ${manifest.dedupScope} uses pack ${id}, which belongs to ${dedupScope}`;
   }
   if (descriptor.secret && !manifest.secrets.has(id)) {
-    return `manifest ${manifest.id} uses the private pack ${id} without naming its secret`;
+    return `manifest ${manifest.id} uses private pack ${id} but does not contain its secret`;
   }
   return undefined;
 }
@@ -68,7 +68,8 @@ interface UsedPack {
 }
 
 function usePack(manifest: Manifest, pack: PackId, descriptor: PackDescriptor): UsedPack {
-  if (descriptor.id !== pack) throw new TypeError(`asked for the descriptor of ${pack}, got that of ${descriptor.id}`);
+  if (descriptor.id !== pack)
+    throw new TypeError(`requested the descriptor of pack ${pack}, but received that of pack ${descriptor.id}`);
   const misuse = packMisuse(manifest, descriptor);
   if (misuse !== undefined) {
     throw new ContentError('CONTENT_MALFORMED', misuse, {
@@ -91,11 +92,13 @@ function misfit(
   extent: { readonly first: number; readonly end: number; readonly bytes: number; readonly isLast: boolean },
 ): string | undefined {
   const { first, end } = extent;
-  if (end > descriptor.chunkCount) return `names chunk ${end - 1} of ${descriptor.chunkCount}`;
+  if (end > descriptor.chunkCount)
+    return `refers to chunk ${end - 1}, but the pack has only ${descriptor.chunkCount} chunks`;
   // Only the last chunk of the image can be shorter than the chunker's minimum chunk size.
   const mayBeShort = extent.isLast && chunkLength(descriptor, end - 1) <= chunker.maxBytes;
   const checkedEnd = mayBeShort ? end - 1 : end;
-  if (oddBefore[checkedEnd] !== oddBefore[first]) return `has chunks of lengths that ${chunker.name} does not make`;
+  if (oddBefore[checkedEnd] !== oddBefore[first])
+    return `contains chunks with lengths that ${chunker.name} cannot produce`;
   const bytes = (descriptor.offsets[end] ?? 0) - (descriptor.offsets[first] ?? 0);
-  return bytes === extent.bytes ? undefined : `has ${extent.bytes} bytes of chunks that have ${bytes}`;
+  return bytes === extent.bytes ? undefined : `is ${extent.bytes} bytes long, but its chunks add up to ${bytes}`;
 }

@@ -11,7 +11,7 @@ export interface ChunkSet {
 
 export function createChunkSet(chunkCount: number): ChunkSet {
   if (!Number.isInteger(chunkCount) || chunkCount < 1 || chunkCount > limits.maxChunksPerPack) {
-    throw new TypeError(`a pack has 1 to ${limits.maxChunksPerPack} chunks, not ${chunkCount}`);
+    throw new TypeError(`a pack must have 1 to ${limits.maxChunksPerPack} chunks, not ${chunkCount}`);
   }
   return { chunkCount, bits: new Uint8Array((chunkCount + 7) >> 3) };
 }

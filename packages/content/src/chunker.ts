@@ -38,7 +38,7 @@ export function createChunker(spec: ChunkerSpec): Chunker {
   };
   return {
     push(bytes) {
-      if (hasEnded) throw new TypeError('the chunker has ended: every image needs its own');
+      if (hasEnded) throw new TypeError('cannot push to a chunker after end(): create a new chunker for each image');
       const chunks: Uint8Array[] = [];
       let start = 0;
       while (start < bytes.length) {

@@ -27,16 +27,16 @@ export function extentProblem(
   },
 ): string | undefined {
   const { firstChunk, chunkCount, length, isLast } = extent;
-  if (length < 1) return 'has no bytes';
+  if (length < 1) return 'is empty';
   if (chunkCount === 0) {
     return isShort(chunker, length, true) && !isLast
-      ? `has ${length} bytes of zeros before the image's end`
+      ? `has ${length} bytes of zeros, a length that is valid only at the end of the image`
       : undefined;
   }
   if (firstChunk < 0 || firstChunk + chunkCount > limits.maxChunksPerPack) {
-    return `has chunks ${firstChunk} to ${firstChunk + chunkCount - 1}, and a pack has ${limits.maxChunksPerPack}`;
+    return `refers to chunks ${firstChunk} to ${firstChunk + chunkCount - 1}, but a pack has at most ${limits.maxChunksPerPack} chunks`;
   }
   const minBytes = isLast ? (chunkCount - 1) * chunker.minBytes + 1 : chunkCount * chunker.minBytes;
   if (length >= minBytes && length <= chunkCount * chunker.maxBytes) return undefined;
-  return `has ${length} bytes in ${chunkCount} chunks of ${chunker.minBytes} to ${chunker.maxBytes}`;
+  return `has ${length} bytes, which is impossible for ${chunkCount} chunks of ${chunker.minBytes} to ${chunker.maxBytes} bytes`;
 }

@@ -106,11 +106,11 @@ export function isGlanceId(text: string): boolean {
 
 function findProblem(record: Omit<GlanceMetadata, 'problem'>, size: unknown): string | undefined {
   const { status, imageBytes, owner } = record;
-  if (status === 'unknown') return 'the record has no status';
+  if (status === 'unknown') return 'its metadata has no status';
   if (imageBytes === undefined && (status === 'active' || size !== null))
     return `its status is ${status}, but its size is ${JSON.stringify(size)}`;
   if (record.dedupScope !== undefined) return undefined;
-  return `its owner ${JSON.stringify(owner?.slice(0, MAX_QUOTED_CHARACTERS))} is not a project id`;
+  return `its owner ${JSON.stringify(owner?.slice(0, MAX_QUOTED_CHARACTERS))} is not a project ID`;
 }
 
 /** Returns the items, dropping the largest ones as needed to keep the total size within `maxSize`. */

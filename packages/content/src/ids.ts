@@ -28,19 +28,28 @@ export const publicScope: DedupScope = 'public' as DedupScope;
 
 export function packId(text: string): PackId {
   if (!HEX_ID.test(text))
-    throw new ContentError('CONTENT_BAD_NAME', `not a pack id (64 lower-case hex digits): ${quoted(text)}`);
+    throw new ContentError(
+      'CONTENT_BAD_NAME',
+      `not a valid pack ID (expected 64 lowercase hex digits): ${quoted(text)}`,
+    );
   return text as PackId;
 }
 
 export function manifestId(text: string): ManifestId {
   if (!HEX_ID.test(text))
-    throw new ContentError('CONTENT_BAD_NAME', `not a manifest id (64 lower-case hex digits): ${quoted(text)}`);
+    throw new ContentError(
+      'CONTENT_BAD_NAME',
+      `not a valid manifest ID (expected 64 lowercase hex digits): ${quoted(text)}`,
+    );
   return text as ManifestId;
 }
 
 export function dedupScope(text: string): DedupScope {
   if (text !== 'public' && !PROJECT_SCOPE.test(text)) {
-    throw new ContentError('CONTENT_BAD_NAME', `not a domain ("public" or "project:<id>"): ${quoted(text)}`);
+    throw new ContentError(
+      'CONTENT_BAD_NAME',
+      `not a valid dedup scope (expected "public" or "project:<id>"): ${quoted(text)}`,
+    );
   }
   return text as DedupScope;
 }
@@ -50,7 +59,7 @@ export function imageRef(text: string): ImageRef {
   if (bytes < 1 || bytes > 255 || hasControlCharacter(text) || !text.isWellFormed()) {
     throw new ContentError(
       'CONTENT_BAD_NAME',
-      `not an image reference (1 to 255 bytes of UTF-8, no control characters): ${quoted(text)}`,
+      `not a valid image reference (expected 1 to 255 bytes of UTF-8, no control characters): ${quoted(text)}`,
     );
   }
   return text as ImageRef;

@@ -93,7 +93,9 @@ export function writeImageHash(writer: ByteWriter, hash: ImageHash | undefined):
   if (hash === undefined) return writer.u8(NO_HASH);
   const form = FORMS.find(({ algorithm }) => algorithm === hash.algorithm);
   if (!form || hash.value.length !== 2 * form.bytes || !/^[0-9a-f]*$/.test(hash.value)) {
-    throw new TypeError(`not a ${hash.algorithm} in lower-case hex: ${JSON.stringify(hash.value.slice(0, 128))}`);
+    throw new TypeError(
+      `not a valid ${hash.algorithm} hash in lowercase hex: ${JSON.stringify(hash.value.slice(0, 128))}`,
+    );
   }
   writer.u8(form.code);
   writer.raw(Buffer.from(hash.value, 'hex'));
@@ -103,6 +105,6 @@ export function readImageHash(reader: ByteReader): ImageHash | undefined {
   const code = reader.u8();
   if (code === NO_HASH) return undefined;
   const form = FORMS.find((candidate) => candidate.code === code);
-  if (!form) throw reader.malformed(`has the unknown hash algorithm ${code}`);
+  if (!form) throw reader.malformed(`uses unknown hash algorithm ${code}`);
   return { algorithm: form.algorithm, value: Buffer.from(reader.view(form.bytes)).toString('hex') };
 }

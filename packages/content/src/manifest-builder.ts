@@ -56,15 +56,16 @@ export function createManifestBuilder(options: {
 
   // Validate before changing any state, so that a rejected call has no effect.
   const checkSpace = (length: number): void => {
-    if (hasEnded) throw new TypeError(`the chunk before byte ${imageBytes} is too short to be followed by another`);
+    if (hasEnded)
+      throw new TypeError(`cannot add data at byte ${imageBytes}: the previous chunk is short, so it must be the last`);
     if (imageBytes + length > limits.maxImageBytes) throw tooLarge('bytes', imageBytes + length, limits.maxImageBytes);
   };
   const addChunks: ManifestBuilder['addChunks'] = (pack, { firstChunk, chunkCount, length }) => {
     const areIntegers = Number.isInteger(firstChunk) && Number.isInteger(chunkCount) && Number.isInteger(length);
     if (!areIntegers || chunkCount < 1)
-      throw new TypeError(`not a run: ${chunkCount} chunks from ${firstChunk}, ${length} bytes`);
+      throw new TypeError(`invalid chunk run: ${chunkCount} chunks starting at chunk ${firstChunk}, ${length} bytes`);
     const problem = extentProblem(chunker, { firstChunk, chunkCount, length, isLast: true });
-    if (problem !== undefined) throw new TypeError(`a run of ${chunker.name} ${problem}`);
+    if (problem !== undefined) throw new TypeError(`a run of ${chunker.name} chunks ${problem}`);
     checkSpace(length);
     const index = packIndex.get(pack) ?? packs.length;
     if (index >= limits.maxManifestPacks) throw tooLarge('packs', index + 1, limits.maxManifestPacks);
@@ -79,7 +80,8 @@ export function createManifestBuilder(options: {
 
   return {
     addZeros(length) {
-      if (!Number.isSafeInteger(length) || length < 1) throw new TypeError(`not a run of zeros: ${length} bytes`);
+      if (!Number.isSafeInteger(length) || length < 1)
+        throw new TypeError(`invalid length for a run of zeros: ${length} bytes`);
       checkSpace(length);
       columns.append(imageBytes, ZEROS, 0, 0);
       hasEnded = isShort(chunker, length, true);
@@ -89,8 +91,8 @@ export function createManifestBuilder(options: {
     addChunks,
     addSecret(pack, secret) {
       if (options.dedupScope === publicScope)
-        throw new TypeError('a public image is made of public packs, without secrets');
-      if (packLocator(secret) !== pack) throw new TypeError(`this is not the secret of pack ${pack}`);
+        throw new TypeError('cannot add a pack secret: a public image can use only public packs');
+      if (packLocator(secret) !== pack) throw new TypeError(`the secret does not belong to pack ${pack}`);
       knownSecrets.set(pack, new Uint8Array(secret));
     },
     get imageBytes() {

@@ -79,7 +79,7 @@ export function decodeManifest(bytes: Uint8Array, expectedId?: ManifestId): Mani
   checkEncodedBytes('manifest', bytes, limits.maxManifestBytes);
   const id = manifestIdFrom(digestOf(bytes));
   if (expectedId !== undefined && id !== expectedId) {
-    throw new ContentError('CONTENT_DIGEST_MISMATCH', `the data belongs to manifest ${id}, not to ${expectedId}`, {
+    throw new ContentError('CONTENT_DIGEST_MISMATCH', `expected manifest ${expectedId}, but the data hashes to ${id}`, {
       details: { expected: expectedId, actual: id },
     });
   }
@@ -88,7 +88,7 @@ export function decodeManifest(bytes: Uint8Array, expectedId?: ManifestId): Mani
   reader.magic(isPrivate ? PRIVATE_MAGIC : MAGIC);
   const text = reader.text();
   const dedupScope = reader.checked(() => checkedScope(text));
-  if (isPrivate && dedupScope === publicScope) throw reader.malformed('is public, but has private packs');
+  if (isPrivate && dedupScope === publicScope) throw reader.malformed('is public but lists private packs');
   const chunker = readChunker(reader);
   const imageBytes = readImageBytes(reader);
   const hash = readImageHash(reader);
@@ -103,7 +103,7 @@ export function readImageBytes(reader: ByteReader): number {
   if (imageBytes <= limits.maxImageBytes) return imageBytes;
   throw new ContentError(
     'CONTENT_TOO_LARGE',
-    `${reader.what} is for an image of ${imageBytes} bytes, but at most ${limits.maxImageBytes} are allowed`,
+    `${reader.what} describes an image of ${imageBytes} bytes, but at most ${limits.maxImageBytes} are allowed`,
     {
       details: { what: reader.what, declared: imageBytes, limit: limits.maxImageBytes },
     },
@@ -112,7 +112,7 @@ export function readImageBytes(reader: ByteReader): number {
 
 function writeChunker(writer: ByteWriter, chunker: ChunkerSpec): void {
   const known = CHUNKERS.find(({ spec }) => isSameChunker(spec, chunker));
-  if (!known) throw new TypeError(`not a chunker of this format: ${JSON.stringify(chunker)}`);
+  if (!known) throw new TypeError(`the manifest format does not support this chunker: ${JSON.stringify(chunker)}`);
   writer.u8(known.code);
   writer.varint(chunker.minBytes);
   writer.varint(chunker.meanBytes);
@@ -122,7 +122,7 @@ function writeChunker(writer: ByteWriter, chunker: ChunkerSpec): void {
 function readChunker(reader: ByteReader): ChunkerSpec {
   const code = reader.u8();
   const known = CHUNKERS.find((candidate) => candidate.code === code);
-  if (!known) throw reader.malformed(`has the unknown chunker ${code}`);
+  if (!known) throw reader.malformed(`uses unknown chunker ${code}`);
   const spec = {
     name: known.spec.name,
     minBytes: reader.varint(),
@@ -130,7 +130,7 @@ function readChunker(reader: ByteReader): ChunkerSpec {
     maxBytes: reader.varint(),
   };
   if (!isSameChunker(spec, known.spec))
-    throw reader.malformed(`has other parameters for ${spec.name} than this version`);
+    throw reader.malformed(`uses ${spec.name} parameters that this version does not support`);
   return known.spec;
 }
 
@@ -144,14 +144,15 @@ function readPacks(reader: ByteReader, isPrivate: boolean): Pick<Manifest, 'pack
   const secrets = new Map<PackId, Uint8Array>();
   for (let i = 0; i < count; i += 1) {
     const kind = isPrivate ? reader.u8() : KIND_ID;
-    if (kind !== KIND_ID && kind !== KIND_SECRET) throw reader.malformed(`names a pack in the unknown way ${kind}`);
+    if (kind !== KIND_ID && kind !== KIND_SECRET)
+      throw reader.malformed(`contains a pack entry of unknown kind ${kind}`);
     const name = reader.view(limits.digestBytes);
     const pack = kind === KIND_ID ? packIdFrom(name) : packLocator(name);
     packs.push(pack);
     if (kind === KIND_SECRET) secrets.set(pack, new Uint8Array(name));
   }
-  if (new Set(packs).size !== count) throw reader.malformed('lists one pack twice');
-  if (isPrivate && secrets.size === 0) throw reader.malformed('has the form for secrets, but names no private pack');
+  if (new Set(packs).size !== count) throw reader.malformed('lists the same pack twice');
+  if (isPrivate && secrets.size === 0) throw reader.malformed('uses the format for private packs but lists none');
   return { packs, secrets };
 }
 
@@ -178,21 +179,24 @@ function readExtents(
     let pack = ZEROS;
     if (tag === TAG_ZEROS) {
       const units = reader.varint();
-      if (units > Math.ceil(left / unit)) throw reader.malformed(`has an extent over the image's end (${imageBytes})`);
+      if (units > Math.ceil(left / unit))
+        throw reader.malformed(`has an extent that runs past the end of the image (${imageBytes} bytes)`);
       length = Math.min(units * unit, left);
     } else {
       pack = tag === TAG_NEXT_PACK ? usedPacks++ : tag - TAG_FIRST_KNOWN_PACK;
-      if (pack >= usedPacks || pack >= packCount) throw reader.malformed(`names pack ${pack} before its turn`);
+      if (pack >= usedPacks || pack >= packCount)
+        throw reader.malformed(`refers to pack ${pack}, which is out of order or not listed`);
       firstChunk = (nextChunks[pack] ?? 0) + unzigzag(reader.varint());
       chunkCount = reader.varint() + 1;
       length = unit === 1 ? reader.varint() : Math.min(chunkCount * unit, left);
-      if (length > left) throw reader.malformed(`has an extent over the image's end (${imageBytes})`);
+      if (length > left)
+        throw reader.malformed(`has an extent that runs past the end of the image (${imageBytes} bytes)`);
     }
     const problem = extentProblem(chunker, { firstChunk, chunkCount, length, isLast: length === left });
-    if (problem !== undefined) throw reader.malformed(`has an extent ${i} that ${problem}`);
+    if (problem !== undefined) throw reader.malformed(`is invalid: extent ${i} ${problem}`);
     const goesOn = pack === ZEROS || firstChunk === nextChunks[pack];
     if (i > 0 && pack === packs[i - 1] && goesOn)
-      throw reader.malformed(`has an extent ${i} that belongs to the one before it`);
+      throw reader.malformed(`is not canonical: extent ${i} must be merged with the previous extent`);
     offsets[i] = offset;
     packs[i] = pack;
     firstChunks[i] = firstChunk;
@@ -200,8 +204,8 @@ function readExtents(
     if (pack !== ZEROS) nextChunks[pack] = firstChunk + chunkCount;
     offset += length;
   }
-  if (offset !== imageBytes) throw reader.malformed(`ends at byte ${offset} of an image of ${imageBytes}`);
-  if (usedPacks !== packCount) throw reader.malformed(`lists ${packCount} packs and uses ${usedPacks}`);
+  if (offset !== imageBytes) throw reader.malformed(`covers ${offset} bytes, but the image has ${imageBytes}`);
+  if (usedPacks !== packCount) throw reader.malformed(`lists ${packCount} packs but uses ${usedPacks}`);
   offsets[count] = imageBytes;
   return { count, offsets, packs, firstChunks, chunkCounts };
 }

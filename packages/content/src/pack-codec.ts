@@ -34,23 +34,25 @@ export function createPackDescriptor(parts: {
   checkSalt(parts.dedupScope, parts.salt);
   const count = lengths.length;
   if (count < 1 || count > limits.maxChunksPerPack) {
-    throw new TypeError(`a pack has 1 to ${limits.maxChunksPerPack} chunks, not ${count}`);
+    throw new TypeError(`a pack must have 1 to ${limits.maxChunksPerPack} chunks, not ${count}`);
   }
   if (digests.length !== count * limits.digestBytes) {
-    throw new TypeError(`${count} chunks have ${count * limits.digestBytes} bytes of digests, not ${digests.length}`);
+    throw new TypeError(
+      `${count} chunks require ${count * limits.digestBytes} bytes of digests, not ${digests.length}`,
+    );
   }
   const offsets = new Uint32Array(count + 1);
   for (let i = 0; i < count; i += 1) {
     const length = lengths[i] ?? 0;
     if (!Number.isInteger(length) || length < 1 || length > limits.maxChunkBytes) {
-      throw new TypeError(`a chunk has 1 to ${limits.maxChunkBytes} bytes, not ${length}`);
+      throw new TypeError(`a chunk must be 1 to ${limits.maxChunkBytes} bytes long, not ${length}`);
     }
     offsets[i + 1] = (offsets[i] ?? 0) + length;
   }
   const salt = parts.salt && new Uint8Array(parts.salt);
   const unnamed = { dedupScope: parts.dedupScope, salt, digests: new Uint8Array(digests), offsets, ...shapeOf(count) };
   if (hasRepeatedDigest(digests, count)) {
-    throw new ContentError('CONTENT_MALFORMED', 'a pack holds each chunk once, and these digests name one twice');
+    throw new ContentError('CONTENT_MALFORMED', 'cannot create a pack that contains the same chunk digest twice');
   }
   return { ...namesOf(encodePackDescriptor(unnamed), salt !== undefined), ...unnamed };
 }
@@ -86,30 +88,34 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   const isPrivate = magic === PRIVATE_MAGIC;
   const { id, secret } = namesOf(bytes, isPrivate);
   if (expectedId !== undefined && id !== expectedId) {
-    throw new ContentError('CONTENT_DIGEST_MISMATCH', `the data belongs to pack ${id}, not to ${expectedId}`, {
-      details: { expected: expectedId, actual: id },
-    });
+    throw new ContentError(
+      'CONTENT_DIGEST_MISMATCH',
+      `expected the descriptor of pack ${expectedId}, but the data describes pack ${id}`,
+      {
+        details: { expected: expectedId, actual: id },
+      },
+    );
   }
   const reader = new ByteReader(bytes, 'pack descriptor');
   reader.magic(isPrivate ? magic : MAGIC);
   const text = reader.text();
   const dedupScope = reader.checked(() => checkedScope(text));
-  if (isPrivate && dedupScope === publicScope) throw reader.malformed('has a salt although it is public');
-  if (!isPrivate && dedupScope !== publicScope) throw reader.malformed('has no salt although it is private');
+  if (isPrivate && dedupScope === publicScope) throw reader.malformed('is public but has a salt');
+  if (!isPrivate && dedupScope !== publicScope) throw reader.malformed('is private but has no salt');
   const salt = isPrivate ? reader.copy(limits.saltBytes) : undefined;
   const count = reader.u16();
   if (count < 1 || count > limits.maxChunksPerPack) {
     throw reader.malformed(`declares ${count} chunks instead of 1 to ${limits.maxChunksPerPack}`);
   }
   const mode = reader.u8();
-  if (mode !== UNIFORM && mode !== TABLE) throw reader.malformed(`has the unknown length mode ${mode}`);
+  if (mode !== UNIFORM && mode !== TABLE) throw reader.malformed(`uses unknown length mode ${mode}`);
   const expected = count * limits.digestBytes + (mode === UNIFORM ? 3 : 3 * count);
   if (reader.remaining !== expected) {
     throw reader.malformed(`has ${reader.remaining} bytes of lengths and digests instead of ${expected}`);
   }
   const offsets = readOffsets(reader, count, mode);
   const digests = reader.copy(count * limits.digestBytes);
-  if (hasRepeatedDigest(digests, count)) throw reader.malformed('names one chunk twice');
+  if (hasRepeatedDigest(digests, count)) throw reader.malformed('lists the same chunk twice');
   return { id, secret, dedupScope, salt, digests, offsets, ...shapeOf(count) };
 }
 
@@ -124,7 +130,7 @@ function checkSalt(dedupScope: DedupScope, salt: Uint8Array | undefined): void {
     if (salt) throw new TypeError('a public pack must not have a salt');
   } else if (salt?.length !== limits.saltBytes) {
     throw new TypeError(
-      `a pack of ${dedupScope} has a salt of ${limits.saltBytes} bytes, not ${salt?.length ?? 'none'}`,
+      `a pack in ${dedupScope} requires a salt of ${limits.saltBytes} bytes, got ${salt?.length ?? 'none'}`,
     );
   }
 }
@@ -134,11 +140,11 @@ function readOffsets(reader: ByteReader, count: number, mode: number): Uint32Arr
   const offsets = new Uint32Array(count + 1);
   for (let i = 0; i < count; i += 1) {
     const length = mode === UNIFORM && i < count - 1 ? limits.fixedChunkBytes : reader.u24();
-    if (length < 1 || length > maxBytes) throw reader.malformed(`has a chunk of ${length} bytes`);
+    if (length < 1 || length > maxBytes) throw reader.malformed(`has an invalid chunk length of ${length} bytes`);
     offsets[i + 1] = (offsets[i] ?? 0) + length;
   }
   if (mode === TABLE && isUniform(offsets, count))
-    throw reader.malformed('has a table of lengths that it does not need');
+    throw reader.malformed('has a length table although its chunk lengths are uniform');
   return offsets;
 }
 

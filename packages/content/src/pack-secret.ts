@@ -22,7 +22,7 @@ export interface ProofPeers {
  */
 export function makePackProof(secret: Uint8Array, { requester, server }: ProofPeers): Uint8Array {
   if (secret.length !== limits.digestBytes) {
-    throw new TypeError(`a secret has ${limits.digestBytes} bytes, not ${secret.length}`);
+    throw new TypeError(`a pack secret must be ${limits.digestBytes} bytes long, not ${secret.length}`);
   }
   return new Uint8Array(digestOf(Buffer.concat([CONTEXT, secret, named(requester), named(server)])));
 }
@@ -36,7 +36,7 @@ export function checkPackProof(proof: Uint8Array | undefined, secret: Uint8Array
 function named(peer: string): Uint8Array {
   const bytes = Buffer.from(peer);
   if (bytes.length < 1 || bytes.length > MAX_NAME_BYTES) {
-    throw new TypeError(`a peer id has 1 to ${MAX_NAME_BYTES} bytes, not ${bytes.length}`);
+    throw new TypeError(`a peer ID must be 1 to ${MAX_NAME_BYTES} bytes long, not ${bytes.length}`);
   }
   return Buffer.concat([Uint8Array.of(bytes.length), bytes]);
 }
@@ -46,7 +46,7 @@ const LOCATOR_CONTEXT = Buffer.from('quarry pack locator v1\0', 'latin1');
 /** Derives the public ID of a private pack from its secret. The ID does not reveal the secret. */
 export function packLocator(secret: Uint8Array): PackId {
   if (secret.length !== limits.digestBytes) {
-    throw new TypeError(`a pack's secret has ${limits.digestBytes} bytes, not ${secret.length}`);
+    throw new TypeError(`a pack secret must be ${limits.digestBytes} bytes long, not ${secret.length}`);
   }
   return packIdFrom(digestOf(Buffer.concat([LOCATOR_CONTEXT, secret])));
 }

@@ -51,5 +51,5 @@ export function asImage<T extends { readonly ref: ImageRef }>(item: T): T {
 /** @throws ContentError CONTENT_BAD_NAME if the image name is reserved for raw images */
 export function refuseRawImageName(name: string): void {
   if (isRawImage(name))
-    throw new ContentError('CONTENT_BAD_NAME', `names that begin with "${PREFIX}" are reserved. Use another name`);
+    throw new ContentError('CONTENT_BAD_NAME', `names that start with "${PREFIX}" are reserved. Use another name`);
 }

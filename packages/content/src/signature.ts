@@ -33,7 +33,7 @@ export function isSignedBy(publicKey: Uint8Array, bytes: Uint8Array, signature: 
 export function checkKeyBytes(publicKey: Uint8Array, signature: Uint8Array): void {
   if (publicKey.length !== PUBLIC_KEY_BYTES || signature.length !== SIGNATURE_BYTES) {
     throw new TypeError(
-      `an Ed25519 key has ${PUBLIC_KEY_BYTES} bytes and a signature ${SIGNATURE_BYTES}, not ${publicKey.length} and ${signature.length}`,
+      `expected an Ed25519 key of ${PUBLIC_KEY_BYTES} bytes and a signature of ${SIGNATURE_BYTES} bytes, got ${publicKey.length} and ${signature.length}`,
     );
   }
 }

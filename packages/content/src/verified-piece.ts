@@ -36,7 +36,7 @@ export function verifyPiece(descriptor: PackDescriptor, piece: number, mask: num
     if (!digestEquals(digestOf(bytes.subarray(at, at + length)), chunkDigest(descriptor, first + i))) {
       throw new ContentError(
         'CONTENT_DIGEST_MISMATCH',
-        `chunk ${first + i} of pack ${descriptor.id} has a wrong digest`,
+        `chunk ${first + i} of pack ${descriptor.id} does not match its digest`,
         {
           details: { pack: descriptor.id, piece, chunk: first + i },
         },
@@ -83,7 +83,7 @@ function checkShape(descriptor: PackDescriptor, piece: number, mask: number, byt
   checkPiece(descriptor, piece);
   // Compare numerically, because bitwise operators ignore all bits above bit 31.
   if (!Number.isInteger(mask) || mask <= 0 || mask > fullPieceMask(descriptor, piece)) {
-    throw new ContentError('CONTENT_MALFORMED', `mask ${mask} does not fit piece ${piece} of pack ${descriptor.id}`, {
+    throw new ContentError('CONTENT_MALFORMED', `mask ${mask} is invalid for piece ${piece} of pack ${descriptor.id}`, {
       details,
     });
   }

@@ -42,7 +42,7 @@ describe('varint encoding', () => {
     ['padded', [0x80, 0x00]],
     ['padded twice', [0xff, 0x80, 0x00]],
     ['unfinished', [0x80]],
-    ['without end', Array<number>(20).fill(0x80)],
+    ['never terminated', Array<number>(20).fill(0x80)],
   ] as const)('rejects a varint that is %s', ([, bytes]) => {
     expect(refusal(() => readVarint(...bytes))).toBe('CONTENT_MALFORMED');
   });
@@ -56,10 +56,10 @@ describe('text encoding', () => {
   });
 
   test.for([
-    ['an overlong slash', [2, 0xc0, 0xaf]],
-    ['half a surrogate pair', [3, 0xed, 0xa0, 0x80]],
-    ['a character cut in two', [1, 0xc3]],
-    ['fewer bytes than it says', [4, 0x61]],
+    ['an overlong encoding of "/"', [2, 0xc0, 0xaf]],
+    ['an unpaired surrogate', [3, 0xed, 0xa0, 0x80]],
+    ['a truncated multibyte character', [1, 0xc3]],
+    ['fewer bytes than its length prefix declares', [4, 0x61]],
   ] as const)('rejects text with %s', ([, bytes]) => {
     expect(refusal(() => new ByteReader(Uint8Array.from(bytes), 'test').text())).toBe('CONTENT_MALFORMED');
   });

@@ -48,19 +48,22 @@ const cluster = 65536n;
 
 describe('chooseChunker with uncompressed qcow2', () => {
   test.for([
-    ['as qemu-img writes it', qcow2()],
-    ['of version 2', qcow2({ version: 2, features: 0xff })],
-    ['with clusters of 128 KiB', qcow2({ clusterBits: 17 })],
-    ['with clusters of 256 KiB', qcow2({ clusterBits: 18 })],
-    ['with clusters of 2 MiB', qcow2({ clusterBits: 21 })],
-    ['that was not closed', qcow2({ features: 1 })],
-    ['whose compression is zstd, where nothing is compressed', qcow2({ features: 8 })],
+    ['as written by qemu-img', qcow2()],
+    ['in version 2 format', qcow2({ version: 2, features: 0xff })],
+    ['with 128 KiB clusters', qcow2({ clusterBits: 17 })],
+    ['with 256 KiB clusters', qcow2({ clusterBits: 18 })],
+    ['with 2 MiB clusters', qcow2({ clusterBits: 21 })],
+    ['with the dirty bit set', qcow2({ features: 1 })],
+    ['with compression type zstd but no compressed clusters', qcow2({ features: 8 })],
     [
-      'with extended L2 entries, whatever their bitmaps say',
+      'with extended L2 entries, regardless of their subcluster bitmaps',
       qcow2({ features: 16, l2: [COPIED | (5n * cluster), COMPRESSED | 7n] }),
     ],
     ['with clusters that read as zeros', qcow2({ l2: [1n, COPIED | (5n * cluster), COPIED | (6n * cluster) | 1n] })],
-    ['with L2 tables behind the head', qcow2({ l1: [COPIED | (4n * cluster), 0n, COPIED | (100n * cluster)] })],
+    [
+      'with some L2 tables beyond the first MiB',
+      qcow2({ l1: [COPIED | (4n * cluster), 0n, COPIED | (100n * cluster)] }),
+    ],
   ] as const)('selects fixed-size chunking for a qcow2 file %s', ([, head]) => {
     expect(chosen(head)).toBe('fixed-64k');
   });
@@ -70,30 +73,33 @@ describe('chooseChunker with compressed or unusual qcow2', () => {
   test.for([
     ['whose first cluster is compressed', qcow2({ l2: [COMPRESSED | (5n * cluster), COPIED | (6n * cluster)] })],
     [
-      'that has one compressed cluster among others',
+      'with one compressed cluster among uncompressed ones',
       qcow2({ l2: [COPIED | (5n * cluster), COMPRESSED | (6n * cluster + 77n)] }),
     ],
     [
       'whose last L2 entry is a compressed cluster',
       qcow2({ l2: [COPIED | (5n * cluster), ...Array<bigint>(8190).fill(0n), COMPRESSED | 9n] }),
     ],
-    ['with clusters of 4 KiB', qcow2({ clusterBits: 12 })],
-    ['with clusters of 4 MiB', qcow2({ clusterBits: 22 })],
-    ['with a cluster size beyond sense', qcow2({ clusterBits: 0xffffffff })],
-    ['whose L1 table is nowhere', qcow2({ l1Offset: 0xffffffffffff0000n })],
-    ['whose L1 table begins within a cluster', qcow2({ l1Offset: 3n * cluster + 8n })],
-    ['without an L1 entry', qcow2({ l1: [0n] })],
-    ['whose L2 tables are all behind the head', qcow2({ l1: [COPIED | (100n * cluster)] })],
-    ['whose L2 table is behind the image', qcow2({ l1: [COPIED | (4n * cluster), COPIED | (5000n * cluster)] })],
-    ['without an allocated cluster', qcow2({ l2: [0n, 1n] })],
-    ['with a cluster behind the image', qcow2({ l2: [COPIED | (5000n * cluster)] })],
-    ['with a cluster that begins anywhere', qcow2({ l2: [COPIED | (5n * cluster + 512n)] })],
-    ['with a reserved bit in L2', qcow2({ l2: [COPIED | (5n * cluster) | (1n << 57n)] })],
-    ['with a reserved bit in L1', qcow2({ l1: [COPIED | (4n * cluster) | 2n] })],
-    ['whose data is in another file', qcow2({ features: 4 })],
-    ['with an unknown feature', qcow2({ features: 32 })],
-    ['of which only the header is there', qcow2().subarray(0, 104)],
-    ['of which not even the header is there', qcow2().subarray(0, 60)],
+    ['with 4 KiB clusters', qcow2({ clusterBits: 12 })],
+    ['with 4 MiB clusters', qcow2({ clusterBits: 22 })],
+    ['with an absurdly large cluster size', qcow2({ clusterBits: 0xffffffff })],
+    ['whose L1 table offset is out of range', qcow2({ l1Offset: 0xffffffffffff0000n })],
+    ['whose L1 table is not cluster-aligned', qcow2({ l1Offset: 3n * cluster + 8n })],
+    ['with an empty L1 table', qcow2({ l1: [0n] })],
+    ['whose L2 tables are all beyond the first MiB', qcow2({ l1: [COPIED | (100n * cluster)] })],
+    [
+      'with an L2 table beyond the end of the file',
+      qcow2({ l1: [COPIED | (4n * cluster), COPIED | (5000n * cluster)] }),
+    ],
+    ['with no allocated clusters', qcow2({ l2: [0n, 1n] })],
+    ['with a cluster beyond the end of the file', qcow2({ l2: [COPIED | (5000n * cluster)] })],
+    ['with a misaligned cluster', qcow2({ l2: [COPIED | (5n * cluster + 512n)] })],
+    ['with a reserved bit set in an L2 entry', qcow2({ l2: [COPIED | (5n * cluster) | (1n << 57n)] })],
+    ['with a reserved bit set in an L1 entry', qcow2({ l1: [COPIED | (4n * cluster) | 2n] })],
+    ['with an external data file', qcow2({ features: 4 })],
+    ['with an unknown feature bit', qcow2({ features: 32 })],
+    ['when only its header is available', qcow2().subarray(0, 104)],
+    ['when its header is truncated', qcow2().subarray(0, 60)],
   ] as const)('selects content-defined chunking for a qcow2 file %s', ([, head]) => {
     expect(chosen(head)).toBe('cdc-64k');
   });
@@ -122,8 +128,8 @@ describe('chooseChunker with raw disks', () => {
     ['F2FS', withBytes(1024, '\x10\x20\xf5\xf2')],
     ['ISO 9660', withBytes(32769, 'CD001')],
     ['swap', withBytes(4086, 'SWAPSPACE2')],
-    ['nothing but zeros', new Uint8Array(HEAD)],
-    ['a sector of zeros', new Uint8Array(512)],
+    ['only zeros', new Uint8Array(HEAD)],
+    ['a single sector of zeros', new Uint8Array(512)],
   ] as const)('selects fixed-size chunking for a disk that starts with %s', ([, head]) => {
     expect(chosen(head)).toBe('fixed-64k');
   });

@@ -80,7 +80,7 @@ const rfcSigner = {
 
 describe('FORMAT.md', () => {
   test('lists exactly the limits defined in the code, with the same values', () => {
-    const section = page.slice(page.indexOf('## Limits'), page.indexOf('## Ids'));
+    const section = page.slice(page.indexOf('## Limits'), page.indexOf('## IDs'));
     const rows = [...section.matchAll(/^\| `([A-Za-z]+)` \| (\d+) \|/gm)].map(([, name, value]) => [
       name,
       Number(value),
@@ -122,7 +122,7 @@ describe('FORMAT.md', () => {
 
   test('gives the correct secret, locator and proof for the private pack example', () => {
     const { id, secret } = table;
-    if (!secret) throw new Error('the pack of a project has a secret');
+    if (!secret) throw new Error('expected the private pack to have a secret');
     expect(example('pack-table-secret')).toBe(wrapped(secret));
     expect(packLocator(exampleBytes('pack-table-secret'))).toBe(id);
     const peers = { requester: '12D3KooWA', server: '12D3KooWB' };

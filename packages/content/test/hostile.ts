@@ -9,7 +9,7 @@ export function refusal(run: () => unknown): ContentErrorCode {
     if (error instanceof ContentError) return error.code;
     throw error;
   }
-  throw new Error('was not refused');
+  throw new Error('expected a ContentError, but nothing was thrown');
 }
 
 /** Returns the result of `run`, or undefined if it throws a ContentError. Other errors are rethrown. */

@@ -20,7 +20,7 @@ function createSigner(): Signer {
 const signer = createSigner();
 const sample = async (): Promise<ImageRecord> => {
   const [fields] = fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
-  if (!fields) throw new Error('no sample');
+  if (!fields) throw new Error('fast-check generated no sample');
   return await signImageRecord(fields, signer);
 };
 
@@ -84,7 +84,7 @@ describe('image record codec', () => {
 
   test('throws a TypeError when signing with a signature of the wrong size or a malformed hash', async () => {
     const [fields] = fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
-    if (!fields) throw new Error('no sample');
+    if (!fields) throw new Error('fast-check generated no sample');
     const broken: Signer = { publicKey: signer.publicKey, sign: async () => new Uint8Array(63) };
     await expect(signImageRecord(fields, broken)).rejects.toThrow(TypeError);
     const badHash = { algorithm: 'sha256', value: 'AB'.repeat(32) } as const;

@@ -72,16 +72,16 @@ describe('ManifestBuilder', () => {
 
 describe('ManifestBuilder validation', () => {
   test.for([
-    ['a chunk after a short one', (b: ManifestBuilder) => (b.addChunk(packA, 0, 5), b.addChunk(packA, 1, one))],
+    ['a chunk after a short chunk', (b: ManifestBuilder) => (b.addChunk(packA, 0, 5), b.addChunk(packA, 1, one))],
     ['zeros after a short chunk', (b: ManifestBuilder) => (b.addChunk(packA, 0, 5), b.addZeros(one))],
     [
-      'a chunk after zeros that are not whole chunks',
+      'a chunk after a run of zeros that is not a multiple of the chunk size',
       (b: ManifestBuilder) => (b.addZeros(one + 1), b.addChunk(packA, 1, one)),
     ],
-    ['a chunk larger than the chunker makes', (b: ManifestBuilder) => b.addChunk(packA, 0, one + 1)],
-    ['a chunk of no bytes', (b: ManifestBuilder) => b.addChunk(packA, 0, 0)],
-    ['a run of no zeros', (b: ManifestBuilder) => b.addZeros(0)],
-    ['a chunk that no pack has', (b: ManifestBuilder) => b.addChunk(packA, 4096, one)],
+    ["a chunk larger than the chunker's maximum", (b: ManifestBuilder) => b.addChunk(packA, 0, one + 1)],
+    ['an empty chunk', (b: ManifestBuilder) => b.addChunk(packA, 0, 0)],
+    ['an empty run of zeros', (b: ManifestBuilder) => b.addZeros(0)],
+    ['a chunk index beyond the maximum pack size', (b: ManifestBuilder) => b.addChunk(packA, 4096, one)],
   ] as const)('throws a TypeError for %s', ([, misuse]) => {
     expect(() => misuse(fixed())).toThrow(TypeError);
   });

@@ -172,16 +172,16 @@ describe('malformed manifests', () => {
   const locatorOfA = packLocator(Buffer.from(packA, 'hex'));
   test.for([
     [
-      'that is public and names a private pack',
+      'that is public but lists a private pack',
       forged({ owner: 'public', kinds: [1], imageBytes: one, packs: a, extents: [[NEXT, 0, 0]] }),
     ],
     [
-      'that names no private pack in the form for these',
+      'that uses the private format but lists no private pack',
       forged({ kinds: [0], imageBytes: one, packs: a, extents: [[NEXT, 0, 0]] }),
     ],
-    ['that names a pack in an unknown way', forged({ kinds: [2], imageBytes: one, packs: a, extents: [[NEXT, 0, 0]] })],
+    ['with an unknown kind of pack entry', forged({ kinds: [2], imageBytes: one, packs: a, extents: [[NEXT, 0, 0]] })],
     [
-      'that names one pack by its secret and by its locator',
+      'that lists the same pack by both secret and locator',
       forged({
         kinds: [1, 0],
         imageBytes: 2 * one,
@@ -193,10 +193,10 @@ describe('malformed manifests', () => {
       }),
     ],
     ['with an unknown chunker', forged({ code: 3, imageBytes: 0, extents: [] })],
-    ['with other parameters than its chunker has', forged({ code: 2, imageBytes: 0, extents: [] })],
-    ['with an unknown hash', forged({ imageBytes: 0, hash: [5], extents: [] })],
+    ['with parameters that do not match its chunker', forged({ code: 2, imageBytes: 0, extents: [] })],
+    ['with an unknown hash algorithm', forged({ imageBytes: 0, hash: [5], extents: [] })],
     [
-      'that lists one pack twice',
+      'that lists the same pack twice',
       forged({
         imageBytes: 2 * one,
         packs: [packA, packA],
@@ -208,9 +208,9 @@ describe('malformed manifests', () => {
     ],
     ['that lists a pack it does not use', forged({ imageBytes: one, packs: ab, extents: [[NEXT, 0, 0]] })],
     ['that uses a pack it does not list', forged({ imageBytes: one, packs: [], extents: [[NEXT, 0, 0]] })],
-    ['that names the first pack before its turn', forged({ imageBytes: one, packs: a, extents: [[2, 0, 0]] })],
+    ['that reuses the first pack before its first use', forged({ imageBytes: one, packs: a, extents: [[2, 0, 0]] })],
     [
-      'that names the second pack before the first',
+      'that uses the second pack before the first',
       forged({
         imageBytes: 2 * one,
         packs: ab,
@@ -220,9 +220,9 @@ describe('malformed manifests', () => {
         ],
       }),
     ],
-    ['that stops before the image does', forged({ imageBytes: 2 * one, packs: a, extents: [[NEXT, 0, 0]] })],
+    ['whose extents do not cover the entire image', forged({ imageBytes: 2 * one, packs: a, extents: [[NEXT, 0, 0]] })],
     [
-      'that goes on after the image',
+      'with an extra extent after the end of the image',
       forged({
         imageBytes: one,
         packs: a,
@@ -232,10 +232,10 @@ describe('malformed manifests', () => {
         ],
       }),
     ],
-    ['whose zeros go on after the image', forged({ imageBytes: one, extents: [[ZEROS, 2]] })],
-    ['whose chunks go on after the image', forged({ imageBytes: one, packs: a, extents: [[NEXT, 0, 1]] })],
+    ['whose zeros run past the end of the image', forged({ imageBytes: one, extents: [[ZEROS, 2]] })],
+    ['whose chunks run past the end of the image', forged({ imageBytes: one, packs: a, extents: [[NEXT, 0, 1]] })],
     [
-      'with an extent of no zeros',
+      'with an empty run of zeros',
       forged({
         imageBytes: one,
         packs: a,
@@ -246,7 +246,7 @@ describe('malformed manifests', () => {
       }),
     ],
     [
-      'with zeros after zeros',
+      'with two adjacent runs of zeros',
       forged({
         imageBytes: 2 * one,
         extents: [
@@ -256,7 +256,7 @@ describe('malformed manifests', () => {
       }),
     ],
     [
-      'with chunks that belong to the extent before',
+      'with an extent that should be merged with the previous one',
       forged({
         imageBytes: 2 * one,
         packs: a,
@@ -266,16 +266,25 @@ describe('malformed manifests', () => {
         ],
       }),
     ],
-    ['with a chunk before the first', forged({ imageBytes: one, packs: a, extents: [[NEXT, 1, 0]] })],
-    ['with a chunk after the last', forged({ imageBytes: one, packs: a, extents: [[NEXT, 8192, 0]] })],
-    ["with a run over a pack's end", forged({ imageBytes: 2 * one, packs: a, extents: [[NEXT, 8190, 1]] })],
-    ['with more chunks than a pack has', forged({ imageBytes: 4097 * one, packs: a, extents: [[NEXT, 0, 4096]] })],
+    ['with a negative chunk index', forged({ imageBytes: one, packs: a, extents: [[NEXT, 1, 0]] })],
     [
-      'with a number of chunks that no pack has',
+      'with a chunk index beyond the maximum pack size',
+      forged({ imageBytes: one, packs: a, extents: [[NEXT, 8192, 0]] }),
+    ],
+    [
+      'with an extent that runs past the end of a pack',
+      forged({ imageBytes: 2 * one, packs: a, extents: [[NEXT, 8190, 1]] }),
+    ],
+    [
+      'with more chunks in an extent than a pack can hold',
+      forged({ imageBytes: 4097 * one, packs: a, extents: [[NEXT, 0, 4096]] }),
+    ],
+    [
+      'with an absurdly large chunk count',
       forged({ imageBytes: 2 ** 44, packs: a, extents: [[NEXT, 0, 2 ** 53 - 2]] }),
     ],
     [
-      'that has a short chunk before the end',
+      'with a short chunk before the end of the image',
       forged({
         chunker: cdc64k,
         imageBytes: 20000,
@@ -287,7 +296,7 @@ describe('malformed manifests', () => {
       }),
     ],
     [
-      'that has short zeros before the end',
+      'with a short run of zeros before the end of the image',
       forged({
         chunker: cdc64k,
         imageBytes: 20000,
@@ -299,14 +308,14 @@ describe('malformed manifests', () => {
       }),
     ],
     [
-      'with chunks larger than the chunker makes',
+      "with a chunk larger than the chunker's maximum",
       forged({ chunker: cdc64k, imageBytes: 262145, packs: a, extents: [[NEXT, 0, 0, 262145]] }),
     ],
     [
-      'with more chunks than the bytes can be',
+      'with too many chunks for the length of their extent',
       forged({ chunker: cdc64k, imageBytes: 32768, packs: a, extents: [[NEXT, 0, 2, 32768]] }),
     ],
-    ['with a chunk of no bytes', forged({ chunker: cdc64k, imageBytes: 0, packs: a, extents: [[NEXT, 0, 0, 0]] })],
+    ['with an empty chunk', forged({ chunker: cdc64k, imageBytes: 0, packs: a, extents: [[NEXT, 0, 0, 0]] })],
   ] as const)('rejects a manifest %s', ([, bytes]) => {
     expect(refusal(() => decodeManifest(bytes))).toBe('CONTENT_MALFORMED');
   });
@@ -314,7 +323,7 @@ describe('malformed manifests', () => {
 
 describe('oversized manifests', () => {
   test.for([
-    ['an image over 16 TiB', forged({ imageBytes: 2 ** 44 + 1, extents: [] })],
+    ['an image larger than 16 TiB', forged({ imageBytes: 2 ** 44 + 1, extents: [] })],
     ['more packs than the limit', forged({ imageBytes: 0, packCount: limits.maxManifestPacks + 1, extents: [] })],
     ['more extents than the limit', forged({ imageBytes: 0, extents: [], extentCount: limits.maxManifestExtents + 1 })],
   ] as const)('rejects a manifest that declares %s', ([, bytes]) => {

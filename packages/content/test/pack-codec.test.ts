@@ -142,17 +142,17 @@ describe('malformed pack descriptors', () => {
   });
 
   test.for([
-    ['another magic', changed(3, 0x32)],
-    ['a salt, of a public pack', Buffer.concat([changed(3, 0x33).subarray(0, 11), salt(1), good.subarray(11)])],
-    ['a domain that is none', changed(5, 0x50)],
+    ['an unknown magic number', changed(3, 0x32)],
+    ['a salt in a public pack', Buffer.concat([changed(3, 0x33).subarray(0, 11), salt(1), good.subarray(11)])],
+    ['an invalid dedup scope', changed(5, 0x50)],
     ['no chunks', changed(11, 0, 0)],
     ['more than 4,096 chunks', changed(11, 1, 16)],
     ['an unknown length mode', changed(13, 2)],
-    ['a chunk of no bytes', changed(20, 0, 0, 0)],
-    ['a chunk of more than 256 KiB', changed(17, 1, 0, 4)],
-    ['a table that the short form would do for', changed(17, 0, 0, 1)],
-    ['one digest twice', changed(23, ...good.subarray(55, 87))],
-    ['a byte too many', Buffer.concat([good, Buffer.of(0)])],
+    ['an empty chunk', changed(20, 0, 0, 0)],
+    ['a chunk larger than 256 KiB', changed(17, 1, 0, 4)],
+    ['a length table although its lengths are uniform', changed(17, 0, 0, 1)],
+    ['a duplicate digest', changed(23, ...good.subarray(55, 87))],
+    ['a trailing byte', Buffer.concat([good, Buffer.of(0)])],
   ] as const)('rejects a descriptor with %s', ([, bytes]) => {
     expect(refusal(() => decodePackDescriptor(bytes))).toBe('CONTENT_MALFORMED');
   });
@@ -179,9 +179,9 @@ describe('createPackDescriptor', () => {
   test.for([
     ['no chunks', [], 0],
     ['4,097 chunks', Array<number>(4097).fill(1), 4097],
-    ['a chunk of no bytes', [1, 0], 2],
-    ['a chunk over 256 KiB', [262145], 1],
-    ['a fraction of a byte', [1.5], 1],
+    ['an empty chunk', [1, 0], 2],
+    ['a chunk larger than 256 KiB', [262145], 1],
+    ['a fractional chunk length', [1.5], 1],
     ['fewer digests than lengths', [1, 1], 1],
   ] as const)('throws a TypeError for a pack with %s', ([, lengths, count]) => {
     expect(() => createPackDescriptor({ dedupScope: publicScope, lengths, digests: digests(count) })).toThrow(
@@ -191,8 +191,8 @@ describe('createPackDescriptor', () => {
 
   test.for([
     ['a public pack with a salt', publicScope, salt(1)],
-    ['a project’s pack without one', red, undefined],
-    ['a project’s pack with a short one', red, salt(1).subarray(1)],
+    ['a private pack without a salt', red, undefined],
+    ['a private pack whose salt is too short', red, salt(1).subarray(1)],
   ] as const)('throws a TypeError for %s', ([, owner, given]) => {
     expect(() => createPackDescriptor({ dedupScope: owner, lengths: [1], digests: digests(1), salt: given })).toThrow(
       TypeError,

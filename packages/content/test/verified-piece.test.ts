@@ -59,14 +59,14 @@ describe('piece verification', () => {
   });
 
   test.for([
-    ['without a chunk', 0, 0, 0],
-    ['with a chunk that the last piece has not', 2, 0b100, 100],
-    ['with a mask that is no whole number', 0, 1.5, 100],
-    ['with a mask of more than 32 bits', 0, 2 ** 32 + 1, 100],
-    ['that the pack has not', 3, 1, 100],
-    ['before the first', -1, 1, 100],
-    ['with a byte too few', 0, 1, 99],
-    ['with a byte too many', 0, 1, 101],
+    ['an empty mask', 0, 0, 0],
+    ['a mask that selects a chunk beyond the end of the pack', 2, 0b100, 100],
+    ['a fractional mask', 0, 1.5, 100],
+    ['a mask wider than 32 bits', 0, 2 ** 32 + 1, 100],
+    ['an index beyond the end of the pack', 3, 1, 100],
+    ['a negative index', -1, 1, 100],
+    ['one byte too few', 0, 1, 99],
+    ['one byte too many', 0, 1, 101],
   ] as const)('rejects a piece with %s', ([, piece, mask, bytes]) => {
     expect(refusal(() => verifyPiece(descriptor, piece, mask, new Uint8Array(bytes)))).toBe('CONTENT_MALFORMED');
   });

@@ -31,10 +31,10 @@ export function metricDocs(): string {
   );
   return `# Metrics
 
-\`quarry status --metrics\` prints them. [Monitoring](../monitoring.md#alerts-and-the-dashboard) explains how Prometheus gets them. Bytes are
-counted before compression, unless the meaning says otherwise.
+\`quarry status --metrics\` prints these metrics. See [Monitoring](../monitoring.md#alerts-and-the-dashboard) for how to collect them with
+Prometheus. Byte counts are uncompressed unless the description says otherwise.
 
-| metric | type | labels | meaning |
+| Metric | Type | Labels | Description |
 |---|---|---|---|
 ${rows.join('\n')}
 `;

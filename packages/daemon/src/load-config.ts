@@ -90,7 +90,7 @@ function finish(config: Config): Config {
   const dataDirectory = resolve(config.node.dataDirectory);
   // Validate the zone here, because a tracker refuses a host whose member record it cannot decode.
   if (Buffer.byteLength(config.node.zone) > MAX_ZONE_BYTES || /\p{Cc}/u.test(config.node.zone))
-    throw badValue('node.zone', `node.zone must be one line of at most ${MAX_ZONE_BYTES} bytes`);
+    throw badValue('node.zone', `node.zone must be a single line of at most ${MAX_ZONE_BYTES} bytes`);
   const { kind, path } = config.origin;
   const url = withoutVersion(config.origin.url);
   if (kind === 'directory' && path === '') throw incomplete('origin.path', `the origin is "${kind}"`);
@@ -104,13 +104,16 @@ function finish(config: Config): Config {
     config.gateway.listen !== '' &&
     URL.parse(glance)?.host.replace(/^localhost:/, '127.0.0.1:') === config.gateway.listen
   )
-    throw badValue('gateway.glance', `gateway.glance is ${glance}, which is the gateway itself. Name the real Glance`);
+    throw badValue(
+      'gateway.glance',
+      `gateway.glance is ${glance}, which is the gateway itself. Set it to the URL of the real Glance`,
+    );
   if (config.tracing.endpoint !== '') checkUrl('tracing.endpoint', config.tracing.endpoint, '');
   const { caFile } = config.origin;
   if (caFile !== '' && !isReadable(caFile)) {
     throw badValue(
       'origin.caFile',
-      `cannot read origin.caFile (${JSON.stringify(caFile)}). It must be a file or directory with certificates in PEM form`,
+      `cannot read origin.caFile (${JSON.stringify(caFile)}). It must be a file or directory that contains PEM certificates`,
     );
   }
   if (config.watch.everyMs > 0 && kind === 'none') throw incomplete('origin.kind', 'watch.everyMs is set');
@@ -154,7 +157,7 @@ function bulkListenOf({ bulkListen, listen }: Config['network']): readonly strin
   return listen.map((address) =>
     address.replace(/\/tcp\/(\d{1,5})/, (_, port: string) => {
       const next = port === '0' ? 0 : Number(port) + 1;
-      if (next > 65_535) throw incomplete('network.bulkListen', `there is no port after the one in ${address}`);
+      if (next > 65_535) throw incomplete('network.bulkListen', `there is no higher port than the one in ${address}`);
       return `/tcp/${next}`;
     }),
   );
@@ -172,7 +175,7 @@ function checkListen(key: ConfigKey, listen: string, example: string): void {
 function incomplete(key: ConfigKey, because: string): ConfigError {
   return badValue(
     key,
-    `${key} must be set (in the configuration file, or --${settingOf(key).flag}) because ${because}`,
+    `${key} must be set (in the configuration file or with --${settingOf(key).flag}) because ${because}`,
   );
 }
 
@@ -188,7 +191,7 @@ function withoutVersion(glanceUrl: string): string {
 function checkUrl(key: ConfigKey, url: string, because: string): void {
   if (url === '') throw incomplete(key, because);
   if (/^https?:$/.test(URL.parse(url)?.protocol ?? '')) return;
-  throw badValue(key, `${key} is ${JSON.stringify(url)}, but must be a URL that begins with http:// or https://`);
+  throw badValue(key, `${key} is ${JSON.stringify(url)}, but must be a URL that starts with http:// or https://`);
 }
 
 /**

@@ -19,7 +19,7 @@ if (displayed.join() !== words.join()) process.title = ['quarry', ...displayed].
 const stop = createCleanStop(systemClock, () => {
   // `exit` blocks on hung file operations. Remove the listeners, so that another signal can still kill the process.
   for (const name of STOP_SIGNALS) process.removeAllListeners(name);
-  process.stderr.write('quarry: stopped before everything was closed\n');
+  process.stderr.write('quarry: exited before shutdown was complete\n');
   process.exit(exitCodes.interrupted.code);
 });
 for (const name of STOP_SIGNALS) process.on(name, () => stop.stop(name));

@@ -27,7 +27,7 @@ export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCo
  * download alive by sending segments that it never completes.
  */
 const MAX_UNFINISHED_BYTES = 64 * 2 ** 20;
-const SKIPPED = new Error('Glance has sent these bytes');
+const SKIPPED = new Error('these bytes were already read from Glance');
 
 /** Reads a range of an `ImageFile` while filling it in the background. A failed fill is retried. */
 export class ClusterRead implements ClusterSource {
@@ -86,7 +86,7 @@ export class ClusterRead implements ClusterSource {
     if (this.origin && at > range.from) this.origin.pass.deliveredTo = at;
     const reading = this.#reading?.at === at ? this.#reading : this.#readFrom(at);
     const { value: bytes } = await reading.blocks.next();
-    if (!bytes) throw new TypeError(`byte ${at} is not in the range that is read`);
+    if (!bytes) throw new TypeError(`byte ${at} is outside the requested range`);
     reading.at += bytes.length;
     // Wait for the fill, which reports its final byte counts shortly after the last chunk becomes readable.
     if (reading.at === range.to && !this.#hasReadOrigin && this.#file.has(range)) await this.#filling;
@@ -110,7 +110,7 @@ export class ClusterRead implements ClusterSource {
   }
 
   async close(): Promise<void> {
-    this.#closing.abort(new Error('the download has ended'));
+    this.#closing.abort(new Error('the download was closed'));
     this.#reading?.stop();
     await this.#file.close();
   }

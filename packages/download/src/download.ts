@@ -74,7 +74,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadTunin
     async open(image, wanted, options = {}) {
       const range = rangeOf(image.imageBytes, wanted);
       const { signal, cacheLoss, onTrouble, onCounts } = options;
-      if (options.origin && !reads) throw new TypeError('a download may read an origin only within the limit');
+      if (options.origin && !reads) throw new TypeError('a download with an origin requires the origin rate limiter');
       const origin = options.origin && reads && limitedOrigin(options.origin, reads);
       const key = imageKeyOf(image);
       const find =

@@ -288,6 +288,6 @@ function isTemporary(error: unknown): boolean {
 }
 
 function stalled(ms: number, offset: number, cause?: unknown): ImageError {
-  const message = `received no data of the image from Glance or other hosts for ${Math.round(ms / 1000)} s`;
+  const message = `received no image data from Glance or other hosts for ${Math.round(ms / 1000)} s`;
   return new ImageError('IMAGE_STALLED', message, { details: { offset }, cause, canRetry: true });
 }

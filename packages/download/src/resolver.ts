@@ -96,7 +96,7 @@ export class Resolver {
   }
 
   stopWaiting(): void {
-    this.#waiting.abort(new Error('the download does not wait for a seeder any more'));
+    this.#waiting.abort(new Error('the download is no longer waiting for a seeder'));
   }
 
   /** Closes an unusable source and resumes the lookups. */
@@ -109,7 +109,7 @@ export class Resolver {
   }
 
   async close(): Promise<void> {
-    this.#closing.abort(new Error('the download has ended'));
+    this.#closing.abort(new Error('the download was closed'));
     this.stopWaiting();
     await Promise.all([...this.#tasks, this.source?.close()]);
   }

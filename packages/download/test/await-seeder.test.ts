@@ -109,10 +109,10 @@ test('keeps waiting when some calls to a busy seeder are lost', async () => {
 
 const failures = [
   { what: 'refuses', after: REFUSED, graceMs: 0 },
-  { what: 'finds no such image', after: { ...REFUSED, state: 'gone' }, graceMs: 0 },
+  { what: 'cannot find the image', after: { ...REFUSED, state: 'gone' }, graceMs: 0 },
   { what: 'dies', after: 'dead', graceMs: 0 },
   { what: 'makes no progress', after: working(-1), graceMs: originStallMs },
-  { what: 'stops answering', after: 'lost', graceMs: originStallMs },
+  { what: 'stops responding', after: 'lost', graceMs: originStallMs },
 ] as const;
 
 test.for(failures)('falls back to the origin without caching when the seeder $what', async ({ after, graceMs }) => {

@@ -42,7 +42,7 @@ async function keepSome(
   let keptBytes = 0;
   for (const pack of manifest.packs) {
     const descriptor = await from.cache.findPack(pack);
-    if (!descriptor) throw new Error('the seeder knows its packs');
+    if (!descriptor) throw new Error('the seeder is missing one of its own packs');
     await node.cache.addPack(descriptor);
     const some = createChunkSet(descriptor.chunkCount);
     for (let chunk = 0; chunk < descriptor.chunkCount; chunk += 1) if (random.next() < share) addChunk(some, chunk);

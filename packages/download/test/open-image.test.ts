@@ -100,7 +100,7 @@ describe('image being fetched', () => {
           for await (const { manifest: id } of seeder.catalog.listRecords()) {
             for (const pack of (await seeder.catalog.findManifest(id))?.packs ?? []) {
               const descriptor = await seeder.cache.findPack(pack);
-              if (!descriptor) throw new Error('it is there');
+              if (!descriptor) throw new Error('the seeder is missing a pack descriptor');
               await node.cache.addPack(descriptor);
               for (let piece = 0; piece < descriptor.pieceCount; piece += 1)
                 if (draw() < 400) await node.swarm.deliver(pack, piece);
@@ -208,7 +208,7 @@ describe('image being fetched', () => {
     await until(() => node.swarm.wanted.length === 1);
     for (let piece = 0; piece < 10; piece += 1) await node.swarm.deliver(pack, piece);
     const stream = await opening;
-    node.swarm.fail(new CodedError('SWARM_NO_SOURCE', 'nobody has it'));
+    node.swarm.fail(new CodedError('SWARM_NO_SOURCE', 'no host has the chunks'));
     await expect(collect(stream.bytes)).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
     await expectEnded(node);
   });
@@ -217,7 +217,7 @@ describe('image being fetched', () => {
 /** Returns the test image's only pack. */
 async function deliverable(seeder: TestNode): Promise<{ readonly pack: Parameters<PackCache['present']>[0] }> {
   const [entry] = [...seeder.cache.inventory()];
-  if (!entry) throw new Error('the image has a pack');
+  if (!entry) throw new Error('the image has no pack');
   return entry;
 }
 
@@ -348,7 +348,7 @@ describe('stalled download', () => {
 });
 
 describe('canceled reader', () => {
-  test.for(['by returning', 'by the signal', 'by the signal before the first bytes'])(
+  test.for(['ending the iteration', 'aborting the signal', 'aborting the signal before the first bytes'])(
     '%s stops the fetch and releases the packs',
     async (how) => {
       const seeder = await seederOf(image);
@@ -357,7 +357,7 @@ describe('canceled reader', () => {
       const controller = new AbortController();
       const opening = opened(node, targetOf(image), { signal: controller.signal });
       await until(() => node.swarm.wanted.length === 1);
-      if (how === 'by the signal before the first bytes') {
+      if (how === 'aborting the signal before the first bytes') {
         controller.abort(new Error('gone'));
         await expect(opening).rejects.toThrow('gone');
       } else {
@@ -365,7 +365,7 @@ describe('canceled reader', () => {
         const stream = await opening;
         await stream.bytes.next();
         expect(await node.cache.evict(0)).toMatchObject({ evictedPacks: 0 });
-        if (how === 'by returning') await stream.bytes.return?.();
+        if (how === 'ending the iteration') await stream.bytes.return?.();
         else {
           const rest = collect(stream.bytes);
           await settle();

@@ -79,7 +79,7 @@ const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<
     await using file = await open(path, 'r+');
     await file.write('damage', Math.floor(share * (await file.stat()).size));
   },
-  cut: (path, share) => truncate(path, Math.floor(share * CHUNK)),
+  truncated: (path, share) => truncate(path, Math.floor(share * CHUNK)),
 };
 
 test('readFiles yields correct data even if the cache files are corrupted or truncated between reads', async () => {
@@ -136,12 +136,15 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
   });
 
   test.for([
-    ['a write that keeps the mtime', 'touch -r $0 t && dd if=/dev/urandom of=$0 count=1 conv=notrunc && touch -r t $0'],
-    ['a direct write', 'dd if=/dev/urandom of=$0 bs=4k count=1 conv=notrunc oflag=direct'],
+    [
+      'a write that preserves the mtime',
+      'touch -r $0 t && dd if=/dev/urandom of=$0 count=1 conv=notrunc && touch -r t $0',
+    ],
+    ['a direct I/O write', 'dd if=/dev/urandom of=$0 bs=4k count=1 conv=notrunc oflag=direct'],
     ['a punched hole', 'fallocate --punch-hole --length 4096 $0'],
     ['a zeroed range', 'fallocate --zero-range --length 4096 $0'],
-    ['a cut and an extension', 'cp $0 t && truncate -s 4096 $0 && truncate -r t $0'],
-    ['a copy over it', 'head -c $(stat -c %s $0) /dev/urandom > t && cp -p --reflink=auto t $0'],
+    ['truncation and extension', 'cp $0 t && truncate -s 4096 $0 && truncate -r t $0'],
+    ['being overwritten by cp', 'head -c $(stat -c %s $0) /dev/urandom > t && cp -p --reflink=auto t $0'],
   ] as const)(
     'returns correct data from a pack file after %s, even if the cache writes to the file afterwards',
     async ([, command]) => {

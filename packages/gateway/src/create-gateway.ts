@@ -56,7 +56,10 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     fileShare: 1 / 2,
     keptRequests: Math.floor(tuning.maxConnections / 16), // 64 by default, as many as Nova opens
     onCrowded: (waiting) =>
-      logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }),
+      logger.warn(
+        'the gateway has too many connections, which delays Nova. Run "ss -tnp" to find the client processes',
+        { waiting },
+      ),
   });
   const permits = createUploadPermits(clock);
   const handlers = createHandlers(deps, upstream, tuning, permits);
@@ -228,7 +231,7 @@ async function answer(handler: Handler, exchange: Exchange, logger: Logger): Pro
     if (code !== 'GATEWAY_CLIENT_GONE') {
       // Log only the message: other properties of a third-party error could contain data sent by the client.
       const reason = messageOf(error);
-      logger.warn('a request to the gateway failed', {
+      logger.warn('gateway request failed', {
         route: requested.kind,
         method,
         image: requested.image,
@@ -237,7 +240,7 @@ async function answer(handler: Handler, exchange: Exchange, logger: Logger): Pro
       });
     }
     if (response.headersSent || signal.aborted) return void request.socket.destroy();
-    const message = isCodedError(error) ? error.message : 'Quarry failed on this host. Look at its log';
+    const message = isCodedError(error) ? error.message : 'Internal Quarry error on this host. Check the Quarry log';
     answerError(response, failureStatus(method, error), message);
   }
 }

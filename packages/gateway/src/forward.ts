@@ -135,7 +135,11 @@ async function forget({ images, logger }: HandlerDeps, image: GlanceImage): Prom
     await images.forget(image);
   } catch (error) {
     const message = messageOf(error);
-    logger.warn('could not delete an image on all hosts', { image: image.ref, code: errorCode(error), message });
+    logger.warn('failed to remove a deleted image from the cluster', {
+      image: image.ref,
+      code: errorCode(error),
+      message,
+    });
   }
 }
 
@@ -154,7 +158,7 @@ export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promi
   } catch (error) {
     signal.throwIfAborted();
     const message = messageOf(error);
-    logger.info('cannot get the metadata of an image from Glance', {
+    logger.info('failed to fetch image metadata from Glance', {
       image: ref,
       method: request.method,
       code: errorCode(error),

@@ -62,7 +62,7 @@ export async function openSpool(
     await mkdir(directory, { recursive: true, mode: 0o700 });
     for (const name of await readdir(directory)) if (FILE_NAME.test(name)) await unlink(join(directory, name));
   } catch (cause) {
-    throw noSpool(`cannot use the directory for temporary files, ${directory}`, cause);
+    throw noSpool(`cannot use ${directory} as the directory for temporary files`, cause);
   }
 
   const openIfDiskHasSpace = async (): Promise<FileHandle | undefined> => {
@@ -123,7 +123,7 @@ function createSpoolFile(
     async read(into) {
       const length = Math.min(into.length, writtenBytes - readBytes);
       const { bytesRead } = await handle.read(into, 0, length, readBytes);
-      if (bytesRead === 0) throw new Error(`a temporary file became shorter (${readBytes} of ${writtenBytes} bytes)`);
+      if (bytesRead === 0) throw new Error(`a temporary file was truncated (${readBytes} of ${writtenBytes} bytes)`);
       readBytes += bytesRead;
       return bytesRead;
     },

@@ -130,7 +130,7 @@ export class Tee {
       this.#fail(error);
       throw error;
     } finally {
-      this.drop(new GatewayError('GATEWAY_TEE_DROPPED', 'the reader stopped before the end'));
+      this.drop(new GatewayError('GATEWAY_TEE_DROPPED', 'the reader stopped before the end of the stream'));
     }
   }
 
@@ -154,7 +154,7 @@ export class Tee {
   async #awaitSpace(): Promise<void> {
     const { stallMs } = this.#options;
     const cancel = this.#deps.clock.after(stallMs, () => {
-      const message = `the upload waited ${stallMs / 1000} s for this host's cache, and went on without it. Check the disk`;
+      const message = `the upload waited ${stallMs / 1000} s for this host's cache, then continued without caching. Check the disk`;
       const reason = new GatewayError('GATEWAY_TEE_DROPPED', message);
       this.#fail(reason);
       this.onStall(reason);

@@ -36,8 +36,8 @@ const slow = 'GET /v2/slow HTTP/1.1\r\nHost: g\r\nX-Auth-Token: good\r\n\r\n';
 describe('the connection limit', () => {
   it.each([
     ['has sent nothing', ''],
-    ['never ends its headers', 'GET /v2/images HTTP/1.1\r\nX-Slow: '],
-    ['never ends its body', 'POST /v2/images HTTP/1.1\r\nHost: g\r\nContent-Length: 9\r\n\r\nabc'],
+    ['never finishes its headers', 'GET /v2/images HTTP/1.1\r\nX-Slow: '],
+    ['never finishes its body', 'POST /v2/images HTTP/1.1\r\nHost: g\r\nContent-Length: 9\r\n\r\nabc'],
   ])('frees a slot for a new client by closing a connection that %s', async (_, text) => {
     // This fake Glance does not respond to a request until its body has arrived.
     const { glance, gateway } = await start({ maxConnections: 2 }, (request) => {
@@ -107,13 +107,13 @@ describe('connection floods', () => {
 
   it.each<[string, (n: number) => string]>([
     ['nothing', () => ''],
-    ['one wrong token', () => request('GET /v2/images', 'wrong')],
-    ['different wrong tokens', (n) => request('GET /v2/images', `wrong-${n}`)],
+    ['the same invalid token', () => request('GET /v2/images', 'wrong')],
+    ['different invalid tokens', (n) => request('GET /v2/images', `wrong-${n}`)],
     ['pipelined requests', (n) => request('GET /v2/images', `wrong-${n}`).repeat(8)],
-    ['slow downloads of one user', () => request('GET /v2/slow', 'good-other')],
-    ['slow downloads with many tokens', (n) => request('GET /v2/slow', `good-${n}`)],
+    ['slow download requests from one user', () => request('GET /v2/slow', 'good-other')],
+    ['slow download requests with many tokens', (n) => request('GET /v2/slow', `good-${n}`)],
     ['slow uploads', () => request('PUT /v2/slow', 'good-other', 'Content-Length: 99\r\n')],
-    ['idle connections of a user', (n) => request('GET /v2/images', `good-${n}`)],
+    ['one valid request and then stay idle', (n) => request('GET /v2/images', `good-${n}`)],
   ])('still serves Nova during a flood of connections that send %s', async (_, textOf) => {
     const clock = createVirtualClock();
     let hasNovaRequested = false;

@@ -62,7 +62,7 @@ describe('image deletion', () => {
 
   test('responds to a deletion immediately, even if removing the image from the cluster fails or hangs', async () => {
     const { glance, images, url } = await open();
-    images.onForget = () => Promise.reject(new Error('no peer is there'));
+    images.onForget = () => Promise.reject(new Error('no peer is available'));
     expect(await remove(url, glance.add(ACTIVE).id)).toBe(204);
     images.onForget = () => new Promise(() => {});
     expect(await remove(url, glance.add(ACTIVE).id)).toBe(204);

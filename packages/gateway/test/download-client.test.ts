@@ -37,8 +37,8 @@ test('does not wait for a signature again when Nova retries a request after a ti
 });
 
 test.for([
-  { what: 'has ranges', glance: asGlance, answers: true },
-  { what: 'has no ranges', glance: answerAsGlance(image, { hasRanges: false }), answers: true },
+  { what: 'supports ranges', glance: asGlance, answers: true },
+  { what: 'does not support ranges', glance: answerAsGlance(image, { hasRanges: false }), answers: true },
   { what: 'fails', glance: withData((request) => reply(request, '503 Unavailable', [])), answers: false },
   {
     what: 'sends no data after the headers',

@@ -34,7 +34,7 @@ async function pass(seconds: number, clock: VirtualClock): Promise<void> {
 describe('failover during a download', () => {
   const breaks: readonly (readonly [how: string, then: () => Promise<unknown>])[] = [
     ['fails', fail],
-    ['ends too early', async () => undefined],
+    ['ends prematurely', async () => undefined],
   ];
   it.each(breaks)('resumes from Glance at the exact byte offset when the cluster source %s', async (_, then) => {
     const { glance, gateway } = await start();
@@ -182,7 +182,7 @@ describe('failover during a download', () => {
       return { gateway, answered, glanceGives, glanceSocket: () => requested[0]?.socket ?? missing() };
     }
     const missing = (): never => {
-      throw new Error('Glance was not asked');
+      throw new Error('Glance received no request');
     };
 
     it('switches back to the cluster when it recovers, and stops reading from the Glance store', async () => {
@@ -246,8 +246,8 @@ describe('failover during a download', () => {
   });
 
   it.each([
-    ['Glance has another image under the id by now', { os_hash_value: 'ab'.repeat(64) }, 200],
-    ['the image is gone', {}, 404],
+    ['the image ID now refers to different content in Glance', { os_hash_value: 'ab'.repeat(64) }, 200],
+    ['the image has been deleted', {}, 404],
     ['the token has expired', {}, 401],
   ])('aborts the download if the cluster source fails and %s', async (_, record, status) => {
     let shows = 0;
@@ -265,8 +265,8 @@ describe('failover during a download', () => {
   });
 
   it.each([
-    ['another range', 'bytes 0-168928/300001'],
-    ['another size', 'bytes 131072-300000/300002'],
+    ['a different range', 'bytes 0-168928/300001'],
+    ['a different image size', 'bytes 131072-300000/300002'],
   ])('aborts the download if Glance resumes it with %s', async (_, range) => {
     const { gateway } = await start(
       withData((request) => reply(request, '206 Partial Content', [['Content-Range', range]], bytes.subarray(131_072))),

@@ -183,8 +183,8 @@ describe('response relaying', () => {
   });
 
   it.each([
-    ['in chunks', 'Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n1\r\nc\r\n0\r\n\r\n'],
-    ['until the connection closes', 'Connection: close\r\n\r\nabc'],
+    ['with chunked encoding', 'Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n1\r\nc\r\n0\r\n\r\n'],
+    ['without a length and then closes the connection', 'Connection: close\r\n\r\nabc'],
   ])('relays the complete body when Glance sends it %s', async (_, rest) => {
     const { gateway } = await start(({ socket }) => void socket.end(`HTTP/1.1 200 OK\r\n${rest}`));
     const answer = await query(gateway.url, '/');
@@ -217,7 +217,7 @@ describe('response relaying', () => {
   });
 
   it.each([
-    ['is cut short', (socket: WireRequest['socket']) => void socket.end('abc')],
+    ['is truncated', (socket: WireRequest['socket']) => void socket.end('abc')],
     ['is reset', (socket: WireRequest['socket']) => void socket.write('abc', () => socket.resetAndDestroy())],
   ])("aborts the client connection without padding the body when Glance's response %s", async (_, then) => {
     const { gateway } = await start(({ socket }) => {

@@ -21,10 +21,10 @@ const sized: Frame = (head, body) => [
 const fast = { params: { [constants.BROTLI_PARAM_QUALITY]: 1 } };
 const FRAMES: Readonly<Record<string, Frame>> = {
   chunks: chunked,
-  'a closed connection': (head, body) => [`HTTP/1.1 ${head}Connection: close\r\n\r\n`, body],
+  'a body that ends when the connection closes': (head, body) => [`HTTP/1.1 ${head}Connection: close\r\n\r\n`, body],
   'HTTP/1.0': (head, body) => [`HTTP/1.0 ${head}\r\n`, body],
-  'gzip in chunks': (head, body) => chunked(`${head}Content-Encoding: gzip\r\n`, gzipSync(body)),
-  'gzip with a length': (head, body) => sized(`${head}Content-Encoding: gzip\r\n`, gzipSync(body)),
+  'chunked gzip': (head, body) => chunked(`${head}Content-Encoding: gzip\r\n`, gzipSync(body)),
+  'gzip with Content-Length': (head, body) => sized(`${head}Content-Encoding: gzip\r\n`, gzipSync(body)),
   brotli: (head, body) => sized(`${head}Content-Encoding: br\r\n`, brotliCompressSync(body, fast)),
 };
 

@@ -70,11 +70,11 @@ describe('parseMetadata', () => {
   });
 
   test.for([
-    ['no JSON', '<html>'],
-    ['another image', JSON.stringify({ id: BASE, status: 'active' })],
-    ['null', 'null'],
-    ['no status', JSON.stringify({ id: ID })],
-    ['an owner that names no project', JSON.stringify({ id: ID, status: 'active', owner: 'a/../b' })],
+    ['is not JSON', '<html>'],
+    ['describes a different image', JSON.stringify({ id: BASE, status: 'active' })],
+    ['is null', 'null'],
+    ['has no status', JSON.stringify({ id: ID })],
+    ['has an owner that is not a project ID', JSON.stringify({ id: ID, status: 'active', owner: 'a/../b' })],
   ] as const)('rejects metadata that %s', ([, text]) => {
     expect(() => parseMetadata(text, REF)).toThrow(expect.objectContaining({ code: 'GATEWAY_BAD_RESPONSE' }));
   });

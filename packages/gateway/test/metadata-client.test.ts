@@ -40,21 +40,21 @@ describe.for(['request', 'get'] as const)('Upstream.%s', (send) => {
   }
 
   test.for([
-    ['a refusal', `${head('401 No', 'Content-Length: 2')}no`, '401 no'],
+    ['an error status', `${head('401 No', 'Content-Length: 2')}no`, '401 no'],
     ['a redirect', head('302 Found', 'Location: http://127.0.0.1:1/', 'Content-Length: 0'), '302 '],
-    ['a long body that ends with the connection', head('200 OK') + LONG, `200 ${LONG}`],
+    ['a long body that ends when the connection closes', head('200 OK') + LONG, `200 ${LONG}`],
     ['a compressed body', head('200 OK', 'Content-Encoding: gzip') + ZIPPED, '200 ok'],
-    ['chunks', `${CHUNKED}2\r\nok\r\n0\r\n\r\n`, '200 ok'],
-    ['half a body', head('200 OK', `Content-Length: ${2 * LONG.length}`) + LONG, 'GATEWAY_GLANCE_TRUNCATED'],
+    ['a chunked body', `${CHUNKED}2\r\nok\r\n0\r\n\r\n`, '200 ok'],
+    ['a truncated body', head('200 OK', `Content-Length: ${2 * LONG.length}`) + LONG, 'GATEWAY_GLANCE_TRUNCATED'],
     [
-      'half a body and "close"',
+      'a truncated body and "Connection: close"',
       `${head('200 OK', 'Content-Length: 9', 'Connection: close')}ok`,
       'GATEWAY_GLANCE_TRUNCATED',
     ],
-    ['chunks without an end', `${CHUNKED}2\r\nok\r\n`, 'GATEWAY_GLANCE_TRUNCATED'],
-    ['too long headers', head('200 OK', `X: ${LONG}`), 'GATEWAY_BAD_RESPONSE'],
-    ['another protocol', 'SSH-2.0\r\n', 'GATEWAY_BAD_RESPONSE'],
-    ['nothing', '', 'GATEWAY_GLANCE_UNREACHABLE'],
+    ['a chunked body that has no terminating chunk', `${CHUNKED}2\r\nok\r\n`, 'GATEWAY_GLANCE_TRUNCATED'],
+    ['oversized headers', head('200 OK', `X: ${LONG}`), 'GATEWAY_BAD_RESPONSE'],
+    ['a protocol other than HTTP', 'SSH-2.0\r\n', 'GATEWAY_BAD_RESPONSE'],
+    ['no data at all', '', 'GATEWAY_GLANCE_UNREACHABLE'],
   ])('handles a Glance response with %s', async ([, answer, expected]) =>
     expect(await (await start(answer)).result).toBe(expected),
   );

@@ -7,7 +7,7 @@ import { createGateway, type Gateway } from '../src/create-gateway.ts';
 import type { GatewayObserver, ImageService } from '../src/ports.ts';
 
 const nobody = (): never => {
-  throw new Error('nobody asked for an image');
+  throw new Error('unexpected image operation');
 };
 const images: ImageService = { open: nobody, ingest: nobody, forget: nobody, limit: nobody };
 const observer: GatewayObserver = { answered: () => {}, served: nobody, uploaded: nobody };

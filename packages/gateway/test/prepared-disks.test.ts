@@ -46,7 +46,7 @@ test('reports disk_format raw to Nova once its file has been replaced, even on a
 test('aborts the download and keeps reporting qcow2 if preparation fails after the headers were sent', async () => {
   const failing: Preparation['run'] = async ({ beginAnswer }) => {
     beginAnswer();
-    throw new Error('the writer has died');
+    throw new Error('the disk writer crashed');
   };
   const { gateway } = await start(withQcow2, { preparedDisks: disks(failing) });
   await show(gateway.url);
@@ -96,8 +96,8 @@ test('aborts the download of an unsigned image that does not match the hash with
 });
 
 test.for([
-  ['an image of which no disk is expected', headers, false],
-  ['a client that is not Nova', { 'X-Auth-Token': 'secret' }, true],
+  ['an image that needs no prepared disk', headers, false],
+  ['a client other than Nova', { 'X-Auth-Token': 'secret' }, true],
 ] as const)('serves unmodified metadata and data for %s', async ([, sent, isExpected]) => {
   const { gateway } = await start(asGlance, {
     preparedDisks: isExpected ? disks(placed) : { plan: async () => undefined },
@@ -138,10 +138,10 @@ test('checks access to the base image with the token of the same caller', async 
 });
 
 test('returns an error instead of the metadata if Nova must not download the image', async () => {
-  const refusal = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'an old disk is in the way');
+  const refusal = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'a stale disk already exists');
   const { gateway } = await start(asGlance, { preparedDisks: { plan: () => Promise.reject(refusal) } });
   const answer = await query(gateway.url, SHOW, { headers });
-  expect([answer.status, answer.body.toString()]).toEqual([503, 'an old disk is in the way\n']);
+  expect([answer.status, answer.body.toString()]).toEqual([503, 'a stale disk already exists\n']);
 });
 
 test('falls back to a regular download if a preparation needs exclusive access while another client is downloading', async () => {

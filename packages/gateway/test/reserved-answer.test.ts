@@ -51,7 +51,7 @@ describe('token expiry during a download', () => {
     const answered = query(cloud.gateway.url, FILE, { headers: TOKEN });
     await until(() => heldRequests(cloud) === 1);
     cloud.expire();
-    failing.reject(new Error('all peers are gone'));
+    failing.reject(new Error('all peers are offline'));
     const answer = await answered;
     expect(answer).toMatchObject({ status: 200, isWhole: true });
     expect(answer.body.equals(bytes)).toBe(true);
@@ -102,7 +102,7 @@ describe('token expiry during a download', () => {
   });
 
   it.each([
-    ['is good for longer', 3600, '/v3/auth/tokens'],
+    ['is not about to expire', 3600, '/v3/auth/tokens'],
     ['expires at an unknown time', undefined, '/v2/images?limit'],
   ])('does not reserve a Glance response if the token %s', async (_, lifeSeconds, lastQuestion) => {
     const cloud = await startCloud(lifeSeconds);

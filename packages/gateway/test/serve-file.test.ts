@@ -130,11 +130,11 @@ describe('downloads of a cached image', () => {
   );
 
   it.each([
-    ['is not shown', { status: 404 }],
+    ['is not visible to the caller', { status: 404 }],
     ['is deactivated', { record: { status: 'deactivated' } }],
     ['has no hash', { record: { os_hash_value: null } }],
-    ['has a hash that we do not know', { record: { os_hash_algo: 'sha3_512' } }],
-    ['is another one', { record: { id: '00000000-0000-4000-8000-000000000000' } }],
+    ['has an unsupported hash algorithm', { record: { os_hash_algo: 'sha3_512' } }],
+    ['metadata has a different ID', { record: { id: '00000000-0000-4000-8000-000000000000' } }],
     ['is empty', { record: { size: 0 } }],
   ])(
     'forwards the download to Glance if the image %s',
@@ -192,9 +192,9 @@ describe('downloads of a cached image', () => {
   });
 
   it.each([
-    ['where opening fails', fail],
-    ['where its first byte fails', async (o: OpenOptions) => openBroken(bytes, o, o.offset, fail)],
-    ['where it is shorter than it should be', async (o: OpenOptions) => openBytes(bytes, { ...o, length: 0 })],
+    ['cannot be opened', fail],
+    ['fails on the first byte', async (o: OpenOptions) => openBroken(bytes, o, o.offset, fail)],
+    ['ends without any data', async (o: OpenOptions) => openBytes(bytes, { ...o, length: 0 })],
   ] as const)('serves the entire image from Glance if the cluster source %s', async (_, onOpen) => {
     const { gateway } = await start(asGlance, { download: { retryMs: 10_000 } });
     gateway.images.onOpen = (_image, options) => onOpen(options);

@@ -220,11 +220,11 @@ describe('Tee', () => {
 
   test('passes the drop reason to the second reader, unless the first reader has already finished', async () => {
     const early = new Tee(chunksOf(5), { clock }, OPTIONS);
-    early.drop(new Error('Glance said no'));
-    await expect(drain(secondOf(early))).rejects.toThrow('Glance said no');
+    early.drop(new Error('Glance rejected the upload'));
+    await expect(drain(secondOf(early))).rejects.toThrow('Glance rejected the upload');
     const late = new Tee(chunksOf(3), { clock }, OPTIONS);
     await drain(late.first);
-    late.drop(new Error('Glance said no'));
+    late.drop(new Error('Glance rejected the upload'));
     expect((await drain(secondOf(late))).length).toBe(3000);
   });
 

@@ -105,7 +105,7 @@ describe('downloads of an unsigned image', () => {
     const answer = await query(gateway.url, FILE);
     expect(`${answer.status} ${answer.statusMessage} ${answer.headers['content-type']}`).toBe(`${status} ${type}`);
     expect(answer.body.toString()).toBe(body);
-    const message = `Glance answered HTTP ${answer.status}`;
+    const message = `Glance returned HTTP ${answer.status}`;
     expect(gateway.downloads.records()).toMatchObject([{ result: 'failed-early', message }]);
     expect(gateway.images.origin.held).toBe(0);
     expect(gateway.served).toEqual([]);

@@ -48,7 +48,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
     const { descriptor, firstChunk, count, at, length } = part;
     const into = block.subarray(at, at + length);
     await cache.readChunks(descriptor.id, firstChunk, count, { into, signal }).catch((cause: unknown) => {
-      if (errorCode(cause) !== 'CACHE_CHUNK_ABSENT') throw cacheFailure('an image was read', cause, signal);
+      if (errorCode(cause) !== 'CACHE_CHUNK_ABSENT') throw cacheFailure('reading an image', cause, signal);
       throw badChunks(descriptor, chunksFrom(firstChunk, count), cause);
     });
     if (wasHere(part)) await verify(deps, part, into, { signal });
@@ -56,7 +56,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
 
   return async (range) => {
     const { value: step } = await imageSteps(manifest, descriptorOf, range).next();
-    if (!step) throw new TypeError(`image ${manifest.id} has no byte ${range.from}`);
+    if (!step) throw new TypeError(`offset ${range.from} is outside image ${manifest.id}`);
     if (step.parts.length === 0) return clipTo(range, { offset: step.offset, length: step.length, bytes: undefined });
     const parts = presentStart(step.parts, (pack) => cache.readable(pack));
     const last = parts.at(-1);
@@ -122,11 +122,11 @@ export async function dropDamaged(
   chunks: readonly number[],
   { signal }: AbortOptions,
 ): Promise<void> {
-  logger.warn('chunks in the cache are damaged', { pack: descriptor.id, chunks });
+  logger.warn('found corrupt chunks in the cache', { pack: descriptor.id, chunks });
   const dropped = createChunkSet(descriptor.chunkCount);
   for (const chunk of chunks) addChunk(dropped, chunk);
   await cache.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
-    throw cacheFailure('damaged chunks were deleted', error, signal);
+    throw cacheFailure('deleting corrupt chunks', error, signal);
   });
 }
 
@@ -148,6 +148,6 @@ function chunksFrom(first: number, count: number): number[] {
 }
 
 function badChunks({ id: pack }: PackDescriptor, chunks: readonly number[], cause?: unknown): ImageError {
-  const message = `chunk ${chunks[0]} of pack ${pack} is damaged in the cache. Download the image again`;
+  const message = `chunk ${chunks[0]} of pack ${pack} is corrupt in the cache. Download the image again`;
   return new ImageError('IMAGE_CHUNK_BAD', message, { details: { pack, chunks }, cause, canRetry: true });
 }

@@ -66,6 +66,6 @@ export async function writeCachedImage(
 }
 
 function absentAt({ id: manifest }: Manifest, offset: number): ImageError {
-  const message = `the cache does not have byte ${offset} of the image with manifest ${manifest}. Download it again`;
+  const message = `the data at offset ${offset} of the image with manifest ${manifest} is not cached. Download the image again`;
   return new ImageError('IMAGE_CHUNKS_ABSENT', message, { details: { manifest, offset }, canRetry: true });
 }

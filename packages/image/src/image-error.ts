@@ -50,7 +50,7 @@ export function cacheFailure(doing: string, cause: unknown, signal: AbortSignal 
   if (code === 'CACHE_DISK_FULL' || code === 'ENOSPC') {
     return new ImageError(
       'IMAGE_NO_SPACE',
-      `the disk of the cache became full while ${doing}. Free some space, or lower cache.maxBytes`,
+      `the cache disk ran out of space while ${doing}. Free some space, or lower cache.maxBytes`,
       {
         cause,
         canRetry: true,

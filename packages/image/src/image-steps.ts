@@ -23,7 +23,7 @@ export function rangeOf(
   if (Number.isSafeInteger(offset) && Number.isSafeInteger(length) && offset >= 0 && length >= 0 && to <= imageBytes) {
     return { from: offset, to };
   }
-  const message = `an image of ${imageBytes} bytes has no range of ${length} bytes at ${offset}`;
+  const message = `a range of ${length} bytes at offset ${offset} is invalid for an image of ${imageBytes} bytes`;
   throw new ImageError('IMAGE_BAD_RANGE', message, { details: { offset, length, imageBytes } });
 }
 
@@ -142,7 +142,7 @@ export function checkExtent(
   const { first, count, length } = extent;
   const bytes = (descriptor.offsets[first + count] ?? -1) - (descriptor.offsets[first] ?? 0);
   if (bytes === length) return;
-  const message = `extent ${extent.index} of manifest ${manifest.id} does not match pack ${descriptor.id}: the ${count} chunks from number ${first} do not have ${length} bytes`;
+  const message = `extent ${extent.index} of manifest ${manifest.id} does not match pack ${descriptor.id}: the ${count} chunks starting at chunk ${first} do not add up to ${length} bytes`;
   throw new ImageError('IMAGE_BAD_MANIFEST', message, {
     details: { manifest: manifest.id, pack: descriptor.id, extent: extent.index },
   });
@@ -161,7 +161,7 @@ export function createDescriptorCache(
   const kept = new Map<PackId, PackDescriptor>();
   const load = async (pack: PackId): Promise<PackDescriptor> => {
     const descriptor = await deps.cache.findPack(pack, { signal }).catch((error: unknown) => {
-      throw cacheFailure('a pack was looked up', error, signal);
+      throw cacheFailure('looking up a pack', error, signal);
     });
     const details = { manifest: manifest.id, pack };
     if (!descriptor) {

@@ -96,10 +96,10 @@ async function openPack(
   runs: readonly WantedRun[],
   { signal }: AbortOptions,
 ): Promise<OpenChunks | undefined> {
-  if (!cache.chunkFiles) throw new TypeError('this cache has no files');
+  if (!cache.chunkFiles) throw new TypeError('this cache is not file-backed');
   return await cache.chunkFiles.open(id, runs, { signal }).catch((cause: unknown) => {
     if (errorCode(cause) === 'CACHE_CHUNK_ABSENT') return undefined;
-    throw cacheFailure('an image was read', cause, signal);
+    throw cacheFailure('reading an image', cause, signal);
   });
 }
 
@@ -113,7 +113,7 @@ async function verify(
   const damaged = await open
     .findDamaged(digestRangesOf(deps.compute), (chunk) => isOld(descriptor.id, chunk))
     .catch((cause: unknown) => {
-      throw cacheFailure('an image was read', cause, signal);
+      throw cacheFailure('reading an image', cause, signal);
     });
   if (damaged.length > 0) await dropDamaged(deps, descriptor, damaged, { signal });
   return damaged.length === 0;

@@ -82,7 +82,7 @@ describe('writeCachedImage with corrupt or missing data', () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, Buffer.concat([diskImage(2, 1), noise(512, 4)]));
     const [pack] = manifest.packs;
-    if (!pack) throw new Error('the image has a pack');
+    if (!pack) throw new Error('expected the image to have a pack');
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     builder.addChunk(pack, 2, CHUNK); // this chunk is only 512 bytes long
     await expect(writeCachedImage(node, builder.build(), join(directory, 'image'))).rejects.toMatchObject({
@@ -111,7 +111,7 @@ describe('destination files', () => {
     await using anyFile = await open(destination);
     // Simulate the failure, because only root can create a file that is owned by another user.
     using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
-    await expect(overwrite(destination)).rejects.toThrow('keeping its owner and mode');
+    await expect(overwrite(destination)).rejects.toThrow('preserving its owner and mode');
     expect(await readFile(destination, 'utf8')).toBe('old');
     expect(await readdir(directory)).toEqual(['image']);
   });
@@ -151,9 +151,14 @@ describe('destination files', () => {
   });
 
   test.for([
-    ['in no directory', 'ENOENT', 'does not exist', async (at: string) => rm(join(at, '..'), { recursive: true })],
     [
-      'under a file',
+      'in a missing directory',
+      'ENOENT',
+      'does not exist',
+      async (at: string) => rm(join(at, '..'), { recursive: true }),
+    ],
+    [
+      'below a regular file',
       'ENOTDIR',
       'not a directory',
       async (at: string) => (await rm(join(at, '..'), { recursive: true }), writeFile(join(at, '..'), '')),

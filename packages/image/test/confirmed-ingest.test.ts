@@ -55,7 +55,7 @@ describe('ingest with confirmation', () => {
     const node = createTestNode();
     await ingestBytes(node, image);
     const before = await holdings(node);
-    const refused = new Error('Glance did not take it');
+    const refused = new Error('Glance rejected the upload');
     const snapshot = Buffer.concat([image.subarray(0, 20 * CHUNK), noise(30 * CHUNK, 7)]);
     await expect(ingest(node, streamOf(snapshot), { confirm: () => Promise.reject(refused) })).rejects.toBe(refused);
     expect(await holdings(node)).toEqual(before);
@@ -71,14 +71,14 @@ describe('ingest with confirmation', () => {
     await expect(ingest(node, streamOf(image), { confirm })).rejects.toBe(refused);
     const [record] = await node.catalog.findRecords(imageRef('the same'));
     const manifest = record && (await node.catalog.findManifest(record.manifest));
-    if (!manifest) throw new Error('the other image is there');
+    if (!manifest) throw new Error('expected the other image to be in the catalog');
     expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
   test.for<readonly [string, boolean]>([
     ['its signer fails', true],
     ['its signer fails', false],
-    ['it is told to stop', true],
+    ['it is aborted', true],
   ])(
     "removes an ingest's finished packs when %s only if discardOnFailure is set (%s)",
     async ([how, discardOnFailure]) => {
@@ -109,17 +109,17 @@ describe('ingest with confirmation', () => {
     expect(node.cache.usage().packs).toBe(2);
   });
 
-  test.for(['before it begins', 'in the middle', 'because it is too large'])(
+  test.for(['before reading starts', 'partway through', 'because the image is too large'])(
     'closes the source when the ingest fails %s',
     async (when) => {
       const node = createTestNode();
       const controller = new AbortController();
-      if (when === 'before it begins') controller.abort(new Error('stop'));
+      if (when === 'before reading starts') controller.abort(new Error('stop'));
       let isEnded = false;
       const pushed: AsyncIterable<Uint8Array> = {
         [Symbol.asyncIterator]: () => ({
           async next() {
-            if (when === 'in the middle') setImmediate(() => controller.abort(new Error('stop')));
+            if (when === 'partway through') setImmediate(() => controller.abort(new Error('stop')));
             return { done: false, value: noise(100_000, 1) };
           },
           async return() {
@@ -128,7 +128,7 @@ describe('ingest with confirmation', () => {
           },
         }),
       };
-      const imageBytes = when === 'because it is too large' ? limits.maxImageBytes + 1 : undefined;
+      const imageBytes = when === 'because the image is too large' ? limits.maxImageBytes + 1 : undefined;
       const source = { ref: anyRef, dedupScope: publicScope, bytes: pushed, imageBytes };
       await expect(ingestImage(node, source, { signal: controller.signal })).rejects.toThrow();
       expect(isEnded).toBe(true);

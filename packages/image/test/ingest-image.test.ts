@@ -107,8 +107,8 @@ describe('ingestImage', () => {
     ['a single byte', Buffer.from([7]), 1],
     ['a single zero byte', Buffer.alloc(1), 0],
     ['all zeros', Buffer.alloc(20 * CHUNK + 5), 0],
-    ['one whole chunk', diskImage(1, 1), 1],
-    ['whole chunks and a short one', Buffer.concat([diskImage(3, 1), noise(512, 5)]), 4],
+    ['exactly one chunk', diskImage(1, 1), 1],
+    ['several full chunks and a short one', Buffer.concat([diskImage(3, 1), noise(512, 5)]), 4],
   ] as const)('ingests an image that is %s', async ([, image, chunks]) => {
     const node = createTestNode();
     const { manifest, report } = await ingestBytes(node, image);
@@ -136,7 +136,7 @@ describe('ingestImage', () => {
     const whole = await ingestBytes(other, Buffer.concat([head, a, b, c]), { ref: imageRef('abc') });
     const [pack] = whole.manifest.packs;
     const descriptor = pack && (await other.cache.findPack(pack));
-    if (!descriptor) throw new Error('the pack is there');
+    if (!descriptor) throw new Error('expected the pack to be cached');
     const stage = await node.cache.stagePack();
     await stage.append([await other.cache.readChunks(descriptor.id, 0, 4)]);
     await stage.finish(descriptor);
@@ -291,19 +291,27 @@ describe('ingestImage failures', () => {
   }
 
   test.for([
-    ['a source that fails', 'IMAGE_SOURCE_FAILED', { bytes: failing(image, 20 * CHUNK), imageBytes: image.length }],
+    ['a source that throws', 'IMAGE_SOURCE_FAILED', { bytes: failing(image, 20 * CHUNK), imageBytes: image.length }],
     [
-      'a source that ends early',
+      'a source shorter than its declared size',
       'IMAGE_SIZE_MISMATCH',
       { bytes: streamOf(image.subarray(0, 39 * CHUNK)), imageBytes: image.length },
     ],
-    ['a source that goes on', 'IMAGE_SIZE_MISMATCH', { bytes: streamOf(image, [CHUNK]), imageBytes: image.length - 1 }],
     [
-      'a source with another hash',
+      'a source longer than its declared size',
+      'IMAGE_SIZE_MISMATCH',
+      { bytes: streamOf(image, [CHUNK]), imageBytes: image.length - 1 },
+    ],
+    [
+      'a source that does not match the expected hash',
       'IMAGE_HASH_MISMATCH',
       { bytes: streamOf(image), expectedHash: { algorithm: 'sha256' as const, value: '00'.repeat(32) } },
     ],
-    ['a size beyond the format', 'IMAGE_TOO_LARGE', { bytes: streamOf(image), imageBytes: limits.maxImageBytes + 1 }],
+    [
+      "a size above the format's limit",
+      'IMAGE_TOO_LARGE',
+      { bytes: streamOf(image), imageBytes: limits.maxImageBytes + 1 },
+    ],
   ] as const)('rejects %s with %s and publishes nothing', async ([, code, given]) => {
     const node = createTestNode();
     const { cache, staged } = countingStages(node.cache);

@@ -20,8 +20,8 @@ test('reads only a small part of a 1 TiB disk that is almost entirely a hole', (
 });
 
 test.each([
-  ['cut by content', 1234],
-  ['cut evenly', 0],
+  ['content-defined', 1234],
+  ['fixed-size', 0],
 ])(
   'produces the same manifest with %s chunking whether holes are read or skipped',
   async (_, oddBytes) => {

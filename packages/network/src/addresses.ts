@@ -39,7 +39,7 @@ export function groupByPeer(addresses: readonly string[]): string[][] {
 function badAddress(text: string, cause: unknown): SwarmError {
   return new SwarmError(
     'SWARM_BAD_ADDRESS',
-    `not a valid address: ${JSON.stringify(text.slice(0, 200))}. Examples: /ip4/192.0.2.7/tcp/4747 or /dns/host/tcp/4747`,
+    `invalid address: ${JSON.stringify(text.slice(0, 200))}. Examples: /ip4/192.0.2.7/tcp/4747 or /dns/host/tcp/4747`,
     {
       cause,
     },
@@ -82,7 +82,7 @@ export function peerOfPublicKey(publicKey: Uint8Array): PeerId {
 function badPeer(text: string, cause: unknown): SwarmError {
   return new SwarmError(
     'SWARM_BAD_ADDRESS',
-    `not a peer id: ${JSON.stringify(text.slice(0, 80))}. Peer ids begin with 12D3Koo`,
+    `invalid peer ID: ${JSON.stringify(text.slice(0, 80))}. Peer IDs start with 12D3Koo`,
     {
       cause,
     },

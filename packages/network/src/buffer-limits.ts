@@ -52,7 +52,7 @@ export function createBufferLimits(): BufferLimits {
         if (own.delete(connection) && own.size === 0) byPeer.delete(peer);
       });
       const [oldest] = own;
-      if (own.size > MAX_CONNECTIONS_PER_PEER) oldest?.abort(new Error('the host has too many connections'));
+      if (own.size > MAX_CONNECTIONS_PER_PEER) oldest?.abort(new Error('the peer has too many open connections'));
     },
     check(peer) {
       const own = [...(byPeer.get(peer) ?? [])];
@@ -63,7 +63,7 @@ export function createBufferLimits(): BufferLimits {
         pieces += bufs.length;
       }
       if (bytes <= MAX_BYTES && pieces <= MAX_PIECES) return;
-      for (const connection of own) connection.abort(new Error('the host fills the buffers of its connections'));
+      for (const connection of own) connection.abort(new Error("the peer's connections exceeded the buffer limit"));
     },
   };
 }

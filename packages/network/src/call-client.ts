@@ -41,7 +41,7 @@ export function createCallClient(deps: ClientDeps, options: NetworkOptions): Net
     const { peer, name, request } = call;
     const { signal } = controller;
     const watch = createStallWatch(deps.clock, idleTimeoutMs, () => {
-      const message = `no data from or to the peer for ${idleTimeoutMs} ms`;
+      const message = `no data sent to or received from the peer for ${idleTimeoutMs} ms`;
       controller.abort(new SwarmError('SWARM_STALLED', message, { details: { peer, name }, canRetry: true }));
     });
     watch.expect();
@@ -82,7 +82,7 @@ function exchange(stream: Stream, traffic: Traffic, call: Call, onProgress: () =
       onLength(byteLength) {
         if (header) checkLength(call, byteLength);
         else if (byteLength > MAX_HEADER_BYTES)
-          throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent an invalid answer');
+          throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent an invalid response');
       },
       onFrame(bytes) {
         if (header) resolve({ status: header.status, bytes });
@@ -102,18 +102,22 @@ function exchange(stream: Stream, traffic: Traffic, call: Call, onProgress: () =
 function bytesOf(call: Call, { status, bytes }: Answer): Uint8Array {
   const details = { peer: call.peer, name: call.name };
   if (status === 'refused') {
-    const message = `the peer refused the request "${call.name}". It may be busy, or its version of Quarry may not know it`;
+    const message = `the peer refused the request "${call.name}". It may be busy, or its version of Quarry may not support the request`;
     throw new SwarmError('SWARM_REFUSED', message, { details });
   }
   if (status === 'failed')
-    throw new SwarmError('SWARM_UNREACHABLE', 'the peer could not answer', { details, canRetry: true });
+    throw new SwarmError('SWARM_UNREACHABLE', 'the peer failed to handle the request', { details, canRetry: true });
   checkLength(call, bytes.length);
   return bytes;
 }
 
 function checkLength({ peer, name, maxBytes }: Call, byteLength: number): void {
   if (byteLength <= maxBytes) return;
-  throw new SwarmError('SWARM_TOO_LARGE', `the answer has ${byteLength} bytes, but at most ${maxBytes} are allowed`, {
-    details: { peer, name, byteLength, maxBytes },
-  });
+  throw new SwarmError(
+    'SWARM_TOO_LARGE',
+    `the response is ${byteLength} bytes, which exceeds the limit of ${maxBytes}`,
+    {
+      details: { peer, name, byteLength, maxBytes },
+    },
+  );
 }

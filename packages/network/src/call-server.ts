@@ -62,7 +62,7 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
       if (errorCode(error) === 'SWARM_REFUSED') return REFUSED;
       // Log invalid and canceled requests at debug level, so that a peer cannot flood the log.
       const level = request.signal.aborted || errorCode(error) === 'SWARM_BAD_MESSAGE' ? 'debug' : 'warn';
-      logger[level]('could not answer a call of another host', { peer: request.peer, name, error });
+      logger[level]('failed to handle a request from a peer', { peer: request.peer, name, error });
       return FAILED;
     }
   };
@@ -150,7 +150,7 @@ function serveCall(serving: Serving, peer: PeerId, stream: Stream): void {
   const decode = createFrameDecoder({
     onLength(byteLength) {
       if (state === 'header' && byteLength <= MAX_HEADER_BYTES) return;
-      if (state !== 'request') throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent an invalid call');
+      if (state !== 'request') throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent an invalid request');
       if (!serving.accepts(name, byteLength)) throw REFUSED;
       release = memory.reserve(peer, byteLength + CALL_OVERHEAD_BYTES, end);
       signal.throwIfAborted();

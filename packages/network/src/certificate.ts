@@ -46,7 +46,7 @@ const NODE_FROM_TOKEN = 2;
 export async function signCertificate(fields: Omit<Certificate, 'encoded'>, clusterKey: Signer): Promise<Certificate> {
   const { peer, role, name, zone, isFromToken = false } = fields;
   if ([name, zone].some((text) => Buffer.byteLength(text) > MAX_NAME_BYTES))
-    throw new TypeError(`a name and a zone have at most ${MAX_NAME_BYTES} bytes`);
+    throw new TypeError(`the name and zone must each be at most ${MAX_NAME_BYTES} bytes`);
   const writer = new ByteWriter();
   writer.u8(isFromToken ? NODE_FROM_TOKEN : roles.indexOf(role));
   writer.text(name);

@@ -107,7 +107,7 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
  */
 async function introduce(deps: CloneDeps, older: Connection, newer: Connection): Promise<void> {
   const { clock, closing } = deps;
-  const late = new Error('the connection is dead');
+  const late = new Error('the connection is unresponsive');
   const streams: MessageStream[] = [];
   const closeAll = (): void => streams.forEach((stream) => stream.close());
   try {

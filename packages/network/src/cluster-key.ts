@@ -39,21 +39,21 @@ export function generateClusterKey(random: Random): string {
  * Parses a cluster key in text form. `source` describes where the text came from, for error messages.
  * @throws SwarmError SWARM_BAD_IDENTITY, whose message never contains the key
  */
-export function parseClusterKey(text: string, source: string = 'the cluster key given'): ClusterKey {
+export function parseClusterKey(text: string, source: string = 'the specified cluster key'): ClusterKey {
   const line = text.trim();
   const bad = (found: string): SwarmError =>
     new SwarmError(
       'SWARM_BAD_IDENTITY',
-      `${source} ${found}. A cluster key is one line, ${PREFIX}<43 letters>. Copy it from a seeder, or from your backup`,
+      `${source} ${found}. A cluster key is a single line, ${PREFIX}<43 characters>. Copy it from a seeder or from your backup`,
     );
-  if (!line.startsWith(PREFIX)) throw bad(`does not begin with ${PREFIX}`);
+  if (!line.startsWith(PREFIX)) throw bad(`does not start with ${PREFIX}`);
   const encoded = line.slice(PREFIX.length);
-  if (!/^[A-Za-z0-9_-]+$/.test(encoded)) throw bad('has characters that are not base64url');
+  if (!/^[A-Za-z0-9_-]+$/.test(encoded)) throw bad('contains characters that are not valid base64url');
   const key = Buffer.from(encoded, 'base64url');
   // Detect a character lost in copy and paste. It leaves trailing bits, which decoders silently ignore.
   if (key.toString('base64url') !== encoded) throw bad('is incomplete');
-  if (key.byteLength < MIN_KEY_BYTES) throw bad(`has ${key.byteLength} bytes, fewer than ${MIN_KEY_BYTES}`);
-  if (key.byteLength > MAX_KEY_BYTES) throw bad(`has ${key.byteLength} bytes, more than ${MAX_KEY_BYTES}`);
+  if (key.byteLength < MIN_KEY_BYTES) throw bad(`is too short (${key.byteLength} bytes, minimum ${MIN_KEY_BYTES})`);
+  if (key.byteLength > MAX_KEY_BYTES) throw bad(`is too long (${key.byteLength} bytes, maximum ${MAX_KEY_BYTES})`);
   if (new Set(key).size < MIN_DISTINCT_BYTES) throw bad('is not random');
   const seed = new Uint8Array(hkdfSync('sha256', key, new Uint8Array(0), 'quarry v1 signing', SEED_BYTES));
   const identity = identityFromSeed(seed);
@@ -77,7 +77,7 @@ export async function saveClusterKey(path: string, text: string): Promise<void> 
   if (await createSecretFile(path, Buffer.from(`${text.trim()}\n`), WHAT)) return;
   throw new SwarmError(
     'SWARM_BAD_IDENTITY',
-    `${path} exists. A new cluster key starts a new cluster, which all hosts must join. For that, delete the file first`,
+    `${path} already exists. A new cluster key creates a new cluster, which every host must join. To do that, delete the file first`,
     {
       details: { path },
     },

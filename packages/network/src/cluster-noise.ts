@@ -20,7 +20,7 @@ import { openHandshakeFrames } from './handshake-frames.ts';
  */
 
 /** libp2p preserves only the message of a handshake error, so callers identify the error by this text. */
-export const otherClusterMessage = 'the handshake does not fit this cluster';
+export const otherClusterMessage = 'the handshake does not match this cluster';
 
 /**
  * A third Noise XX handshake message with all encrypted fields (the key and two authentication tags) set to zero. A

@@ -73,11 +73,11 @@ const AFTER_CUT_MS = 300;
 /** Stops a libp2p node. A peer can delay a graceful close, so connections are aborted after `GRACE_MS`. */
 export async function stopNode(node: Libp2p, clock: Clock, logger: Logger): Promise<void> {
   const hasStopped = Promise.resolve(node.stop())
-    .catch((error: unknown) => logger.warn('could not close all connections to other hosts', { error: String(error) }))
+    .catch((error: unknown) => logger.warn('failed to close all peer connections', { error: String(error) }))
     .then(() => true);
   // libp2p's timers do not keep the process alive between its shutdown steps, but `waitAtMost` does.
   if (await waitAtMost(clock, GRACE_MS, hasStopped)) return;
   for (const connection of node.getConnections()) connection.abort(new Error('closing'));
   if (await waitAtMost(clock, AFTER_CUT_MS, hasStopped)) return;
-  logger.warn('the connections to other hosts did not close in time. Stopping without waiting for them');
+  logger.warn('timed out closing peer connections; stopping without waiting for them');
 }

@@ -16,7 +16,7 @@ export interface Credentials {
 
 const PREFIX = 'quarry-host-key-v1:';
 const PUBLIC_KEY_BYTES = 32;
-const RULES = { what: 'the key of this host', forbiddenMode: 0o027, fix: 'run "chmod 600" on it' };
+const RULES = { what: 'the host key', forbiddenMode: 0o027, fix: 'run "chmod 600" on it' };
 
 /** Issues credentials locally, on a host that has the cluster key, such as a seeder. */
 export async function certify(identity: Identity, facts: CertifiedFacts, clusterKey: Signer): Promise<Credentials> {
@@ -46,7 +46,7 @@ export async function loadHostKey(path: string): Promise<Credentials | undefined
   }
   throw new SwarmError(
     'SWARM_BAD_IDENTITY',
-    `the key of this host in ${path} is damaged. Run "quarry join --force" with a new token of a seeder`,
+    `the host key in ${path} is corrupt. Run "quarry join --force" with a new token from a seeder`,
     { details: { path, isDamaged: true } },
   );
 }

@@ -30,7 +30,7 @@ export async function withDeadline<T>(
  * while waiting, even if `work` has no open handles.
  */
 export function waitAtMost<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
-  const late = Promise.withResolvers<undefined>();
-  const cancel = clock.after(ms, () => late.resolve(undefined), { keepsAlive: true });
-  return Promise.race([work, late.promise]).finally(cancel);
+  const timeout = Promise.withResolvers<undefined>();
+  const cancel = clock.after(ms, () => timeout.resolve(undefined), { keepsAlive: true });
+  return Promise.race([work, timeout.promise]).finally(cancel);
 }

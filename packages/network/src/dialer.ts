@@ -55,14 +55,14 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
     closing.throwIfAborted();
     const peer = addresses[0] && peerOfAddress(addresses[0]);
     if (peer !== undefined && deps.isBanned(peer)) throw bannedError(peer);
-    const late = (): Error => new Error(`no answer within ${options.dialTimeoutMs} ms`);
+    const late = (): Error => new Error(`no response within ${options.dialTimeoutMs} ms`);
     try {
       const open = peer && openConnection(peer);
       if (open) {
         markUsed(open);
         return peer;
       }
-      if (addresses.length === 0) throw new Error('it has no address');
+      if (addresses.length === 0) throw new Error('the peer has no known address');
       const deadline = {
         ms: options.dialTimeoutMs,
         late,
@@ -185,7 +185,7 @@ export function dialError(error: unknown, target: string): SwarmError {
   if (has(({ message }) => message === otherClusterMessage)) {
     return new SwarmError(
       'SWARM_OTHER_CLUSTER',
-      `${target} answers, but belongs to another cluster. Compare the fingerprints ("quarry doctor --verbose" on both hosts)`,
+      `${target} is reachable, but belongs to another cluster. Compare the fingerprints ("quarry doctor --verbose" on both hosts)`,
       { details, cause: error },
     );
   }
@@ -197,7 +197,7 @@ export function dialError(error: unknown, target: string): SwarmError {
   ) {
     return new SwarmError(
       'SWARM_BAD_ADDRESS',
-      `another host answers at ${target}. Correct the part after /p2p/, or omit it`,
+      `a different host responded at ${target}. Correct or remove the peer ID after /p2p/`,
       {
         details,
         cause: error,

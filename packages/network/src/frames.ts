@@ -47,7 +47,7 @@ export function createFrameDecoder({ onLength, onFrame }: FrameEvents): (chunk: 
         const byte = chunk[at++] ?? 0;
         length += (byte & 0x7f) * 0x80 ** lengthBytes++;
         if (byte >= 0x80 && lengthBytes < MAX_LENGTH_BYTES) continue;
-        if (byte >= 0x80) throw new SwarmError('SWARM_BAD_MESSAGE', 'the length of a message is not valid');
+        if (byte >= 0x80) throw new SwarmError('SWARM_BAD_MESSAGE', 'invalid message length prefix');
         onLength(length);
         frame = new Uint8Array(length);
       }
@@ -94,7 +94,7 @@ export function readStream(
 }
 
 /** Shared by all streams, because every call finishes with this error and capturing a stack trace is slow. */
-export const ENDED: SwarmError = new SwarmError('SWARM_UNREACHABLE', 'the stream to the peer has ended', {
+export const ENDED: SwarmError = new SwarmError('SWARM_UNREACHABLE', 'the stream to the peer was closed', {
   canRetry: true,
 });
 

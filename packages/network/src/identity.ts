@@ -17,7 +17,7 @@ export interface Identity extends Signer {
 export const SEED_BYTES = 32;
 /** The prefix that precedes the seed in the PKCS #8 encoding of an Ed25519 key (RFC 8410). */
 const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
-const WHAT = 'the identity of this host';
+const WHAT = 'the host identity';
 const RULES = {
   what: WHAT,
   forbiddenMode: 0o077,
@@ -51,7 +51,7 @@ export async function loadIdentity(path: string, random: Random): Promise<Identi
   const made = await createIdentity(random);
   if (await saveIdentity(path, made)) return made;
   const first = await readSecretFile(path, RULES);
-  if (first === undefined) throw badIdentity(path, 'it was deleted while Quarry read it', undefined);
+  if (first === undefined) throw badIdentity(path, 'the file was deleted while Quarry was reading it', undefined);
   return decodeIdentity(path, first);
 }
 
@@ -67,15 +67,15 @@ async function decodeIdentity(path: string, bytes: Uint8Array): Promise<Identity
   try {
     privateKey = privateKeyFromProtobuf(bytes);
   } catch (cause) {
-    throw badIdentity(path, `${bytes.byteLength} bytes that are not a private key`, cause);
+    throw badIdentity(path, `the file contains ${bytes.byteLength} bytes that are not a private key`, cause);
   }
   if (privateKey.type !== 'Ed25519')
-    throw badIdentity(path, `a key of type ${privateKey.type}, not Ed25519`, undefined);
+    throw badIdentity(path, `the key type is ${privateKey.type}, not Ed25519`, undefined);
   // The file stores both the private and the public key. If either is corrupt, other nodes would reject this host's
   // signatures.
   const probe = new TextEncoder().encode('quarry identity check');
   if (!(await privateKey.publicKey.verify(probe, await privateKey.sign(probe)))) {
-    throw badIdentity(path, 'a damaged key', undefined);
+    throw badIdentity(path, 'the key is corrupt', undefined);
   }
   return identityOf(privateKey);
 }
@@ -92,7 +92,7 @@ function identityOf(privateKey: Ed25519PrivateKey): Identity {
 function badIdentity(path: string, found: string, cause: unknown): SwarmError {
   return new SwarmError(
     'SWARM_BAD_IDENTITY',
-    `${path} must have ${WHAT}, but has ${found}. Restore it from a backup, or delete it to get a new identity`,
+    `cannot load ${WHAT} from ${path}: ${found}. Restore the file from a backup, or delete it to generate a new identity`,
     { details: { path, isDamaged: true }, cause },
   );
 }

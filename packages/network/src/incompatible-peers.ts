@@ -26,7 +26,7 @@ export function createIncompatiblePeers({ clock, logger }: { clock: Clock; logge
       const before = recent(peer) ?? { protocol, firstMs: lastMs, isLasting: false };
       const isLasting = lastMs - before.firstMs >= STARTING_MS;
       if (isLasting && !before.isLasting)
-        logger.warn('a host does not speak a protocol of this version of Quarry', { peer, protocol });
+        logger.warn('peer does not support a protocol required by this version of Quarry', { peer, protocol });
       peers.set(peer, { ...before, lastMs, isLasting });
     },
     accepted: (peer, protocol) => {

@@ -44,7 +44,7 @@ interface InputDeps {
 
 /** Until `chargeTo` is called, closes the connection if the peer sends or requests more data than a handshake needs. */
 export function limitHandshake(connection: MultiaddrConnection): void {
-  const abort = (): void => connection.abort(new Error('the host sends more than a handshake needs'));
+  const abort = (): void => connection.abort(new Error('the peer sent more data than a handshake requires'));
   let receivedBytes = 0;
   let writes = 0;
   watchWrites(connection, () => {
@@ -101,7 +101,7 @@ export function createInputLimits({ clock, isTrusted, afterRead }: InputDeps): I
         if (account?.writes === undefined) return;
         account.writes += 1;
         if (account.writes <= MAX_WRITES_PER_READ) return;
-        queueMicrotask(() => connection.abort(new Error('the host asks for too many answers at once')));
+        queueMicrotask(() => connection.abort(new Error('the peer sent too many requests in a single burst')));
       });
       interceptReads(connection, (_, deliver) => {
         if (isTrusted(peer) || streamOf(connection).readStatus !== 'readable') return deliver();

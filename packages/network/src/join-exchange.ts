@@ -26,19 +26,19 @@ type Encrypter = (components: NoiseComponents) => ConnectionEncrypter;
 
 const PROTOCOL = '/quarry/join/2';
 const joinNoise = noise({ prologueBytes: Buffer.from(PROTOCOL) });
-const fail = (): Promise<never> => Promise.reject(new Error('this connection is only for joining'));
-const NEW_TOKEN = 'Get a new one on the seeder, with "quarry join --show"';
+const fail = (): Promise<never> => Promise.reject(new Error('this connection can only be used to join the cluster'));
+const NEW_TOKEN = 'Run "quarry join --show" on the seeder to get a new one';
 const refusals: Readonly<Record<JoinRefusal, (name: string) => string>> = {
   expired: () => `the join token has expired. ${NEW_TOKEN}`,
-  revoked: () => `the join token was revoked, by an operator or by a later ban. ${NEW_TOKEN}`,
+  revoked: () => `the join token was revoked by an operator or by a later ban. ${NEW_TOKEN}`,
   banned: () =>
-    'this host is banned. "quarry ban" on the seeder shows why. End the ban there, or add --force to join with a new identity',
+    'this host is banned. Run "quarry ban" on the seeder to see why. Lift the ban there, or add --force to join with a new identity',
   removed: () =>
-    'an operator has removed this host, or has approved another one with its name. Add --force to join with a new identity',
+    'an operator removed this host or approved another host with the same name. Add --force to join with a new identity',
   'name-taken': (name) =>
-    `a connected host has the name ${JSON.stringify(name)}. If it is the node of this host, stop that node first. Otherwise give this host another name`,
+    `a connected host already has the name ${JSON.stringify(name)}. If it is this host's own node, stop the node first. Otherwise, give this host a different name`,
   'too-many': () =>
-    'the seeder has issued too many certificates. Run "quarry hosts" there, approve or remove the hosts that wait, and try again later',
+    'the seeder has issued too many certificates. Run "quarry hosts" on the seeder, approve or remove the waiting hosts, and try again later',
 };
 
 /** The seeder's side of the join protocol. The limits on incomplete handshakes apply to the entire exchange. */
@@ -74,7 +74,7 @@ export async function redeemTicket(
   { identity, name, zone }: Omit<JoinRequest, 'ticket'> & { readonly identity: Identity },
   { clock, timeoutMs, signal }: AbortOptions & { readonly clock: Clock; readonly timeoutMs: number },
 ): Promise<JoinAnswer> {
-  const late = (): Error => new Error(`no answer within ${timeoutMs} ms`);
+  const late = (): Error => new Error(`no response within ${timeoutMs} ms`);
   const done = new AbortController();
   const requestAll = (ending: AbortSignal): Promise<JoinAnswer> => {
     const options = { identity, signal: AbortSignal.any([ending, done.signal]) };

@@ -33,7 +33,7 @@ const TERMS_BYTES = 1 + TIME_BYTES;
 const MAC_BYTES = 16;
 export const ticketBytes: number = TERMS_BYTES + MAC_BYTES;
 
-const RULES = { what: 'the key for join tokens', forbiddenMode: 0o077, fix: 'run "quarry join --revoke"' };
+const RULES = { what: 'the join token key', forbiddenMode: 0o077, fix: 'run "quarry join --revoke"' };
 
 /** Returns the role that this ticket grants. */
 export function roleOfTicket(ticket: Uint8Array): Role {

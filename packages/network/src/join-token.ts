@@ -39,12 +39,10 @@ export function parseJoinToken(text: string): JoinToken {
   const bytes = Buffer.from(word.slice(TOKEN_PREFIX.length), 'base64url');
   const body = bytes.subarray(0, -CHECKSUM_BYTES);
   if (!word.startsWith(TOKEN_PREFIX) || !checksum(body).equals(bytes.subarray(-CHECKSUM_BYTES))) {
-    const problem = word.startsWith(TOKEN_PREFIX)
-      ? 'is incomplete or has a typing error'
-      : `does not begin with ${TOKEN_PREFIX}`;
+    const problem = word.startsWith(TOKEN_PREFIX) ? 'is incomplete or mistyped' : `does not start with ${TOKEN_PREFIX}`;
     throw new SwarmError(
       'SWARM_BAD_IDENTITY',
-      `the join token ${problem}: copy all of it from the seeder, where "quarry join --show" prints it`,
+      `the join token ${problem}: run "quarry join --show" on the seeder and copy the entire token`,
     );
   }
   let at = 0;
@@ -54,7 +52,7 @@ export function parseJoinToken(text: string): JoinToken {
   if (ticket.length !== ticketBytes)
     throw new SwarmError(
       'SWARM_BAD_IDENTITY',
-      'the join token is from another version of Quarry. Get a new one on the seeder, with "quarry join --show"',
+      'the join token is from a different version of Quarry. Run "quarry join --show" on the seeder to get a new one',
     );
   const seeder = peerOfPublicKey(take(KEY_BYTES));
   const addresses: string[] = [];

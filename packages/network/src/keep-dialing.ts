@@ -42,7 +42,7 @@ export async function keepDialing(
       const connectedAtMs = clock.now();
       await deps.disconnected(peer, signal);
       if (clock.now() - connectedAtMs < REFUSED_WITHIN_MS)
-        throw new SwarmError('SWARM_REFUSED', `${address} closed the connection at once`, { canRetry: true });
+        throw new SwarmError('SWARM_REFUSED', `${address} closed the connection immediately`, { canRetry: true });
       failures = 0;
       deps.logger.info('lost the connection to a bootstrap address', { address, peer });
     } catch (error) {

@@ -94,7 +94,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const strangers = createStrangers(clock);
   const traffic: Traffic = { sentBytes: 0, receivedBytes: 0 };
   const onStranger = (host: string): void => {
-    if (strangers.add(host)) logger.warn('refused a host that has no certificate of this cluster', { host });
+    if (strangers.add(host)) logger.warn('refused a host without a certificate for this cluster', { host });
   };
   let joinHandler: JoinHandler | undefined;
   const findJoinHandler = (): JoinHandler | undefined => joinHandler;
@@ -125,7 +125,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const ownAddresses = watchOwnAddresses(node, options.announce);
 
   const openInTime = (peer: PeerId, protocol: string, { signal }: AbortOptions): Promise<Stream> => {
-    const late = (): Error => new SwarmError('SWARM_UNREACHABLE', 'the peer does not answer', { canRetry: true });
+    const late = (): Error => new SwarmError('SWARM_UNREACHABLE', 'the peer is not responding', { canRetry: true });
     return withDeadline(clock, { ms: options.idleTimeoutMs, late, signal }, (end) => openStream(peer, protocol, end));
   };
   const cut = (peer: PeerId, error: Error): void => {
@@ -173,7 +173,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
       toDuplex(await openInTime(peer, protocol, abortOptions), traffic),
     handleBytes: (protocol, handler) =>
       onStreams(protocol, MAX_STREAMS.bytes, (peer, stream) => handler(peer, toDuplex(stream, traffic))),
-    hangUp: (peer) => cut(peer, new Error('hung up')),
+    hangUp: (peer) => cut(peer, new Error('closed by this host')),
     ban(peer, reason) {
       if (banned.has(peer)) return;
       banned.add(peer);
@@ -230,10 +230,14 @@ function createStreams(deps: {
         signal.throwIfAborted();
         if (cause instanceof Error && cause.name === 'UnsupportedProtocolError') {
           deps.incompatible.rejected(peer, protocol);
-          const message = `the peer does not speak ${protocol}. It is starting, or runs an incompatible version of Quarry`;
+          const message = `the peer does not support ${protocol}. It is still starting, or runs an incompatible version of Quarry`;
           throw new SwarmError('SWARM_REFUSED', message, { details, cause });
         }
-        throw new SwarmError('SWARM_UNREACHABLE', 'the connection broke', { details, cause, canRetry: true });
+        throw new SwarmError('SWARM_UNREACHABLE', 'the connection to the peer was lost', {
+          details,
+          cause,
+          canRetry: true,
+        });
       }
     },
     onStreams: (
@@ -249,7 +253,7 @@ function createStreams(deps: {
       };
       node
         .handle(protocol, onStream, { maxInboundStreams })
-        .catch((error: unknown) => deps.logger.error('cannot register a protocol', { protocol, error }));
+        .catch((error: unknown) => deps.logger.error('failed to register a protocol handler', { protocol, error }));
     },
   };
 }

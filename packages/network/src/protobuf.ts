@@ -56,7 +56,7 @@ export function message<T extends object>(name: string, table: Fields<T>): Messa
       const field = byNumber.get(tag >>> 3);
       if (field) value[field.name] = field.type.read(from, tag & 7, value[field.name]);
       else if ([VARINT, FIXED64, DELIMITED, FIXED32].includes(tag & 7)) from.skipType(tag & 7);
-      else fail('has a field of an unknown wire type');
+      else fail('has a field with an unknown wire type');
     }
     if (from.pos > from.len) fail('is truncated');
     for (const field of fields) value[field.name] ??= field.type.missing();
@@ -73,7 +73,7 @@ export function message<T extends object>(name: string, table: Fields<T>): Messa
       try {
         return readFields(bytes);
       } catch (cause) {
-        throw new SwarmError('SWARM_BAD_MESSAGE', `a message ${name} is not valid: ${messageOf(cause)}`, { cause });
+        throw new SwarmError('SWARM_BAD_MESSAGE', `invalid ${name} message: ${messageOf(cause)}`, { cause });
       }
     },
   };
@@ -89,7 +89,9 @@ export function uint(max: number = Number.MAX_SAFE_INTEGER): FieldType<number> {
     },
     read(from, wireType) {
       const value = wireType === VARINT ? from.uint64Number() : Number.NaN;
-      return Number.isInteger(value) && value >= 0 && value <= max ? value : fail(`has no number up to ${max}`);
+      return Number.isInteger(value) && value >= 0 && value <= max
+        ? value
+        : fail(`has a field that is not an integer from 0 to ${max}`);
     },
     missing: () => 0,
   };
@@ -105,7 +107,7 @@ export function bytes(maxBytes: number): FieldType<Uint8Array> {
     },
     read(from, wireType) {
       const value = readDelimited(from, wireType);
-      return value.length <= maxBytes ? value : fail(`has a field of more than ${maxBytes} bytes`);
+      return value.length <= maxBytes ? value : fail(`has a field longer than ${maxBytes} bytes`);
     },
     missing: () => NO_BYTES,
   };
@@ -144,7 +146,7 @@ const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 export function text<T extends string = string>(maxBytes: number, form: RegExp = /^\P{Cc}*$/u): FieldType<T> {
   const decode = (value: Uint8Array): T => {
     const decoded = utf8.decode(value);
-    return form.test(decoded) ? (decoded as T) : fail('has a text of the wrong form');
+    return form.test(decoded) ? (decoded as T) : fail('has a string in an invalid format');
   };
   return {
     ...mapped<T, Uint8Array>(bytes(maxBytes), { encode: (value) => Buffer.from(value), decode }),
@@ -162,7 +164,7 @@ export function id<T extends string>(): FieldType<T> {
     decode: (value) =>
       value.length === 32
         ? (Buffer.from(value.buffer, value.byteOffset, 32).toString('hex') as T)
-        : fail('has an id of the wrong length'),
+        : fail('has an ID of the wrong length'),
   });
 }
 
@@ -170,7 +172,8 @@ export function id<T extends string>(): FieldType<T> {
 export function smallNumbers(max: number, maxCount: number): FieldType<readonly number[]> {
   return mapped<readonly number[], Uint8Array>(bytes(maxCount), {
     encode: (values) => Uint8Array.from(values),
-    decode: (values) => (values.every((value) => value <= max) ? [...values] : fail(`has a number above ${max}`)),
+    decode: (values) =>
+      values.every((value) => value <= max) ? [...values] : fail(`has a number greater than ${max}`),
   });
 }
 
@@ -204,7 +207,7 @@ export function repeated<T>(type: FieldType<T>, maxCount: number): FieldType<rea
 }
 
 function readDelimited(from: Reader, wireType: number): Uint8Array {
-  return wireType === DELIMITED ? from.bytes() : fail('has a field of the wrong wire type');
+  return wireType === DELIMITED ? from.bytes() : fail('has a field with the wrong wire type');
 }
 
 function fail(problem: string): never {

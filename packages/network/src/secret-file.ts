@@ -25,14 +25,14 @@ export async function readSecretFile(path: string, rules: SecretFileRules): Prom
     if ((mode & rules.forbiddenMode) !== 0) {
       throw new SwarmError(
         'SWARM_BAD_IDENTITY',
-        `other users may read or write ${rules.what} in ${path} (mode ${(mode & 0o777).toString(8)}): ${rules.fix}`,
+        `other users can read or write ${rules.what} in ${path} (mode ${(mode & 0o777).toString(8)}): ${rules.fix}`,
         { details: { path, mode: mode & 0o777 } },
       );
     }
     if (size > MAX_SECRET_BYTES) {
       throw new SwarmError(
         'SWARM_BAD_IDENTITY',
-        `${path} cannot be ${rules.what}, because it has ${size} bytes. Check the path`,
+        `${path} is too large to be ${rules.what} (${size} bytes). Check the path`,
         {
           details: { path, size },
         },
@@ -44,7 +44,7 @@ export async function readSecretFile(path: string, rules: SecretFileRules): Prom
     if (errorCode(cause) === 'ENOENT') return undefined;
     throw new SwarmError(
       'SWARM_BAD_IDENTITY',
-      `cannot read ${rules.what} from ${path} (${errorCode(cause) ?? String(cause)}). The user of Quarry must be able to read it`,
+      `cannot read ${rules.what} from ${path} (${errorCode(cause) ?? String(cause)}). The user that Quarry runs as needs read access to the file`,
       { details: { path }, cause },
     );
   }
@@ -67,7 +67,7 @@ export async function createSecretFile(path: string, bytes: Uint8Array, what: st
     if (errorCode(cause) === 'EEXIST') return false;
     throw new SwarmError(
       'SWARM_BAD_IDENTITY',
-      `cannot write ${what} to ${path} (${errorCode(cause) ?? String(cause)}). The user of Quarry must be able to write to the directory`,
+      `cannot write ${what} to ${path} (${errorCode(cause) ?? String(cause)}). The user that Quarry runs as needs write access to the directory`,
       { details: { path }, cause },
     );
   } finally {

@@ -46,12 +46,12 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
   };
   const decode = createFrameDecoder({
     onLength(byteLength) {
-      if (byteLength > limits.maxMessageBytes) throw tooLarge('a message of the peer is too long');
+      if (byteLength > limits.maxMessageBytes) throw tooLarge('a message from the peer exceeds the size limit');
     },
     onFrame(message) {
       if (isClosed) return;
       if (listener) return listener.onMessage(message);
-      if (earlyBytes > limits.maxQueuedBytes) throw tooLarge('too many messages of the peer are waiting');
+      if (earlyBytes > limits.maxQueuedBytes) throw tooLarge('too many unprocessed messages from the peer');
       earlyBytes += message.length + MESSAGE_OVERHEAD_BYTES;
       early.push(message);
     },
@@ -66,7 +66,8 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
     send(message) {
       if (isClosed) return;
       if (!trySend(stream, traffic, frames(message))) close(ENDED);
-      else if (stream.writeBufferLength > limits.maxQueuedBytes) close(tooLarge('the peer does not read'));
+      else if (stream.writeBufferLength > limits.maxQueuedBytes)
+        close(tooLarge('the peer is not reading its messages'));
     },
     listen(events) {
       while (early.length > 0) events.onMessage(early.shift() as Uint8Array);

@@ -79,7 +79,7 @@ describe('keepDialing', () => {
     const atMs: number[] = [];
     const { clock, stop } = run(async (time) => {
       atMs.push(time.now());
-      throw new Error('nobody there');
+      throw new Error('connection refused');
     });
     await clock.advance(300_000);
     const pauses = atMs.slice(1).map((at, i) => at - (atMs[i] ?? 0));
@@ -97,7 +97,7 @@ describe('keepDialing', () => {
     let dials = 0;
     const { clock, lose, stop } = run(async () => {
       dials += 1;
-      if (dials % 8 !== 0) throw new Error('nobody there');
+      if (dials % 8 !== 0) throw new Error('connection refused');
       return peer;
     });
     await clock.advance(100_000);

@@ -57,7 +57,7 @@ describe.for(['a peer', 'the host itself'])('calls to %s', (target) => {
     expect(() => other.handle('echo', SMALL, echo)).toThrow(TypeError);
   });
 
-  test.for(['is cancelled', 'stalls', 'is closed'])(
+  test.for(['is canceled', 'stalls', 'is interrupted by close()'])(
     "rejects a call that %s, and aborts the handler's signal",
     async (how) => {
       const clock = createVirtualClock();
@@ -70,9 +70,11 @@ describe.for(['a peer', 'the host itself'])('calls to %s', (target) => {
       await until(() => calls.length === 1);
       await clock.advance(9999);
       expect(calls[0]?.signal.aborted).toBe(false);
-      if (how === 'is cancelled') cancel.abort({ code: 'SWARM_MINE' });
+      if (how === 'is canceled') cancel.abort({ code: 'SWARM_MINE' });
       else await (how === 'stalls' ? clock.advance(1) : one.close());
-      expect(await result).toMatchObject(code({ stalls: 'STALLED', 'is closed': 'CLOSED' }[how] ?? 'MINE'));
+      expect(await result).toMatchObject(
+        code({ stalls: 'STALLED', 'is interrupted by close()': 'CLOSED' }[how] ?? 'MINE'),
+      );
       await untilAborted(calls[0]?.signal as AbortSignal);
     },
   );

@@ -13,9 +13,14 @@ async function startHost(identity: Identity, startedAtMs: number, role: Role = '
 }
 
 test.for([
-  { name: 'the one that started later', first: [2000, 'node'], second: [1000, 'node'], yields: [true, false] },
-  { name: 'the node', first: [1000, 'node'], second: [2000, 'seeder'], yields: [true, false] },
-  { name: 'one of two that started together', first: [1000, 'seeder'], second: [1000, 'seeder'], yields: undefined },
+  { name: 'the host that started later', first: [2000, 'node'], second: [1000, 'node'], yields: [true, false] },
+  { name: 'the node rather than the seeder', first: [1000, 'node'], second: [2000, 'seeder'], yields: [true, false] },
+  {
+    name: 'exactly one host if both started together',
+    first: [1000, 'seeder'],
+    second: [1000, 'seeder'],
+    yields: undefined,
+  },
 ] as const)('resolves a duplicate identity by disconnecting $name', async ({ first, second, yields }) => {
   const identity = await createIdentity(systemRandom);
   const witness = await startNode({}, { clock: createVirtualClock() });

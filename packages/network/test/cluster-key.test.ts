@@ -41,14 +41,14 @@ describe('cluster key', () => {
   test.for([
     ['nothing', ''],
     ['a password', 'correct horse battery staple'],
-    ['another version', good.replace('v1', 'v2')],
-    ['letters that are not base64url', `${good.slice(0, -2)}+/`],
-    ['a key cut off by one letter', good.slice(0, -1)],
+    ['an unknown version', good.replace('v1', 'v2')],
+    ['characters that are not base64url', `${good.slice(0, -2)}+/`],
+    ['a key truncated by one character', good.slice(0, -1)],
     ['a key with two lines', `${good}\n${good}`],
     ['31 bytes', encoded(systemRandom.bytes(31))],
     ['129 bytes', encoded(systemRandom.bytes(129))],
-    ['one byte 32 times', encoded(new Uint8Array(32).fill(7))],
-    ['a word repeated', encoded(Buffer.from('password'.repeat(4)))],
+    ['one byte repeated 32 times', encoded(new Uint8Array(32).fill(7))],
+    ['a repeated word', encoded(Buffer.from('password'.repeat(4)))],
   ] as const)('rejects %s as a cluster key without quoting the input in the error', ([, text]) => {
     let error: unknown;
     try {

@@ -26,7 +26,7 @@ describe('dialing', () => {
     expect([node.peers(), node.hostOf(identity.peerId)]).toEqual([[identity.peerId], '127.0.0.1']);
   });
 
-  test.for(['was cancelled', 'has timed out'])('dials successfully right after a dial that %s', async (how) => {
+  test.for(['was canceled', 'timed out'])('dials successfully right after a dial that %s', async (how) => {
     const sockets: Socket[] = [];
     const silent = createServer((socket) => sockets.push(socket.on('error', () => {}))).listen(0, '127.0.0.1');
     onTestFinished(() => void [silent.close(), ...sockets.map((socket) => socket.destroy())]);
@@ -40,7 +40,7 @@ describe('dialing', () => {
       () => node.dial(other.peerId, other.addresses()),
     );
     await until(() => sockets.length === 1);
-    if (how === 'was cancelled') cancel.abort(new Error('enough'));
+    if (how === 'was canceled') cancel.abort(new Error('enough'));
     else await clock.advance(600_000);
     await again;
     expect(node.peers()).toEqual([other.peerId]);

@@ -8,15 +8,15 @@ import { verify, createPublicKey } from 'node:crypto';
 import { createIdentity, loadIdentity } from '../src/identity.ts';
 import { parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '../src/addresses.ts';
 
-const made: string[] = [];
+const tempDirs: string[] = [];
 const newDirectory = async (): Promise<string> => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-identity-'));
-  made.push(directory);
+  tempDirs.push(directory);
   return directory;
 };
 const newPath = async (): Promise<string> => join(await newDirectory(), 'state', 'identity.key');
 
-afterAll(() => Promise.all(made.map((directory) => rm(directory, { recursive: true }))));
+afterAll(() => Promise.all(tempDirs.map((directory) => rm(directory, { recursive: true }))));
 
 describe('identity', () => {
   test('creates signatures that the public key verifies, and derives the peer ID from that key', async () => {
@@ -66,8 +66,8 @@ describe('identity file', () => {
 
   test.for([
     ['is empty', async (path: string) => await truncate(path, 0)],
-    ['was cut off', async (path: string) => await truncate(path, 40)],
-    ['is something else', async (path: string) => await writeFile(path, 'not a key at all')],
+    ['is truncated', async (path: string) => await truncate(path, 40)],
+    ['is not a key', async (path: string) => await writeFile(path, 'not a key at all')],
     [
       'has a flipped bit',
       async (path: string) => {
@@ -77,10 +77,10 @@ describe('identity file', () => {
       },
     ],
     [
-      'holds a key of another kind',
+      'contains a different key type',
       async (path: string) => await writeFile(path, privateKeyToProtobuf(await generateKeyPair('secp256k1'))),
     ],
-    ['can be read by others', async (path: string) => await chmod(path, 0o644)],
+    ['is readable by other users', async (path: string) => await chmod(path, 0o644)],
   ] as const)(
     'rejects an identity file that %s, reports its path and a fix, and leaves it unchanged',
     async ([, damage]) => {

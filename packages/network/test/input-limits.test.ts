@@ -40,7 +40,7 @@ async function flood(peer: string, connectionCount: number) {
     }
     await virtual.advance(10);
   }
-  for (const { connection } of connections) connection.abort(new Error('the test has ended'));
+  for (const { connection } of connections) connection.abort(new Error('test finished'));
   return { share: workMs / clock.now(), received: connections.map(({ received }) => received) };
 }
 

@@ -34,9 +34,9 @@ test('rejects a join token with a wrong or missing character, without quoting it
       } catch (error) {
         message = String(error);
       }
-      expect(message).toContain('incomplete or has a typing error');
+      expect(message).toContain('incomplete or mistyped');
       expect(message).not.toContain(wrong);
     }),
   );
-  expect(() => parseJoinToken('12D3KooW')).toThrow('does not begin with qjoin1_');
+  expect(() => parseJoinToken('12D3KooW')).toThrow('does not start with qjoin1_');
 });

@@ -123,7 +123,7 @@ describe('protobuf messages', () => {
 
   test.for([[0x08], [0x10], [0x10, 0x80], [0x0a], [0x0a, 0x02, 0x61], [0x80], [0x1b], [0x19, 1], [0x12, 0], [0x08, 0]])(
     'rejects a message that is truncated or has the wrong wire type: %j',
-    (bytes) => expect(() => inner.decode(Uint8Array.from(bytes))).toThrow(/Inner is not valid/),
+    (bytes) => expect(() => inner.decode(Uint8Array.from(bytes))).toThrow(/invalid Inner message/),
   );
 });
 
@@ -133,24 +133,24 @@ describe('protobuf fields', () => {
   test.for<readonly [string, (size: number) => unknown]>([
     ['number', (size) => convert(pb.uint(), size, pb.uint(4))],
     ['length', (size) => convert(anyBytes, new Uint8Array(size), pb.bytes(4))],
-    ['length of text in bytes', (size) => convert(pb.text(9), 'ü'.padEnd(size - 1), pb.text(4))],
+    ['string length in bytes', (size) => convert(pb.text(9), 'ü'.padEnd(size - 1), pb.text(4))],
     ['count', (size) => convert(pb.repeated(pb.text(1), 9), Array(size).fill(''), pb.repeated(pb.text(1), 4))],
     ['small number', (size) => convert(pb.smallNumbers(9, 9), [0, size], pb.smallNumbers(4, 9))],
     ['count of small numbers', (size) => convert(anyBytes, new Uint8Array(size), pb.smallNumbers(4, 4))],
   ])('accepts a field up to its limit and rejects it above: %s', ([, send]) => {
     expect(() => send(4)).not.toThrow();
-    expect(() => send(5)).toThrow(/is not valid/);
+    expect(() => send(5)).toThrow(/invalid \w+ message/);
   });
 
   test.for<readonly [string, () => unknown]>([
     ['a control character', () => convert(anyBytes, Buffer.from('a\x1b[2J'), pb.text(9))],
-    ['a line break at the end', () => convert(anyBytes, Buffer.from('a\n'), pb.text(9))],
+    ['a trailing newline', () => convert(anyBytes, Buffer.from('a\n'), pb.text(9))],
     ['invalid UTF-8', () => convert(anyBytes, Uint8Array.of(0xc3), pb.text(9))],
-    ['a missing peer id', () => convert(anyBytes, new Uint8Array(0), pb.peerId)],
-    ['a peer id that is a path', () => convert(pb.peerId, '../x' as PeerId, pb.peerId)],
-    ['a short id', () => convert(anyBytes, new Uint8Array(31), pb.id())],
-    ['a number of 64 bits', () => outer.decode(protobuf.Writer.create().uint32(8).int64(-1).finish())],
-  ])('rejects a field with %s', ([, send]) => expect(send).toThrow(/is not valid/));
+    ['a missing peer ID', () => convert(anyBytes, new Uint8Array(0), pb.peerId)],
+    ['a path as its peer ID', () => convert(pb.peerId, '../x' as PeerId, pb.peerId)],
+    ['a truncated ID', () => convert(anyBytes, new Uint8Array(31), pb.id())],
+    ['a 64-bit number', () => outer.decode(protobuf.Writer.create().uint32(8).int64(-1).finish())],
+  ])('rejects a field with %s', ([, send]) => expect(send).toThrow(/invalid \w+ message/));
 
   test('round-trips limit, ID and enum fields, and decodes an unknown enum value as the first name', () => {
     expect([Infinity, 0.2, 1, 7.6].map((value) => convert(pb.limit, value, pb.limit))).toEqual([Infinity, 1, 1, 8]);

@@ -23,6 +23,6 @@ test('cancels the oldest requests of the peer that uses the most request memory'
 
 test('releases the memory of a finished request', () => {
   const memory = createRequestMemory({ maxBytes: 100 });
-  const cancel = (): never => expect.unreachable('nothing is cancelled');
+  const cancel = (): never => expect.unreachable('no request should be canceled');
   for (let i = 0; i < 10; i += 1) memory.reserve(member, 90, cancel)();
 });

@@ -76,13 +76,13 @@ describe('message streams', () => {
     }
   });
 
-  test.for(['a message is too long', 'the connection ends', 'a network closes'])(
+  test.for(['a message is too large', 'the connection is lost', "the peer's network shuts down"])(
     'closes a message stream on both sides when %s',
     async (how) => {
       const { one, other, local, remote } = await open();
       const seen = [record(local), record(remote)];
-      if (how === 'a message is too long') local.send(new Uint8Array(1e6 + 1));
-      else if (how === 'the connection ends') one.hangUp(other.peerId);
+      if (how === 'a message is too large') local.send(new Uint8Array(1e6 + 1));
+      else if (how === 'the connection is lost') one.hangUp(other.peerId);
       else await other.close();
       await until(() => seen.every(({ closes }) => closes === 1));
       expect(seen[1]?.messages).toEqual([]);
@@ -187,11 +187,11 @@ describe('byte streams', () => {
     expect(await buffer(local)).toHaveLength(200_000);
   });
 
-  test.for(['the peer destroys it', 'the connection ends'])(
+  test.for(['the peer destroys it', 'the connection is lost'])(
     'fails a byte stream with an error instead of a clean EOF when %s',
     async (how) => {
       const { one, other, local, remote } = await open();
-      if (how === 'the connection ends') other.hangUp(one.peerId);
+      if (how === 'the connection is lost') other.hangUp(one.peerId);
       else remote.destroy();
       await expect(buffer(local)).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
     },

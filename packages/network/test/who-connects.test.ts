@@ -225,15 +225,15 @@ test('keeps existing connections and rejects new ones at the connection limit', 
 
 describe('compromised node', () => {
   const forgeries: Readonly<Record<string, (own: Credentials) => Promise<Credentials>>> = {
-    'a new identity with its own certificate': async (own) => ({
+    'its certificate with a new identity': async (own) => ({
       ...own,
       identity: await createIdentity(systemRandom),
     }),
-    'the certificate of a seeder': async (own) => ({
+    "a seeder's certificate": async (own) => ({
       ...(await newCredentials({ role: 'seeder' })),
       identity: own.identity,
     }),
-    'a certificate that it has signed itself': async ({ identity, cluster }) => ({
+    'a self-signed certificate': async ({ identity, cluster }) => ({
       ...(await certify(identity, { role: 'seeder', name: 'test', zone: '' }, identity)),
       cluster,
     }),

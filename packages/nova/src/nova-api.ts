@@ -85,7 +85,7 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
       return { status, body: await text(body) };
     } catch (cause) {
       signal?.throwIfAborted();
-      throw new Error(`Nova does not answer at ${base} (${messageOf(cause)})`, { cause });
+      throw new Error(`no response from Nova at ${base} (${messageOf(cause)})`, { cause });
     }
   };
   /** Resolves to the response body, or to undefined if Nova responds with 404. */
@@ -97,7 +97,7 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
     // Nova rejects an expired service token even if the user's token is still valid, so retry with the user's token
     // only.
     if (status === 401 && serviceToken !== undefined) return await getServer(instance, ofUser, options);
-    const message = `Nova does not show the instance (HTTP ${status}) at ${base}`;
+    const message = `Nova did not return the instance (HTTP ${status}) at ${base}`;
     throw new NovaError('NOVA_API_REFUSED', message, { details: { status } });
   };
   return {
@@ -124,7 +124,7 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
       if (answer?.version?.id === 'v2.1') return;
       const { status } = response;
       if (BUSY_STATUSES.includes(status))
-        throw new NovaError('NOVA_API_REFUSED', `Nova cannot answer now (HTTP ${status}) at ${base}`, {
+        throw new NovaError('NOVA_API_REFUSED', `Nova is temporarily unavailable (HTTP ${status}) at ${base}`, {
           details: { status },
         });
       throw new Error(`${base} is not version 2.1 of the Nova API (HTTP ${status})`);

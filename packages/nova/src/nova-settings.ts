@@ -101,7 +101,7 @@ async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
 async function readSettingsFile(path: string): Promise<string> {
   await using file = await open(path, constants.O_NONBLOCK);
   const found = await file.stat();
-  if (!found.isFile() || found.size > MAX_FILE_BYTES) throw new Error('it is no file of settings');
+  if (!found.isFile() || found.size > MAX_FILE_BYTES) throw new Error('not a configuration file');
   return await file.readFile('utf8');
 }
 

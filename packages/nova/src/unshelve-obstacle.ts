@@ -16,9 +16,9 @@ export function findUnshelveObstacle(
 ): string | undefined {
   // Only the instance's state identifies an unshelve. A rebuild, an evacuation and a new instance send the same
   // requests to Glance, but Nova does not rebase their disks.
-  if (!instance || !isUnshelving(instance)) return 'Nova is not unshelving the instance that it names';
-  if (instance.image !== snapshot) return 'Nova starts the instance that it names from another image';
-  if (isElsewhere(instance, host)) return `Nova unshelves the instance that it names on another host than "${host}"`;
+  if (!instance || !isUnshelving(instance)) return 'Nova is not unshelving the instance that the snapshot refers to';
+  if (instance.image !== snapshot) return "Nova is booting the snapshot's instance from a different image";
+  if (isElsewhere(instance, host)) return `Nova is unshelving the snapshot's instance on a host other than "${host}"`;
   return undefined;
 }
 

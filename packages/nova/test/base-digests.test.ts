@@ -105,7 +105,7 @@ async function expectPasses({ state, comparisons, read }: ReturnType<typeof star
   expect(await read()).toBe(0);
   state.nowMs = WEEK_MS;
   expect([await read(), await read()]).toEqual([BYTES, 0]);
-  comparisons.noteError(new Error('a read has failed', { cause: Object.assign(new Error('bad'), { code: 'EIO' }) }));
+  comparisons.noteError(new Error('read failed', { cause: Object.assign(new Error('bad'), { code: 'EIO' }) }));
   expect([await read(), await read()]).toEqual([BYTES, 0]);
 }
 
@@ -114,16 +114,19 @@ const HOLE = 'fallocate --punch-hole --offset 192K --length 128K base';
 const INTO_HOLE = 'dd if=other of=base bs=4k count=1 seek=50 conv=notrunc';
 /** Each case has a name, a command that changes the file, and an optional command to run before the first scan. */
 const CHANGES: readonly (readonly [string, string, string?])[] = [
-  ['a commit of an overlay', `${OVERLAY} && qemu-img commit disk`],
-  ['a write that keeps the mtime', 'touch -r base t && dd if=other of=base count=1 conv=notrunc && touch -r t base'],
-  ['a direct write', 'qemu-io -f raw -n -i native -c "write 0 4k" base'],
+  ['an overlay is committed into the file', `${OVERLAY} && qemu-img commit disk`],
+  [
+    'a write that preserves the mtime',
+    'touch -r base t && dd if=other of=base count=1 conv=notrunc && touch -r t base',
+  ],
+  ['a direct I/O write', 'qemu-io -f raw -n -i native -c "write 0 4k" base'],
   ['a write into a hole', INTO_HOLE, HOLE],
   ['a write into a preallocated hole', INTO_HOLE, `${HOLE} && fallocate --offset 192K --length 128K base`],
-  ['a punched hole', 'fallocate --punch-hole --length 4096 base'],
-  ['a zeroed range', 'fallocate --zero-range --length 4096 base'],
-  ['a cut and an extension', 'truncate -s 4096 base && truncate -r other base'],
-  ['a copy over it', 'cp -p --reflink=auto other base'],
-  ['its replacement', 'touch -r base other && mv other base'],
+  ['a hole is punched', 'fallocate --punch-hole --length 4096 base'],
+  ['a range is zeroed', 'fallocate --zero-range --length 4096 base'],
+  ['the file is truncated and extended again', 'truncate -s 4096 base && truncate -r other base'],
+  ['another file is copied over it', 'cp -p --reflink=auto other base'],
+  ['the file is replaced by a rename', 'touch -r base other && mv other base'],
 ];
 
 /** `touchedBytes` is the number of bytes that are expected to be read again after a touch. */
@@ -179,7 +182,10 @@ describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'b
     rmSync(root, { recursive: true });
   });
 
-  testChanges(() => disk.path, 0, [...CHANGES, ['a clone of its own block', 'xfs_io -c "reflink base 0 8k 4k" base']]);
+  testChanges(() => disk.path, 0, [
+    ...CHANGES,
+    ['one of its blocks is cloned over another', 'xfs_io -c "reflink base 0 8k 4k" base'],
+  ]);
 
   test('rescans even a newly written base file only after a week or an I/O error', () =>
     expectPasses(start({ parent: disk.path, ageMs: 0 })));

@@ -69,15 +69,15 @@ test('quarry doctor reports why a host does not support whole or lazy base files
     const findings = await checkBaseFiles(open(changes), settings, {});
     return findings.map(({ message }) => message).join('\n');
   };
-  expect(await check(false, { usesRsync: true })).toBe('this host is fit for whole base files');
-  expect(await check(false, {}, true)).toMatch(/fit for whole .* takes longer: quarry-fuse.service does not run/);
-  expect(await check(false, { usesRsync: true }, true)).toMatch(/fit for whole .* takes longer: .*rsync/);
+  expect(await check(false, { usesRsync: true })).toBe('this host supports whole base files');
+  expect(await check(false, {}, true)).toMatch(/supports whole .* take longer: quarry-fuse.service is not running/);
+  expect(await check(false, { usesRsync: true }, true)).toMatch(/supports whole .* take longer: .*rsync/);
   expect(await check(false, { locksFiles: false })).toMatch(/disable_process_locking/);
-  expect(await check(true, { usesRsync: true })).toMatch(/rsync.*\n.*quarry-fuse.service does not run/);
+  expect(await check(true, { usesRsync: true })).toMatch(/rsync.*\n.*quarry-fuse.service is not running/);
 });
 
 test('rejects file operations on the FUSE mount point and outside _base/quarry', async () => {
-  await fs.writeFile(join(own, '../other.file'), 'of Nova');
+  await fs.writeFile(join(own, '../other.file'), 'written by Nova');
   await fs.symlink('../other.file', join(own, 'planted.raw'));
   await expect(writer.changeName({ action: 'link', name: 'planted.raw', newName: 'b.raw' })).rejects.toThrow('ELOOP');
   const before = await fs.readdir(host.nova.instancesPath, { recursive: true });

@@ -33,7 +33,7 @@ test('quarry doctor warns if the disk writer has a problem or is not running, an
   for (const writer of [
     silent,
     statusOf({ problems: [{ message: 'disable_process_locking is on', advice: 'Remove it.' }] }),
-    { ...statusOf(), checkApi: () => Promise.reject(new Error('the writer has no nova.url')) },
+    { ...statusOf(), checkApi: () => Promise.reject(new Error('the disk writer has no nova.url')) },
   ])
     expect(await checkDisks({ writer, nova }, {})).toMatchObject([{ level: 'warning' }]);
   const [finding] = await checkBaseFiles(silent, { ...host.nova, preparesDisks: true, isLazy: false }, {});
@@ -44,7 +44,7 @@ test.for([true, false])(
   'quarry doctor gives the reason once, without a warning, if a host can never use base files',
   async (isLazy) => {
     const config = { ...host.nova, imagesType: 'rbd', locksFiles: false };
-    const lazyProblems = [{ message: 'quarry-fuse.service does not run', advice: 'Start it.' }];
+    const lazyProblems = [{ message: 'quarry-fuse.service is not running', advice: 'Start it.' }];
     const writer = statusOf({ problems: await findProblems(config), lazyProblems });
     expect([
       ...(await checkBaseFiles(writer, { ...host.nova, preparesDisks: true, isLazy }, {})),
@@ -68,11 +68,11 @@ test('discovers the Nova API on the Glance host only if the endpoint responds as
 
 test.for([
   ['Nova', 200, { version: { id: 'v2.1' } }, 'ok'],
-  ['Nova without its version', 200, { versions: [{ id: 'v2.1' }] }, 'warning'],
-  ['the old API of Nova', 200, { version: { id: 'v2.0' } }, 'warning'],
+  ["Nova's unversioned root", 200, { versions: [{ id: 'v2.1' }] }, 'warning'],
+  ["Nova's legacy v2.0 API", 200, { version: { id: 'v2.0' } }, 'warning'],
   ['Keystone', 200, { version: { id: 'v3.14' } }, 'warning'],
   ['Glance', 300, { versions: [] }, 'warning'],
-  ['a web server', 404, undefined, 'warning'],
+  ['a plain web server', 404, undefined, 'warning'],
 ] as const)('quarry doctor validates a nova.url that points to %s', async ([, status, body, level]) => {
   await using server = createServer((_, response) =>
     response.writeHead(status, { connection: 'close' }).end(JSON.stringify(body) ?? '<html>'),

@@ -58,8 +58,8 @@ test('declines a base file without a disk for a shelve snapshot, but not for oth
 });
 
 test('does not prepare a disk for an instance that Nova is unshelving on another host', () => {
-  expect(findObstacle(snapshot, unshelving, 'c2')).toContain('another host than "c2"');
-  expect(findObstacle(snapshot, { ...unshelving, hostId: '' }, 'c1')).toContain('another host');
+  expect(findObstacle(snapshot, unshelving, 'c2')).toContain('a host other than "c2"');
+  expect(findObstacle(snapshot, { ...unshelving, hostId: '' }, 'c1')).toContain('a host other than');
 });
 
 test('neither prepares a disk nor treats one as stale if Nova does not return the instance', () => {
@@ -86,7 +86,7 @@ test('without the disk writer, refuses an unshelve only if Nova would boot a sta
   await writeFile(host.disk, 'old');
   await expect(check()).rejects.toMatchObject({ code: 'NOVA_STALE_DISK' });
   const shelved = async (): Promise<NovaInstance> => ({ ...unshelving, vmState: 'shelved' });
-  await expect(refuseStaleDisk(snapshot, host.nova.instancesPath, shelved)).rejects.toThrow('has left a disk');
+  await expect(refuseStaleDisk(snapshot, host.nova.instancesPath, shelved)).rejects.toThrow('left a stale disk');
   await check({ ...snapshot, name: 'backup' });
   await check({ ...snapshot, createdAtMs: Date.UTC(2020) });
   await writeFile(join(dirname(host.disk), 'console.log'), '');

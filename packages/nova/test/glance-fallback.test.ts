@@ -135,7 +135,7 @@ test('finishes a read from Glance after the fetch that started it is aborted', a
   const fallback = openGlanceFallback(deps, wanted, { signal });
   await using opened = openImageFile({ ...deps, swarm: fallback.swarm }, wanted.rawImage);
   const leaving = new AbortController();
-  deps.cache.onPresent(() => leaving.abort(new Error('the writer has died')));
+  deps.cache.onPresent(() => leaving.abort(new Error('the disk writer died')));
   await expect(opened.fill(undefined, { signal: leaving.signal })).rejects.toThrow('died');
   await fallback[Symbol.asyncDispose]();
   expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);

@@ -51,7 +51,7 @@ test.for([
   ['[libvirt]\nimages_type = lvm', 'images_type is lvm'],
   ['[DEFAULT]\nuse_cow_images = False', 'images_type is flat'],
   ['[DEFAULT]\nforce_raw_images = no', 'force_raw_images is False'],
-  ['[glance]\nverify_glance_signatures = true', 'Nova verifies signatures of images'],
+  ['[glance]\nverify_glance_signatures = true', 'Nova verifies image signatures'],
 ] as const)('reports the Nova configuration %j as unsupported', ([text, problem]) => {
   expect(problemsOf(text)).toEqual([problem]);
 });
@@ -63,7 +63,9 @@ test('reports a missing instances directory, and a _base that is a symlink to so
   expect(missing).toMatchObject([{ message: expect.stringMatching(/^cannot write to .*: ENOENT/) }]);
   await rmdir(nova.baseDirectory);
   await symlink(tmpdir(), nova.baseDirectory);
-  expect(await findProblems(nova)).toMatchObject([{ message: expect.stringContaining('link to another directory') }]);
+  expect(await findProblems(nova)).toMatchObject([
+    { message: expect.stringContaining('symlink to another directory') },
+  ]);
 });
 
 test.for([

@@ -168,7 +168,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const plan = { image: imageOf(snapshot), rawImage, instance, baseImage: isGone ? undefined : imageOf(baseImageId) };
     return await placeDisk(
       { ...deps, baseImages: createBaseImages(deps) },
-      { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
+      { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'FUSE is not available' },
       async (file, newDisk) => {
         if (error) throw error;
         await writer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() });
@@ -191,16 +191,17 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       qemuImg('rebase', '-b', backing, ...(backing ? ['-F', 'raw'] : []), path);
     expect(qemuImg('compare', host.disk, 'of-nova')).toContain('Images are identical.');
     expect(qemuImg('check', host.disk)).toContain('No errors were found on the image.');
-    if (backing !== pathOf('other')) expect(statSync(host.disk).size, 'the rebase has nothing to do').toBe(sizeBytes);
+    if (backing !== pathOf('other'))
+      expect(statSync(host.disk).size, 'the rebase should not write any data').toBe(sizeBytes);
     return statSync(pathOf('of-nova')).size;
   }
 
   const sizes = [
-    ['of a small guest', 3 * MIB, 3 * MIB, 1],
-    ['of a guest with 200 clusters', 200 * CLUSTER, 200 * CLUSTER, 2],
-    ['on an image that ends within a cluster', 3 * MIB + 1536, 5 * MIB, 3],
-    ['that ends within a cluster', 3 * MIB + 1536, 3 * MIB + 1536, 4],
-    ['that is larger than the image', 2 * MIB, 9 * MIB, 5],
+    ['a small guest', 3 * MIB, 3 * MIB, 1],
+    ['a guest with 200 clusters', 200 * CLUSTER, 200 * CLUSTER, 2],
+    ['a base image that ends mid-cluster', 3 * MIB + 1536, 5 * MIB, 3],
+    ['a disk that ends mid-cluster', 3 * MIB + 1536, 3 * MIB + 1536, 4],
+    ['a disk larger than its base image', 2 * MIB, 9 * MIB, 5],
   ] as const;
   test.for(sizes.flatMap((size) => [false, true].map((isLazy) => [size[0], isLazy, size] as const)))(
     'builds the same disk as stock Nova and fetches only the changed blocks for %s (lazy: %s)',
@@ -226,7 +227,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
   test.for([
     ['a lazy base file', { isLazy: true }, true],
     ['a whole base file', { isLazy: false }, true],
-    ['no room in the cache', { isLazy: true, hasSpace: false }, true],
+    ['no space in the cache', { isLazy: true, hasSpace: false }, true],
     ['a base image that no seeder has signed', { isLazy: true }, false],
   ] as const)(
     'prefetches the changed blocks before the base file scan completes, with %s',
@@ -333,7 +334,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
   ])("applies each unshelve's own size limit when two request the same base image: %i and %i bytes", async (limits) => {
     writeFileSync(host.base(baseImageId), noise(2 * MIB, 17));
     const settings = { instancesPath: host.nova.instancesPath, isLazy: false, readTimeoutMs: 1000 };
-    const lazyFiles = { open: () => Promise.reject(new Error('there is no FUSE')) };
+    const lazyFiles = { open: () => Promise.reject(new Error('FUSE is not available')) };
     const baseImages = createBaseImages(
       preparerDepsOf(connect(createTestNode(), [], []), { writer, lazyFiles, settings }),
     );

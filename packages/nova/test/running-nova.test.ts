@@ -69,7 +69,7 @@ test('reports unreadable Nova settings until they become readable, even if an ov
   expect(problemsOf(running)).toEqual([expect.stringContaining('cannot read the configuration')]);
   await write('7/environ', '');
   await running.learnFrom('7');
-  expect(problemsOf(running)).toEqual(['Nova verifies signatures of images']);
+  expect(problemsOf(running)).toEqual(['Nova verifies image signatures']);
 });
 
 test("gives the operator's overrides precedence over Nova's settings", async () => {
@@ -78,9 +78,9 @@ test("gives the operator's overrides precedence over Nova's settings", async () 
 });
 
 test.for([
-  ['has another volume', '', tmpdir()],
-  ['has another path', 'instances_path = /srv/instances', undefined],
-  ['has another name for _base', '[image_cache]\nsubdirectory_name = cache', undefined],
+  ['uses a different volume', '', tmpdir()],
+  ['uses a different instances_path', 'instances_path = /srv/instances', undefined],
+  ['uses a different name for _base', '[image_cache]\nsubdirectory_name = cache', undefined],
 ] as const)('reports a nova-compute that %s, unless another nova-compute matches', async ([, settings, instances]) => {
   const running = await follow();
   await startNova(7, settings, { instances: instances ?? volume });
@@ -101,23 +101,28 @@ const mountLine = (id: number, device: string, path: string, tags = ''): string 
 const PROPAGATED = mountLine(51, '0:70', NOVA_LAZY, ' master:9');
 
 test.for([
-  ['both have the mount', PROPAGATED, mountLine(52, '0:70', NOVA_LAZY, ' shared:9'), undefined],
+  ['the mount propagates to both', PROPAGATED, mountLine(52, '0:70', NOVA_LAZY, ' shared:9'), undefined],
   [
-    'both are in the namespace of the writer',
+    "both share the disk writer's mount namespace",
     mountLine(50, '0:70', NOVA_LAZY),
     mountLine(50, '0:70', NOVA_LAZY),
     undefined,
   ],
-  ['Nova lacks it', '', PROPAGATED, 'does not reach nova-compute'],
-  ['Nova has a private copy', mountLine(51, '0:70', NOVA_LAZY), PROPAGATED, 'does not reach nova-compute'],
+  ['Nova does not have the mount', '', PROPAGATED, 'does not propagate to nova-compute'],
   [
-    'Nova has an earlier mount',
+    'Nova has a private copy of the mount',
+    mountLine(51, '0:70', NOVA_LAZY),
+    PROPAGATED,
+    'does not propagate to nova-compute',
+  ],
+  [
+    'Nova has an outdated mount',
     mountLine(51, '0:69', NOVA_LAZY, ' master:9'),
     PROPAGATED,
-    'does not reach nova-compute',
+    'does not propagate to nova-compute',
   ],
-  ['libvirt lacks it', PROPAGATED, '', 'does not reach libvirt'],
-  ['libvirt cannot be found', PROPAGATED, undefined, 'finds no libvirt'],
+  ['libvirt does not have the mount', PROPAGATED, '', 'does not propagate to libvirt'],
+  ['libvirt cannot be found', PROPAGATED, undefined, 'cannot find libvirt'],
 ] as const)('determines whether Nova and QEMU can open lazy files when %s', async ([, ofNova, ofLibvirt, problem]) => {
   await write('self/mountinfo', mountLine(50, '0:70', join(volume, '_base/quarry/lazy')));
   await startNova(7, '');

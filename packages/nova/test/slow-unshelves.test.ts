@@ -37,20 +37,29 @@ const novaFails = (code: string, status?: number) => ({
 const unsigned = (obstacle?: string) => new CodedError('SWARM_NOT_SIGNED', 'not signed', { details: { obstacle } });
 
 test.for<[string, Partial<CauseFacts>, string, string?]>([
-  ['a closed port', novaFails('ECONNREFUSED'), 'nova-url'],
-  ['an API that is slow', novaFails('RUNTIME_STALLED'), 'nova-busy', 'if-repeated'],
-  ['an API that resets requests', novaFails('ECONNRESET'), 'nova-busy', 'if-repeated'],
-  ['a proxy that gives up', novaFails('NOVA_API_REFUSED', 504), 'nova-busy', 'if-repeated'],
-  ['an unknown authority', novaFails('UNABLE_TO_VERIFY_LEAF_SIGNATURE'), 'nova-certificate'],
-  ['a certificate for another name', novaFails('ERR_TLS_CERT_ALTNAME_INVALID'), 'nova-certificate'],
-  ['a wrong directory of the daemon', { baseDirectory: '/other/_base' }, 'instances-path'],
-  ['a wrong directory of the daemon and the writer', { ...noDisk, ...unlocked }, 'instances-path', 'at-once'],
-  ['a lock that the writer cannot see', unlocked, 'writer', 'at-once'],
+  ['a closed Nova API port', novaFails('ECONNREFUSED'), 'nova-url'],
+  ['a slow Nova API', novaFails('RUNTIME_STALLED'), 'nova-busy', 'if-repeated'],
+  ['a Nova API that resets connections', novaFails('ECONNRESET'), 'nova-busy', 'if-repeated'],
+  ['a proxy timeout', novaFails('NOVA_API_REFUSED', 504), 'nova-busy', 'if-repeated'],
+  ['an unknown CA', novaFails('UNABLE_TO_VERIFY_LEAF_SIGNATURE'), 'nova-certificate'],
+  ['a certificate for a different host name', novaFails('ERR_TLS_CERT_ALTNAME_INVALID'), 'nova-certificate'],
+  ['a wrong instances directory in the daemon', { baseDirectory: '/other/_base' }, 'instances-path'],
+  [
+    'a wrong instances directory in both the daemon and the disk writer',
+    { ...noDisk, ...unlocked },
+    'instances-path',
+    'at-once',
+  ],
+  ['a lock that the disk writer cannot see', unlocked, 'writer', 'at-once'],
   ['a wrong host name', elsewhere, 'host-name', 'at-once'],
-  ['a weak account of the seeder', { error: unsigned('account') }, 'seeder-account', 'at-once'],
+  ['an inadequate seeder account', { error: unsigned('account') }, 'seeder-account', 'at-once'],
   ['a stopped seeder', { error: unsigned('silent') }, 'seeder-down'],
-  ['a refusal of another version', { error: unsigned('new') }, 'seeder-refused', 'if-repeated'],
-  ['a limit on downloads', { error: asErrorOfBaseImage(refusedBySetting('Nova has a limit')) }, 'nova-settings'],
+  ['an unknown refusal from a seeder of another version', { error: unsigned('new') }, 'seeder-refused', 'if-repeated'],
+  [
+    "Nova's limit on concurrent downloads",
+    { error: asErrorOfBaseImage(refusedBySetting('Nova has a limit')) },
+    'nova-settings',
+  ],
 ])('identifies %s as the cause of a slow unshelve', ([, changes, cause, warns]) => {
   expect(decideCause({ ...usual, ...changes })).toMatchObject({ cause, warns });
 });
@@ -67,10 +76,10 @@ const ended = (slow: SlowUnshelve | undefined, dedupScope = 'a') =>
   ({ via: 'gateway', result: 'ok', beganAtMs: 0, slowUnshelve: slow && { ...slow, dedupScope } }) as const;
 
 test.for<[string, Partial<CauseFacts>]>([
-  ['revokes her token', novaFails('NOVA_API_REFUSED', 401)],
-  ['names an instance that she may not see', { ...novaFails('NOVA_API_REFUSED', 403), ...noDisk }],
-  ['names the starting instance of another project', { instance: undefined }],
-  ['has left a directory here, and unshelves elsewhere', { ...elsewhere, isDiskNew: false }],
+  ['revokes their token', novaFails('NOVA_API_REFUSED', 401)],
+  ['refers to an instance that they are not allowed to see', { ...novaFails('NOVA_API_REFUSED', 403), ...noDisk }],
+  ["refers to another project's spawning instance", { instance: undefined }],
+  ['unshelves elsewhere after leaving a directory on this host', { ...elsewhere, isDiskNew: false }],
   ['keeps the seeder busy', { error: unsigned('busy') }],
   ['has a snapshot that the seeder skips', { error: unsigned() }],
   ['deletes the base image', { error: asErrorOfBaseImage(unsigned('unknown-image')) }],

@@ -22,7 +22,7 @@ test('warns about a base file that bypassed the gateway, until Nova uses the gat
   await writeFile(host.base(snapshot), 'from the gateway');
   expect(await messagesOf(use)).toEqual([]);
   await writeFile(host.base(baseImage), 'from Glance');
-  expect(await messagesOf(use)).toEqual([expect.stringMatching(/without asking the gateway.* 1 image /)]);
+  expect(await messagesOf(use)).toEqual([expect.stringMatching(/bypassing the gateway.* 1 image /)]);
   nowMs = Date.now() + 1000;
   use.noteDownload(snapshot);
   expect(await messagesOf(use)).toEqual([]);

@@ -109,8 +109,8 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
     await host.spawn();
     expect(await writer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
     expect(await lookAtBase()).toMatchObject({ host: hostname() });
-    await writeFile(part, 'a download of Nova');
-    await expect(place()).rejects.toThrow('the file of another download of it exists');
+    await writeFile(part, 'a download by Nova');
+    await expect(place()).rejects.toThrow('another download of this image already has a file in _base');
     await rename(part, host.base(snapshot));
     expect(await writer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
     await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
@@ -128,7 +128,7 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
 
   test('refuses to prepare a disk if disk.info lists another format, regardless of the configuration', async () => {
     await host.spawn('raw');
-    expect(await writer.lookAtDisks(download)).toMatchObject({ obstacle: 'Nova creates the disk as raw' });
+    expect(await writer.lookAtDisks(download)).toMatchObject({ obstacle: 'Nova is creating the disk as raw' });
     await expect(place()).rejects.toThrow('as raw');
   });
 
@@ -138,7 +138,7 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
     await rename(dirname(host.disk), elsewhere);
     await symlink(elsewhere, dirname(host.disk));
     onTestFinished(() => rm(elsewhere, { recursive: true }));
-    await expect(place()).rejects.toThrow('is elsewhere');
+    await expect(place()).rejects.toThrow('is outside instances_path');
   });
 
   test('refuses to prepare a disk if disk.info lists two paths for it', async () => {
@@ -151,7 +151,7 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
     const unlock = await host.lock(baseImage);
     expect(await writer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await open({ limitsDownloads: true });
-    await expect(writer.lookAtBaseImage({ image: baseImage })).rejects.toThrow('may wait for this one');
+    await expect(writer.lookAtBaseImage({ image: baseImage })).rejects.toThrow('may be waiting for this one');
     await writeFile(host.base(baseImage), raw);
     expect(await writer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await unlock();
@@ -213,19 +213,19 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
   });
 
   test('does not overwrite a disk that Nova created in the meantime', async () => {
-    const onBuilt = (): Promise<void> => writeFile(host.disk, 'of Nova').then(() => host.download());
+    const onBuilt = (): Promise<void> => writeFile(host.disk, 'written by Nova').then(() => host.download());
     await expect(placeWith({}, raw, onBuilt)).rejects.toThrow('EEXIST');
-    expect(await readFile(host.disk, 'utf8')).toBe('of Nova');
+    expect(await readFile(host.disk, 'utf8')).toBe('written by Nova');
   });
 
   test('refuses a disk if another download starts in the meantime, and leaves that download intact', async () => {
     async function* batches(): Batches {
       yield* batchesOf(raw);
-      await writeFile(part, 'of Nova');
+      await writeFile(part, 'written by Nova');
     }
     await expect(placeWith({ batches: batches() })).rejects.toThrow('another download');
     await lookAtBase();
-    expect(await readFile(part, 'utf8')).toBe('of Nova');
+    expect(await readFile(part, 'utf8')).toBe('written by Nova');
   });
 
   test("leaves no disk if its data is truncated, and rejects with the data source's own error", async () => {
@@ -236,17 +236,17 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     }
     await expect(placeWith({ batches: batches() })).rejects.toThrow('no peer has the rest');
     await expectNothingLeft();
-    await expect(placeWith({ batches: batchesOf(short) })).rejects.toThrow('ends too early');
+    await expect(placeWith({ batches: batchesOf(short) })).rejects.toThrow('is truncated');
     await expectNothingLeft();
   });
 
   test.for([
-    ['clusters in another order', Uint32Array.of(1, 0), 2 * 65536],
-    ['a cluster twice', Uint32Array.of(1, 1), 2 * 65536],
-    ['a cluster outside of the disk', Uint32Array.of(48), 65536],
+    ['clusters out of order', Uint32Array.of(1, 0), 2 * 65536],
+    ['a duplicate cluster', Uint32Array.of(1, 1), 2 * 65536],
+    ['a cluster outside the disk', Uint32Array.of(48), 65536],
     ['more clusters than the disk has', new Uint32Array(49), 0],
     ['too much data', Uint32Array.of(0), 65537],
-    ['a range that ends within a cluster', Uint32Array.of(0), 65535],
+    ['a range that ends mid-cluster', Uint32Array.of(0), 65535],
   ] as const)('rejects a disk request with %s', async ([, data, bytes]) => {
     const placing = placeWith({ data, batches: batchesOf(raw.subarray(0, bytes)) });
     await expect(placing).rejects.toMatchObject({ code: 'WRITER_BAD_REQUEST' });
@@ -254,7 +254,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
   });
 
   test('does not place a disk on a base image that Nova deleted in the meantime', async () => {
-    await expect(placeWith({ baseImage })).rejects.toThrow('has deleted its base image');
+    await expect(placeWith({ baseImage })).rejects.toThrow('has deleted the base image');
     await expectNothingLeft();
   });
 
@@ -282,12 +282,12 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
   const startingWith = (text: string, at = 0): Buffer => Buffer.from(raw).fill(text, at, at + text.length, 'latin1');
   const descriptor = '# x\nversion=1\nCID=fffffffe\ncreateType="monolithicFlat"\nRW 128 FLAT "/etc/passwd" 0\n';
   test.for([
-    ['has no whole sectors', raw.subarray(1), 'a disk cannot have'],
+    ['is not a whole number of sectors', raw.subarray(1), 'invalid disk size'],
     ['contains another qcow2 file', qcow2Of(raw), 'format qcow2'],
     ['contains a VMDK descriptor', startingWith(descriptor), 'format vmdk'],
     ['contains an ISO image', startingWith('CD001', 32_769), 'format iso'],
     [
-      'contains a format that only qemu-img knows',
+      'contains a format that only qemu-img detects',
       startingWith('#!/bin/sh\n#V2.0 Format\nmodprobe cloop file=$0 && mount -r -t iso9660 /dev/cloop $1\n'),
       'cloop|block.size',
     ],
@@ -372,11 +372,11 @@ describeWith(['qemu-utils', 'python3'], 'a disk with a backing file chosen by th
   test.for([
     ['a new instance', { vmState: 'building' }],
     ['a rebuild or an evacuation', { vmState: 'active', taskState: 'rebuild_spawning' }],
-    ['an unshelve that has failed', { taskState: undefined }],
+    ['a failed unshelve', { taskState: undefined }],
     ['an unshelve from another snapshot', { image: baseImage }],
     ['an unshelve on another host', { hostId: 'ab'.repeat(28) }],
     ['an unshelve without a host', { hostId: '' }],
-    ['a smaller flavor', { flavorGiB: 1 / 1024 }],
+    ['a flavor that is too small', { flavorGiB: 1 / 1024 }],
     ['no such instance', undefined],
   ] as const)('refuses a disk with a backing file if Nova reports %s', async ([, changes]) => {
     showInstance = async () => changes && { ...unshelving, ...changes };
@@ -399,8 +399,8 @@ describeWith(['qemu-utils', 'python3'], 'a disk with a backing file chosen by th
   ] as const)(
     'places only the base file and leaves the disk to Nova if the Nova API responds with %i',
     async ([status, kind]) => {
-      showInstance = () => Promise.reject(new NovaError('NOVA_API_REFUSED', 'no answer', { details: { status } }));
-      expect(await placeWith({ baseImage, data: NONE, batches: noBatches() })).toEqual({ kind, reason: 'no answer' });
+      showInstance = () => Promise.reject(new NovaError('NOVA_API_REFUSED', 'no response', { details: { status } }));
+      expect(await placeWith({ baseImage, data: NONE, batches: noBatches() })).toEqual({ kind, reason: 'no response' });
       expect((await host.files()).filter((path) => path.startsWith(instance))).toEqual([`${instance}/disk.info`]);
       expect((await readFile(part)).equals(raw)).toBe(true);
     },
@@ -445,7 +445,7 @@ describeWith(['python3'], 'stale disks from failed unshelves', () => {
     const { birthtimeMs } = await stat(lockPathOf(host.nova, host.base(snapshot)));
     const makeDisk = async (): Promise<number> => {
       await rm(host.disk);
-      await writeFile(host.disk, 'of this unshelve');
+      await writeFile(host.disk, 'created by this unshelve');
       return (await stat(host.disk)).birthtimeMs;
     };
     await expect.poll(makeDisk).toBeGreaterThan(birthtimeMs);
@@ -461,7 +461,7 @@ describeWith(['python3'], 'stale disks from failed unshelves', () => {
     },
   );
 
-  test.for(['has changed the disk', 'has finished the download'])(
+  test.for(['modifies the disk', 'finishes the download'])(
     'does not move a disk aside if Nova %s during the check',
     async (what) => {
       await lockSnapshot();

@@ -48,7 +48,7 @@ export function createCallScope(clock: Clock, idleTimeoutMs: number, kind: strin
         };
         const cancelTimer = clock.after(timeoutMs, () => {
           settle();
-          const message = `${what}: no data for ${timeoutMs / 1000} s. Check the load of the origin and its storage`;
+          const message = `${what}: no data received for ${timeoutMs / 1000} s. Check the load on the origin and its storage`;
           reject(new OriginError('ORIGIN_STALLED', message, { details: { idleTimeoutMs }, canRetry: true }));
         });
         if (signal.aborted) onAbort();

@@ -86,11 +86,11 @@ async function* listFiles(
   for (const entry of await entriesOf(directory, call)) {
     const { name } = entry;
     if (entry.isDirectory()) {
-      onSkipped?.({ name, reason: 'this is a directory. To seed its images, add it to the command as well' });
+      onSkipped?.({ name, reason: 'this is a directory. To seed its images, pass it as a separate argument' });
       continue;
     }
     if (!isListed(name)) {
-      onSkipped?.({ name, reason: 'this is not a disk image. To seed it anyway, name the file in the command' });
+      onSkipped?.({ name, reason: 'this is not a disk image. To seed it anyway, pass the file as an argument' });
       continue;
     }
     let image: OriginImage | undefined;
@@ -100,7 +100,7 @@ async function* listFiles(
       if (call.signal.aborted || isFatal(error)) throw error;
       const isMissing = errorCode(error) === 'ORIGIN_NOT_FOUND' && (error as Error).cause !== undefined;
       if (!isMissing) onSkipped?.({ name, reason: error instanceof Error ? error.message : String(error) });
-      else if (entry.isSymbolicLink()) onSkipped?.({ name, reason: 'this is a link to a missing file' });
+      else if (entry.isSymbolicLink()) onSkipped?.({ name, reason: 'this is a symbolic link to a missing file' });
     }
     if (image) yield image;
   }
@@ -119,7 +119,7 @@ async function entriesOf(directory: string, call: Call): Promise<Dirent[]> {
     entries = await waitIn(directory, () => readdir(directory, { withFileTypes: true }), `listing ${directory}`, call);
   } catch (cause) {
     if (call.signal.aborted || cause instanceof OriginError) throw cause;
-    const message = `cannot list the directory ${directory}. Check that it is mounted and that the user of Quarry may read it`;
+    const message = `cannot list the directory ${directory}. Check that it is mounted and readable by the user that runs Quarry`;
     throw new OriginError('ORIGIN_UNAVAILABLE', message, { details: { directory }, cause, canRetry: true });
   }
   return entries.filter(({ name }) => !name.startsWith('.')).toSorted((a, b) => (a.name < b.name ? -1 : 1));

@@ -5,8 +5,8 @@ import { OriginError } from './options.ts';
 /** @throws OriginError ORIGIN_BAD_RESPONSE if `json` is not valid metadata for the image `ref` */
 export function recordOf(json: unknown, ref: ImageRef): GlanceMetadata {
   const record = parseGlanceMetadata(json);
-  if (!record) throw notARecord('the record has no id');
-  if (record.ref !== ref) throw notARecord(`asked for ${ref}, it is that of ${record.ref}`);
+  if (!record) throw notARecord('it has no valid image ID');
+  if (record.ref !== ref) throw notARecord(`requested image ${ref}, but received image ${record.ref}`);
   return record;
 }
 
@@ -41,7 +41,7 @@ export function imageOf(record: GlanceMetadata): OriginImage {
       });
     case 'deleted':
     case 'pending_delete':
-      throw new OriginError('ORIGIN_GONE', `image ${ref} is deleted (${status})`, { details });
+      throw new OriginError('ORIGIN_GONE', `image ${ref} has been deleted (${status})`, { details });
     default:
       throw new OriginError('ORIGIN_NO_DATA', `image ${ref} has no data yet. Its status is ${status}`, { details });
   }
@@ -64,7 +64,7 @@ function versionOf({ hash, checksum, createdAt }: GlanceMetadata, imageBytes: nu
 export function notARecord(why: string): OriginError {
   return new OriginError(
     'ORIGIN_BAD_RESPONSE',
-    `the answer is not a Glance image record: ${why}. Check that the URL is the one of Glance`,
+    `the response is not valid Glance image metadata: ${why}. Check that the URL points to Glance`,
     {
       details: { why },
     },

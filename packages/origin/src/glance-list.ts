@@ -81,14 +81,14 @@ async function* listPages(
     for (const image of images) {
       const record = parseGlanceMetadata(image);
       if (!record) {
-        onSkipped?.({ name: 'an image has no id', reason: notARecord('the record has no id').message });
+        onSkipped?.({ name: 'an image without an ID', reason: notARecord('it has no valid image ID').message });
         continue;
       }
       spare.push(record.ref);
       yield record;
     }
     if (next === undefined) return;
-    if (followed.has(next)) throw notARecord('the list repeats a page');
+    if (followed.has(next)) throw notARecord('the image list repeats a page');
     followed.add(next);
     marker = next;
     spare = spare.filter((ref) => ref !== next).slice(-SPARE_MARKERS);
@@ -106,10 +106,10 @@ function mayBeTooLarge({ code, canRetry, details: { status } }: OriginError): bo
  */
 function parsePage(json: unknown): { readonly images: readonly unknown[]; readonly next: string | undefined } {
   if (typeof json !== 'object' || json === null || !('images' in json) || !Array.isArray(json.images))
-    throw notARecord('the answer is not a list');
+    throw notARecord('it is not an image list');
   if (!('next' in json) || typeof json.next !== 'string') return { images: json.images, next: undefined };
   const next = /[?&]marker=([\w-]+)/.exec(json.next)?.[1];
   if (next === undefined)
-    throw notARecord(`the address of the next page is ${JSON.stringify(json.next.slice(0, 200))}`);
+    throw notARecord(`the link to the next page has no marker (${JSON.stringify(json.next.slice(0, 200))})`);
   return { images: json.images, next };
 }

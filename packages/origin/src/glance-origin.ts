@@ -72,7 +72,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
 
   /** Returns the authentication headers. `refused` holds the headers that Glance just rejected, if any. */
   const credentials = async (call: Call, refused?: Headers): Promise<Headers> => {
-    const secret = token && (await call.wait(token(refused?.['x-auth-token']), 'getting a token'));
+    const secret = token && (await call.wait(token(refused?.['x-auth-token']), 'obtaining a token'));
     return secret === undefined ? {} : tokenHeader(secret);
   };
   const get = async (
@@ -101,11 +101,11 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   };
   const show = async (ref: ImageRef, call: Call): Promise<GlanceMetadata> => {
     checkId(ref);
-    return recordOf(await getJson(`/${ref}`, `image ${ref} of Glance`, call), ref);
+    return recordOf(await getJson(`/${ref}`, `Glance image ${ref}`, call), ref);
   };
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
   const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
-    listGlanceRecords((query) => getJson(query, 'the image list of Glance', call), filter, onSkipped);
+    listGlanceRecords((query) => getJson(query, 'the Glance image list', call), filter, onSkipped);
   const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
 
   return {
@@ -130,7 +130,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       }),
     open(image, { offset, length, signal, onSkip } = {}) {
       const range = rangeOf(image, { offset, length });
-      const what = `the data of image ${image.ref} in Glance`;
+      const what = `the data of Glance image ${image.ref}`;
       return scope.stream(signal, async function* read(call) {
         checkId(image.ref);
         const accept = { accept: 'application/octet-stream' };
@@ -184,13 +184,13 @@ function listingOf(record: GlanceMetadata): GlanceListing {
 
 function tokenHeader(token: string): Readonly<Record<string, string>> {
   if (/^[\x21-\x7e]+$/.test(token)) return { 'x-auth-token': token };
-  const message = 'the token is empty or has a character that tokens cannot have, such as a line break';
+  const message = 'the token is empty or contains an invalid character, such as a line break';
   throw new OriginError('ORIGIN_UNAUTHORIZED', message);
 }
 
 function checkId(ref: ImageRef): void {
   if (isGlanceId(ref)) return;
-  throw new OriginError('ORIGIN_NOT_FOUND', `${JSON.stringify(ref)} is not a Glance image id. Image ids are UUIDs`, {
+  throw new OriginError('ORIGIN_NOT_FOUND', `${JSON.stringify(ref)} is not a Glance image ID. Image IDs are UUIDs`, {
     details: { ref },
   });
 }

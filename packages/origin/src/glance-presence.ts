@@ -39,8 +39,8 @@ export async function findPresence(
   ref: ImageRef,
   get: (path: string, what: string) => Promise<HttpResponse>,
 ): Promise<GlancePresence> {
-  if (!isGlanceId(ref)) throw new TypeError('only a UUID can be an image of Glance');
-  const what = `image ${ref} of Glance`;
+  if (!isGlanceId(ref)) throw new TypeError('a Glance image ID must be a UUID');
+  const what = `Glance image ${ref}`;
   const { ok, badRequest, forbidden, notFound } = httpStatus;
   const expected: readonly number[] = [ok, badRequest, forbidden];
   const listAfter = async (id: string): Promise<number> => {

@@ -188,11 +188,11 @@ function requestError(cause: unknown, origin: string, { what, call, isNotHttp }:
   if (isNotHttp(cause))
     return new OriginError('ORIGIN_BAD_RESPONSE', `${what}: ${origin} is not an HTTP server`, { details, cause });
   if (TLS_ERROR.test(code)) {
-    const message = `${what}: the certificate of ${origin} is not trusted (${code}). Check its name, its dates and its issuer`;
+    const message = `${what}: the certificate of ${origin} is not trusted (${code}). Check its host name, validity period and issuer`;
     return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause });
   }
   const answerText = cause instanceof Error ? cause.message : String(cause);
-  const message = `${what}: cannot reach ${origin} (${code || answerText}). Check that it runs and that the URL is correct`;
+  const message = `${what}: cannot reach ${origin} (${code || answerText}). Check that the server is running and that the URL is correct`;
   return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause, canRetry: true });
 }
 
@@ -202,15 +202,15 @@ function bodyError(cause: unknown, receivedBytes: number, { what, call, isNotHtt
   const code = errorCode(cause) ?? '';
   const details = { receivedBytes, code };
   if (isNotHttp(cause))
-    return new OriginError('ORIGIN_BAD_RESPONSE', `${what}: the body is not valid HTTP`, { details, cause });
-  const message = `${what}: the connection ended early, after ${receivedBytes} bytes (${code})`;
+    return new OriginError('ORIGIN_BAD_RESPONSE', `${what}: the response body is not valid HTTP`, { details, cause });
+  const message = `${what}: the connection closed prematurely after ${receivedBytes} bytes (${code})`;
   return new OriginError('ORIGIN_TRUNCATED', message, { details, cause, canRetry: true });
 }
 
 function parseBaseUrl(text: string): URL {
   const bad = (why: string): OriginError =>
     // Leave the URL out of the message, because it could contain a password.
-    new OriginError('ORIGIN_BAD_URL', `the URL of the origin ${why}`);
+    new OriginError('ORIGIN_BAD_URL', `the origin URL ${why}`);
   let url: URL;
   try {
     url = new URL(text);
@@ -218,10 +218,11 @@ function parseBaseUrl(text: string): URL {
     throw bad('is not valid. Example: http://controller:9292');
   }
   if (url.protocol !== 'http:' && url.protocol !== 'https:')
-    throw bad(`begins with ${url.protocol} instead of http: or https:`);
+    throw bad(`starts with ${url.protocol} instead of http: or https:`);
   if (url.username !== '' || url.password !== '')
-    throw bad('has a user name or a password, which would appear in logs. Remove them');
-  if (url.search !== '' || url.hash !== '') throw bad('has a query or a fragment. Remove everything from "?" or "#"');
+    throw bad('contains a user name or password, which would appear in logs. Remove them');
+  if (url.search !== '' || url.hash !== '')
+    throw bad('contains a query or a fragment. Remove everything from "?" or "#" onward');
   return url;
 }
 
@@ -246,26 +247,23 @@ export function statusError(status: number, what: string, details: Readonly<Reco
     case httpStatus.noContent:
       return error('ORIGIN_NO_DATA', 'the image has no data. Check that its upload finished');
     case httpStatus.unauthorized:
-      return error('ORIGIN_UNAUTHORIZED', 'the token is missing, wrong or expired. Renew it');
+      return error('ORIGIN_UNAUTHORIZED', 'the token is missing, invalid or expired. Renew it');
     case 403:
-      return error(
-        'ORIGIN_FORBIDDEN',
-        'access denied. Check the role of the token, and whether the image is deactivated',
-      );
+      return error('ORIGIN_FORBIDDEN', "access denied. Check the token's role, and whether the image is deactivated");
     case 404:
       return error('ORIGIN_NOT_FOUND', 'not found, or not visible with this token');
     case 410:
-      return error('ORIGIN_GONE', 'it was deleted');
+      return error('ORIGIN_GONE', 'it has been deleted');
     case httpStatus.rangeNotSatisfiable:
-      return error('ORIGIN_CHANGED', 'it became smaller while Quarry read it');
+      return error('ORIGIN_CHANGED', 'the image shrank while Quarry was reading it');
     default:
       if (status === 408 || status === 429 || status >= 500)
-        return error('ORIGIN_UNAVAILABLE', 'the server cannot answer now. Look at its log', true);
+        return error('ORIGIN_UNAVAILABLE', 'the server is temporarily unavailable. Check its log', true);
       if (status >= 300 && status < 400)
         return error(
           'ORIGIN_BAD_RESPONSE',
-          'the server redirects to another URL. Quarry sends no token there: set the new URL',
+          'the server redirects to another URL. Quarry does not send tokens to redirect targets, so configure the new URL',
         );
-      return error('ORIGIN_BAD_RESPONSE', 'unexpected answer');
+      return error('ORIGIN_BAD_RESPONSE', 'unexpected response');
   }
 }

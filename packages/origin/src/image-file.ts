@@ -67,7 +67,7 @@ export async function openImageFile(directory: string, name: string, call: Call)
     if (dirname(path) !== root) {
       throw new OriginError(
         'ORIGIN_NOT_FOUND',
-        `${what} is a link to a file outside the directory. Move the file into the directory, or name the file itself`,
+        `${what} is a link to a file outside the directory. Move the file into the directory, or specify the target file directly`,
         { details },
       );
     }
@@ -108,7 +108,7 @@ export async function* readImageFile(
       if (bytesRead === 0) {
         throw new OriginError(
           'ORIGIN_TRUNCATED',
-          `${what}: the file became shorter while Quarry read it (${at} of ${imageBytes} bytes)`,
+          `${what}: the file was truncated while Quarry was reading it (${at} of ${imageBytes} bytes)`,
           {
             details: { ...details, at },
           },
@@ -119,9 +119,13 @@ export async function* readImageFile(
     }
     // If the file changed during the read, the data could be a mix of both versions.
     if ((await stateOf(file, what, call)).version !== version) {
-      throw new OriginError('ORIGIN_CHANGED', `${what}: another program wrote to the file while Quarry read it`, {
-        details,
-      });
+      throw new OriginError(
+        'ORIGIN_CHANGED',
+        `${what}: another program modified the file while Quarry was reading it`,
+        {
+          details,
+        },
+      );
     }
   } catch (cause) {
     throw call.signal.aborted ? call.signal.reason : fileError(cause, what, details);
@@ -144,7 +148,7 @@ function fileError(cause: unknown, what: string, details: Readonly<Record<string
   if (cause instanceof OriginError || code === undefined || !/^E[A-Z0-9]+$/.test(code)) return cause;
   if (ABSENT.has(code)) return new OriginError('ORIGIN_NOT_FOUND', `${what} does not exist`, { details, cause });
   if (code === 'EACCES' || code === 'EPERM') {
-    const message = `the user of Quarry may not read ${what}. Check its owner and mode`;
+    const message = `the user that runs Quarry is not allowed to read ${what}. Check its owner and mode`;
     return new OriginError('ORIGIN_FORBIDDEN', message, { details, cause });
   }
   const message = `cannot read ${what} (${code}). Check the disk and the system log`;
@@ -163,10 +167,10 @@ export function rangeOf(
 ): CheckedRange {
   const { offset = 0, length = image.imageBytes - offset } = options;
   if (!Number.isSafeInteger(offset) || !Number.isSafeInteger(length) || offset < 0 || length < 0)
-    throw new TypeError(`image ${image.ref} has no range of ${length} bytes at ${offset}`);
+    throw new TypeError(`invalid range for image ${image.ref}: ${length} bytes at offset ${offset}`);
   if (offset + length > image.imageBytes)
     throw new TypeError(
-      `the range of ${length} bytes at ${offset} ends after image ${image.ref}, which has ${image.imageBytes} bytes`,
+      `the range of ${length} bytes at offset ${offset} extends past the end of image ${image.ref} (${image.imageBytes} bytes)`,
     );
   return { offset, length, isWhole: offset === 0 && length === image.imageBytes };
 }

@@ -69,6 +69,6 @@ export type OriginErrorCode =
 export class OriginError extends CodedError<OriginErrorCode> {}
 
 export function changedError(image: OriginImage): OriginError {
-  const message = `image ${image.ref} changed while Quarry read it. Try again`;
+  const message = `image ${image.ref} changed while Quarry was reading it. Try again`;
   return new OriginError('ORIGIN_CHANGED', message, { details: { ref: image.ref, version: image.version } });
 }

@@ -55,7 +55,7 @@ export async function* readBody(
   const maySkip = offset <= source.maxDiscardBytes || (!source.canRange && source.onSkip !== undefined);
   if (!maySkip && (!response || response.status === httpStatus.ok)) {
     await response?.discard();
-    const message = `${what}: the server does not support range requests, and ${offset} bytes come before the requested part`;
+    const message = `${what}: the server does not support range requests, and reaching the requested range would mean discarding ${offset} bytes`;
     throw new OriginError('ORIGIN_NO_RANGE', message, { details: { ref: image.ref, offset } });
   }
   response ??= await source.request({}, image.imageBytes);
@@ -105,7 +105,7 @@ function checkContentRange(source: BodySource, response: HttpResponse, offset: n
   if (total !== undefined && total !== '*' && Number(total) !== image.imageBytes)
     throw sizeChanged(source, Number(total));
   if (Number(first) !== offset || Number(last) !== offset + length - 1) {
-    const message = `${what}: requested ${length} bytes at ${offset}, but the server sent ${JSON.stringify(answered)}`;
+    const message = `${what}: requested ${length} bytes at offset ${offset}, but the server sent ${JSON.stringify(answered)}`;
     throw new OriginError('ORIGIN_BAD_RESPONSE', message, { details: { ref: image.ref, offset, length, answered } });
   }
   source.check(response);
@@ -122,7 +122,7 @@ function checkWhole(source: BodySource, response: HttpResponse): void {
 function checkEncoding({ image, what }: BodySource, response: HttpResponse): void {
   const encoding = response.header('content-encoding') ?? 'identity';
   if (encoding === 'identity') return;
-  const message = `${what}: the server compresses it (${encoding}). Disable that for images`;
+  const message = `${what}: the server compressed the response (${encoding}). Disable compression for images`;
   throw new OriginError('ORIGIN_BAD_RESPONSE', message, { details: { ref: image.ref, encoding } });
 }
 
@@ -178,7 +178,7 @@ export function plain(response: HttpResponse, what: string): HttpResponse {
         yield* decompressed(response.read(), encoding);
       } catch (cause) {
         if (!/^(Z_|ERR__ERROR_)/.test(errorCode(cause) ?? '')) throw cause;
-        const message = `${what}: the compressed answer is incomplete or damaged`;
+        const message = `${what}: the compressed response is incomplete or corrupt`;
         throw new OriginError('ORIGIN_TRUNCATED', message, { cause, canRetry: true });
       }
     },
@@ -192,17 +192,17 @@ export function plain(response: HttpResponse, what: string): HttpResponse {
 export async function readJson(response: HttpResponse, what: string, server: 'Glance' | 'Keystone'): Promise<unknown> {
   const { maxRecordBytes } = originDefaults;
   const bad = (why: string, cause?: unknown): OriginError =>
-    new OriginError('ORIGIN_BAD_RESPONSE', `${what}: ${why}. Check that the URL is the one of ${server}`, { cause });
+    new OriginError('ORIGIN_BAD_RESPONSE', `${what}: ${why}. Check that the URL points to ${server}`, { cause });
   const parts: Uint8Array[] = [];
   let bytes = 0;
   for await (const part of withShortStrings(plain(response, what).read())) {
     bytes += part.length;
-    if (bytes > maxRecordBytes) throw bad(`the answer has more than ${maxRecordBytes} bytes`);
+    if (bytes > maxRecordBytes) throw bad(`the response is larger than ${maxRecordBytes} bytes`);
     parts.push(part);
   }
   try {
     return JSON.parse(Buffer.concat(parts).toString('utf8'));
   } catch (cause) {
-    throw bad('the answer is not JSON', cause);
+    throw bad('the response is not JSON', cause);
   }
 }

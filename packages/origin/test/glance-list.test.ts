@@ -76,9 +76,9 @@ test('retains only a bounded amount of very large properties and tags', async ()
 
 test.for<[string, Send]>([
   ['fails', (response) => response.writeHead(500).end()],
-  ['is too slow for a proxy', (response) => response.writeHead(504).end()],
-  ['dies', (response) => response.destroy()],
-  ['is cut off', (response, json) => response.end(json.slice(0, -1))],
+  ['times out at a proxy', (response) => response.writeHead(504).end()],
+  ['drops the connection', (response) => response.destroy()],
+  ['truncates the response', (response, json) => response.end(json.slice(0, -1))],
 ])('reduces the page size if Glance %s on a large page, and rejects if that does not help', async ([, fail]) => {
   const failAbove = (count: number): Send => {
     return (response, json, page) => (page.length > count ? fail(response, json, page) : response.end(json));

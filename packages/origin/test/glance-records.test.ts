@@ -60,22 +60,22 @@ describe('Glance image metadata', () => {
   });
 
   test.for([
-    ['of another image', { ...glanceMetadata(glanceId(2), BYTES) }],
-    ['without an id', { status: 'active' }],
+    ['that describes a different image', { ...glanceMetadata(glanceId(2), BYTES) }],
+    ['without an ID', { status: 'active' }],
     ['without a status', { id: ID }],
     ['that is active and has no size', { id: ID, status: 'active' }],
-    ['with half a byte', { id: ID, status: 'active', size: 0.5 }],
-    ['with less than nothing', { id: ID, status: 'active', size: -1 }],
-    ['that is a list', []],
-    ['that is nothing', null],
+    ['with a fractional size', { id: ID, status: 'active', size: 0.5 }],
+    ['with a negative size', { id: ID, status: 'active', size: -1 }],
+    ['that is an array', []],
+    ['that is null', null],
   ] as const)('rejects metadata %s', async ([, record]) => {
     const { origin } = await withRecord(record as object);
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
   test.for([
-    ['a page for people', '<html>'],
-    ['without an end', `[${'0,'.repeat(originDefaults.maxRecordBytes / 2)}0]`],
+    ['an HTML page', '<html>'],
+    ['too large', `[${'0,'.repeat(originDefaults.maxRecordBytes / 2)}0]`],
   ] as const)('rejects a metadata response that is %s', async ([, body]) => {
     const { origin } = originAt(await startHttpServer((_, response) => response.end(body)));
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });

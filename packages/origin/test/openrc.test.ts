@@ -16,38 +16,38 @@ function byShell(script: string, name: string): string {
 
 describe('parseOpenrc', () => {
   test.each([
-    ['plain', 'export OS_X=a'],
+    ['a plain export', 'export OS_X=a'],
     ['single quotes', 'OS_X=\'a $b `c` # d \\ "e"\''],
     ['double quotes', 'OS_X="a \\$b \\"c\\" \\d # e \\\\ \\`f\\`"'],
     ['escapes', 'OS_X=a\\ b\\#c\\\\'],
-    ['quoted parts', `OS_X=a'b c'"d e"f`],
+    ['mixed quoting within a word', `OS_X=a'b c'"d e"f`],
     ['a comment after the value', 'OS_X=a#b # c'],
     ['a comment with an apostrophe', "# the operator's\nexport OS_X=a"],
-    ['two on a line', 'export OS_Y=1 OS_X=a; export OS_Z=2'],
-    ['two commands on a line', 'export OS_Y=1;export OS_Z=2; export OS_X=a'],
-    ['an earlier variable', 'HOST=10.0.0.1\nexport OS_X=http://$HOST:5000/${OS_NONE:-v3}'],
-    ['several lines', 'OS_X="a\nb"\n'],
-    ['a continued line', 'export \\\n  OS_X=a\\\nb'],
-    ['letters of any script', 'export OS_X=Überprüfung-検証'],
-    ['set twice', 'OS_X=a\nOS_X=b'],
+    ['two assignments on one line', 'export OS_Y=1 OS_X=a; export OS_Z=2'],
+    ['multiple commands on one line', 'export OS_Y=1;export OS_Z=2; export OS_X=a'],
+    ['a reference to an earlier variable', 'HOST=10.0.0.1\nexport OS_X=http://$HOST:5000/${OS_NONE:-v3}'],
+    ['a multiline value', 'OS_X="a\nb"\n'],
+    ['a line continuation', 'export \\\n  OS_X=a\\\nb'],
+    ['non-ASCII characters', 'export OS_X=Überprüfung-検証'],
+    ['a variable that is set twice', 'OS_X=a\nOS_X=b'],
     ['a condition', 'export OS_X=a\nif [ -z "$OS_X" ]; then unset OS_X; fi'],
     ['a command right after the value', 'export OS_X=a;export OS_Y=b'],
     ['unset', 'for i in 1; do :; done\nA=a\nunset -v B A\nOS_X=${A-b}'],
-    ['a condition of several lines', 'OS_X=a\nif [ -z "$OS_X" ]; then\n  unset OS_X\nfi'],
+    ['a multiline condition', 'OS_X=a\nif [ -z "$OS_X" ]; then\n  unset OS_X\nfi'],
     ['defaults for an empty variable', 'A=\nOS_X=${A:-a}${A-b}'],
-    ['dollar signs that name nothing', 'OS_X="a$%b$"'],
+    ['literal dollar signs', 'OS_X="a$%b$"'],
     ['readonly', 'readonly OS_X=a'],
-    ['empty', 'OS_X='],
+    ['an empty value', 'OS_X='],
     ['an apostrophe at the end', "OS_X='a'\\'"],
     ['a quoted assignment', 'export "OS_X=a b"'],
     ['a name before the assignment', 'export OS_Y OS_X=a'],
-    ['an addition', 'OS_X=a\nOS_X+=b'],
-    ['a space that does not break', 'OS_X=a\u00A0b'],
-    ['an assignment for one command', 'OS_X=a\nOS_X=b true'],
+    ['an append with +=', 'OS_X=a\nOS_X+=b'],
+    ['a non-breaking space', 'OS_X=a\u00A0b'],
+    ['an assignment that applies to only one command', 'OS_X=a\nOS_X=b true'],
     ['commands joined by &&', 'export OS_Y=1 && export OS_X=a&&export OS_Z=2'],
     ['a default after ||', 'OS_X=a\n[ -n "$OS_X" ] || OS_X=b'],
     ['a prompt that is skipped', 'OS_X=a\nif [ -z "$OS_X" ]; then\n  read -r IN\n  export OS_X=$IN\nfi'],
-    ['a condition on one line', 'OS_X=\nif [ -z "$OS_X" ]; then export OS_X=b; fi'],
+    ['a single-line condition', 'OS_X=\nif [ -z "$OS_X" ]; then export OS_X=b; fi'],
     ['branches', 'A=1\nif [ -z "$A" ]; then OS_X=a; elif test -n "$A"; then OS_X=b; else\nOS_X=c\nfi'],
     ['a here document', "OS_X=a\ncat >/dev/null <<'END'\nOS_X=b\nit's\nEND\nOS_X=${OS_X}c"],
     ['a function', 'OS_X=a\nfunction f {\n  unset OS_X\n}\ng() { :; }\nOS_X=${OS_X}b'],
@@ -56,12 +56,12 @@ describe('parseOpenrc', () => {
   });
 
   test.each([
-    ['before a variable', 'source FILE\nOS_X=${OS_X}c', 'OS_X=b'],
-    ['after a variable', 'OS_X=a\n. "FILE"', 'export OS_X=${OS_X}b'],
+    ['before an assignment', 'source FILE\nOS_X=${OS_X}c', 'OS_X=b'],
+    ['after an assignment', 'OS_X=a\n. "FILE"', 'export OS_X=${OS_X}b'],
     ['in a branch that is skipped', 'OS_X=a\n[ -z "$OS_X" ] && source FILE', 'OS_X=b'],
-    ['by a variable', 'F=FILE\nsource $F', 'OS_X=b'],
-    ['that names itself', 'source FILE', 'if [ -z "$OS_X" ]; then OS_X=b; source FILE; fi'],
-    ['that is missing', 'OS_X=a\nsource FILE.missing 2> /dev/null', ''],
+    ['through a variable', 'F=FILE\nsource $F', 'OS_X=b'],
+    ['recursively', 'source FILE', 'if [ -z "$OS_X" ]; then OS_X=b; source FILE; fi'],
+    ['but missing', 'OS_X=a\nsource FILE.missing 2> /dev/null', ''],
   ])('matches bash for a file that is sourced %s', (_, template, sourced) => {
     const directory = mkdtempSync(join(tmpdir(), 'quarry-openrc-'));
     onTestFinished(() => rmSync(directory, { recursive: true }));
@@ -80,7 +80,7 @@ describe('parseOpenrc', () => {
     writeFileSync(account, 'OS_USERNAME=b OS_PASSWORD=x\nsource account', { mode: 0o600 });
     expect((await readCredentials(openrc, {})).who).toBe('user b');
     chmodSync(account, 0o644);
-    await expect(readCredentials(openrc, {})).rejects.toThrow(`${account}: other users may read it`);
+    await expect(readCredentials(openrc, {})).rejects.toThrow(`${account}: the file is accessible to other users`);
   });
 
   test('accepts a byte order mark and Windows line endings', () => {

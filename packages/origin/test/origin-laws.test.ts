@@ -17,7 +17,7 @@ async function place(directory: string, name: string, bytes: Uint8Array): Promis
   await rename(join(directory, '.part'), join(directory, name));
 }
 
-originSuite('a directory', {
+originSuite('directory origin', {
   capabilities: { hasRanges: true, hasHashes: false, isReplaceable: true },
   async create(): Promise<OriginSubject> {
     const scratch = await makeScratchDirectory();
@@ -42,7 +42,7 @@ originSuite('a directory', {
 
 for (const ranges of ['supports', 'rejects', 'ignores'] as const) {
   const hasRanges = ranges === 'supports';
-  originSuite(`a Glance that ${ranges} ranges`, {
+  originSuite(`Glance origin with a server that ${ranges} ranges`, {
     capabilities: { hasRanges, hasHashes: true, isReplaceable: true },
     async create(): Promise<OriginSubject> {
       const glance = createGlanceLike({ hasRanges });

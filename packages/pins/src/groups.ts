@@ -2,7 +2,7 @@
 import type { ShelvedOn } from './pin.ts';
 
 export const DEFAULT_GROUP = 'default';
-export const NOT_APPROVED = 'this host waits for approval. Run "quarry hosts approve" on a seeder';
+export const NOT_APPROVED = 'this host is awaiting approval. Run "quarry hosts approve" on a seeder';
 
 /** The subset of the host list that this package needs. */
 export interface HostGroups {
@@ -65,7 +65,7 @@ export function findGroupObstacle(
   if (group === undefined) return NOT_APPROVED;
   if (isNamed || (holders.length === 0 && hosts.allGroups().size <= 1)) return undefined;
   const home = findHome(holders, hosts);
-  if (!home) return 'the group of this private image is unknown. Name its hosts with --hosts';
+  if (!home) return 'the host group of this private image is unknown. Specify the target hosts with --hosts';
   if (home.group === group) return undefined;
-  return `this snapshot belongs to the group "${home.group}". To use a host of another group, name it with --hosts`;
+  return `this snapshot belongs to the group "${home.group}". To use a host in another group, specify it with --hosts`;
 }

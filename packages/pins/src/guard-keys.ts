@@ -26,7 +26,7 @@ export interface KeyGuardDeps {
 export function guardKeys(deps: KeyGuardDeps, requestPins: RequestPins): RequestPins {
   const findObstacle = (host: PeerId, { record, shelvedOn }: WantedPin): string | undefined => {
     if (record.dedupScope === publicScope) return undefined;
-    if (!deps.isSeeder) return 'only a seeder can request such a pin. Run the command on a seeder';
+    if (!deps.isSeeder) return 'only a seeder can request this kind of pin. Run the command on a seeder';
     return shelvedOn?.host === host || deps.hostList.groupOf(host) !== undefined ? undefined : NOT_APPROVED;
   };
   return async (host, request, options) => {

@@ -42,12 +42,13 @@ function settle(initial: readonly Snapshot[], hosts: readonly HostCapacity[], wa
       const { add = [], remove = [] } = changes.get(snapshot) ?? {};
       const kept = snapshot.copies.filter(({ host }) => !remove.includes(host));
       const needsSource = add.length > 0 || kept.length > 0;
-      if (needsSource && !kept.some(({ state }) => state === 'complete')) throw new Error('a copy has lost its source');
+      if (needsSource && !kept.some(({ state }) => state === 'complete'))
+        throw new Error('a replica lost its last source');
       const added = add.map((host): Replica => ({ host, state: 'filling' }));
       return { ...snapshot, copies: [...kept.map(({ host }): Replica => ({ host, state: 'complete' })), ...added] };
     });
   }
-  throw new Error('the copies do not stop moving');
+  throw new Error('replica placement did not converge');
 }
 
 const countsOf = (snapshots: readonly Snapshot[]): number[] => snapshots.map(({ copies }) => copies.length);

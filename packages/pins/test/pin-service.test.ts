@@ -35,7 +35,7 @@ async function start() {
 }
 
 test('retains exactly the images with active pins after any sequence of operations', async () => {
-  const actions = fc.constantFrom('prefetch', 'shelve', 'by hand', 'remove', 'delete', 'restart', 'evict', 'wait');
+  const actions = fc.constantFrom('prefetch', 'shelve', 'operator', 'remove', 'delete', 'restart', 'evict', 'wait');
   const steps = fc.array(fc.tuple(actions, fc.constantFrom(...images)), { maxLength: 14 });
   const property = fc.asyncProperty(steps, async (sequence) => {
     const { seeder, node, clock } = await start();
@@ -53,7 +53,7 @@ test('retains exactly the images with active pins after any sequence of operatio
         expect(await seeder.request(node, { add: [wanted(action, image, lifeMs)] })).toMatchObject([
           { state: 'complete' },
         ]);
-      } else if (action === 'by hand') {
+      } else if (action === 'operator') {
         await node.download(image);
         await node.pins().pinLocal({ image: ref, manifest });
         expected.set(`operator ${ref}`, { owner: 'operator', image, untilMs: Infinity });
@@ -215,7 +215,7 @@ describe('pin space accounting', () => {
     expect(node.pins().list()).toHaveLength(1);
     await run(node.pins().makeSpace(2 * PACK_BYTES));
     expect(await seeder.request(node, { add: [wanted('prefetch', web, DAY_MS)] })).toMatchObject([
-      { state: 'refused', reason: 'this host needed the disk space' },
+      { state: 'refused', reason: 'evicted to free disk space on this host' },
     ]);
   });
 });
@@ -228,7 +228,9 @@ test.for(['prefetch', 'shelve'] as const)(
     const host = await world.add('a');
     host.state.isSourceLost = true;
     const statuses = await requester.request(host, { add: [wanted(owner, await imageOf('evicted', [4]))] });
-    expect(statuses).toMatchObject([{ state: 'failed', reason: expect.stringContaining('a pin cannot read Glance') }]);
+    expect(statuses).toMatchObject([
+      { state: 'failed', reason: expect.stringContaining('a pin cannot read from Glance') },
+    ]);
     expect(host.state.noSourceReports).toBe(owner === 'prefetch' ? 1 : 0);
   },
 );

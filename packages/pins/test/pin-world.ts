@@ -189,7 +189,7 @@ export function createWorld() {
       findManifest: async (id) => manifests.get(id),
       findDescriptor: async (pack) => sampleOf(pack).descriptor,
       reportNoSource(_, options) {
-        if (!options?.isPrefetch) throw new Error('a pin must not look like a download that waits');
+        if (!options?.isPrefetch) throw new Error('a pin must mark its no-source report as a prefetch');
         state.noSourceReports += 1;
       },
       async fetch(wants, options) {
@@ -306,7 +306,7 @@ export function createWorld() {
       if (hasEnded) return await work;
       await clock.advance(stepMs);
     }
-    throw new Error('the work does not end');
+    throw new Error('the work did not finish');
   }
 
   /** Fakes the tracker's report of which host holds which chunks. Each pack is a single segment. */

@@ -70,7 +70,7 @@ test('keeps a replica without a raw image complete, polls rarely, and never trig
     return 'signed';
   };
   await clock.advance(DAY_MS / 4);
-  expect(status()?.reason).toContain('no seeder has made it');
+  expect(status()?.reason).toContain('no seeder has built the raw image');
   expect(new Set(requests.map(({ kind }) => kind))).toEqual(new Set(['follow', 'offer']));
   expect(requests.filter(({ state }) => state !== 'complete')).toEqual([]);
   expect(requests.length).toBeLessThan(50);
@@ -80,7 +80,7 @@ test('keeps a replica without a raw image complete, polls rarely, and never trig
 });
 
 test.for([
-  ['room', { maxPinnedBytes: PACK_BYTES }],
+  ['capacity', { maxPinnedBytes: PACK_BYTES }],
   ['source', { isSourceLost: true }],
 ] as const)(
   'retains the snapshot file while there is no %s for its raw image, and fetches the raw image later',
@@ -89,7 +89,7 @@ test.for([
     Object.assign(host.state, obstacle);
     signRawImage();
     await pin();
-    expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('lacks the raw image') });
+    expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('is missing the raw image') });
     expect(host.state.noSourceReports).toBe(0);
     Object.assign(host.state, { maxPinnedBytes: Infinity, isSourceLost: false });
     await clock.advance(60_000);

@@ -120,7 +120,7 @@ function writeHeader(head: Uint8Array, disk: OverlayDisk, layout: Layout): void 
 function writeBackingFile(header: Buffer, path: string): void {
   const backingFile = Buffer.from(path);
   if (backingFile.length === 0 || backingFile.length > MAX_BACKING_FILE_BYTES)
-    throw new TypeError(`the path of a backing file has 1 to ${MAX_BACKING_FILE_BYTES} bytes: ${path}`);
+    throw new TypeError(`the backing file path must be 1 to ${MAX_BACKING_FILE_BYTES} bytes long: ${path}`);
   header.writeUInt32BE(BACKING_FORMAT_EXTENSION, HEADER_BYTES);
   header.writeUInt32BE(BACKING_FORMAT.length, HEADER_BYTES + 4);
   header.write(BACKING_FORMAT, HEADER_BYTES + EXTENSION_HEAD_BYTES, 'latin1');

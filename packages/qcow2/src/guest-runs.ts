@@ -44,7 +44,7 @@ export async function readGuestRuns(file: Qcow2File): Promise<GuestRuns> {
   const view = dataViewOf(await file.read(0, CLUSTER_BYTES));
   const header = parseHeader(view);
   if (header.clusterBytes < CLUSTER_BYTES || header.clusterBytes > MAX_CLUSTER_BYTES)
-    throw unsupported('its clusters do not have 64 KiB to 2 MiB');
+    throw unsupported('its cluster size is not between 64 KiB and 2 MiB');
   checkDiskSize(header);
   checkQemuOpens(view, header, file.fileBytes);
   return { virtualBytes: header.virtualBytes, tables: readTables(file, header) };
@@ -56,8 +56,8 @@ async function* readTables(file: Qcow2File, header: Header): AsyncGenerator<read
   const use = (offset: number): void => {
     const cluster = offset / clusterBytes;
     if (!Number.isInteger(cluster) || cluster >= isUsed.length)
-      throw unsupported('it names a place outside of the file');
-    if (isUsed[cluster]) throw unsupported('it uses one cluster twice');
+      throw unsupported('it refers to an offset that is misaligned or outside of the file');
+    if (isUsed[cluster]) throw unsupported('it references the same cluster twice');
     isUsed[cluster] = 1;
   };
   const bytesPerTable = (clusterBytes / ENTRY_BYTES) * clusterBytes;

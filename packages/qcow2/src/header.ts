@@ -39,20 +39,20 @@ const SECTOR_BYTES = 512;
 const HARMLESS_FEATURES = 0b1001;
 const FEATURES: readonly (readonly [bit: number, name: string])[] = [
   [0b10, 'it is marked as corrupt'],
-  [0b100, 'its data is in another file'],
-  [0b10000, 'it has subclusters'],
+  [0b100, 'it uses an external data file'],
+  [0b10000, 'it uses subclusters'],
 ];
 
 /** Accepts only self-contained, unencrypted images. */
 export function parseHeader(view: DataView): Header {
   const version = view.getUint32(AT.version);
   if (view.getUint32(0) !== MAGIC) throw unsupported('it is not a qcow2 image');
-  if (version !== 2 && version !== 3) throw unsupported(`it has version ${version}`);
+  if (version !== 2 && version !== 3) throw unsupported(`it has unsupported version ${version}`);
   if (view.getBigUint64(AT.backingFile) !== 0n) throw unsupported('it has a backing file');
   if (view.getUint32(AT.encryption) !== 0) throw unsupported('it is encrypted');
   const features = version === 2 ? 0n : view.getBigUint64(AT.incompatibleFeatures);
   for (const [bit, reason] of FEATURES) if ((features & BigInt(bit)) !== 0n) throw unsupported(reason);
-  if ((features & ~BigInt(HARMLESS_FEATURES)) !== 0n) throw unsupported('it has unknown features');
+  if ((features & ~BigInt(HARMLESS_FEATURES)) !== 0n) throw unsupported('it uses unknown incompatible features');
   return {
     version,
     clusterBytes: 2 ** view.getUint32(AT.clusterBits),
@@ -63,7 +63,8 @@ export function parseHeader(view: DataView): Header {
 }
 
 export function checkDiskSize({ virtualBytes, clusterBytes, l1Entries }: Header): void {
-  if (virtualBytes === 0 || virtualBytes % SECTOR_BYTES !== 0) throw unsupported('its disk has no whole sectors');
+  if (virtualBytes === 0 || virtualBytes % SECTOR_BYTES !== 0)
+    throw unsupported('its virtual size is not a positive multiple of the sector size');
   const entriesPerTable = clusterBytes / ENTRY_BYTES;
   if (l1Entries * entriesPerTable * clusterBytes < virtualBytes) throw unsupported('its L1 table is too short');
 }
@@ -93,7 +94,7 @@ export function checkQemuOpens(view: DataView, header: Header, fileBytes: number
   const { clusterBytes } = header;
   const checkTable = (offset: number, bytes: number, maxBytes: number): void => {
     if (offset === 0 || offset % clusterBytes !== 0 || bytes === 0 || bytes > maxBytes || offset + bytes > fileBytes)
-      throw unsupported('its header names a table with an invalid place or size');
+      throw unsupported('its header specifies a table with an invalid offset or size');
   };
   checkTable(header.l1Offset, header.l1Entries * ENTRY_BYTES, MAX_L1_BYTES);
   const refcountBytes = view.getUint32(AT.refcountClusters) * clusterBytes;
@@ -105,7 +106,7 @@ export function checkQemuOpens(view: DataView, header: Header, fileBytes: number
   if (view.getUint32(at) === FEATURE_NAMES)
     at += EXTENSION_HEAD_BYTES * (1 + Math.ceil(view.getUint32(at + 4) / EXTENSION_HEAD_BYTES));
   if (at + EXTENSION_HEAD_BYTES > view.byteLength || view.getBigUint64(at) !== 0n)
-    throw unsupported('its header has extensions');
+    throw unsupported('it has unsupported header extensions');
 }
 
 function checkVersion3(view: DataView): void {
@@ -117,5 +118,5 @@ function checkVersion3(view: DataView): void {
     compression === (statesCompression ? ZSTD : ZLIB) &&
     view.getBigUint64(AT.autoclearFeatures) === 0n &&
     view.getUint32(AT.refcountOrder) <= MAX_REFCOUNT_ORDER;
-  if (!isUsual) throw unsupported('its header has unusual values');
+  if (!isUsual) throw unsupported('its header contains unsupported values');
 }

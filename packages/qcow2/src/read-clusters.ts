@@ -29,7 +29,7 @@ export async function openClusters(file: Qcow2File): Promise<ReadCluster> {
     return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   };
   const { clusterBytes, l1Offset } = parseHeader(await readView(0, SECTOR_BYTES));
-  if (clusterBytes !== CLUSTER_BYTES) throw unsupported('its clusters do not have 64 KiB');
+  if (clusterBytes !== CLUSTER_BYTES) throw unsupported('its cluster size is not 64 KiB');
 
   let table: { readonly index: number; readonly entries: DataView } | undefined;
   const readTable = async (index: number): Promise<DataView> => {

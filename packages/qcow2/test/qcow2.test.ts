@@ -62,10 +62,10 @@ describeWith(['qemu-utils'], 'qcow2', () => {
   });
 
   test.for([
-    ['that ends within a cluster', 3 * MIB + 1536, ['-P 1 0 64k', '-P 2 100k 300k', '-P 3 3M 1536']],
-    ['without data', 3 * MIB, []],
+    ['that ends in the middle of a cluster', 3 * MIB + 1536, ['-P 1 0 64k', '-P 2 100k 300k', '-P 3 3M 1536']],
+    ['with no data', 3 * MIB, []],
     ['with zeroed clusters', 3 * MIB, ['-P 1 0 3M', '-z 64k 128k', '-z -u 1M 64k', '-P 4 2M 1k']],
-    ['with several tables', 1700 * MIB, ['-P 1 0 64k', '-P 2 511M 2M', '-P 3 1699M 1M']],
+    ['with several L2 tables', 1700 * MIB, ['-P 1 0 64k', '-P 2 511M 2M', '-P 3 1699M 1M']],
   ] as const)('rebuilds an identical disk from the cluster map of an image %s', async ([, size, writes]) => {
     create('image.qcow2', size);
     if (writes.length > 0) write('image.qcow2', ...writes);
@@ -119,10 +119,10 @@ describeWith(['qemu-utils'], 'qcow2', () => {
   });
 
   test.for([
-    ['smaller clusters', ['-o', 'cluster_size=32k'], 'its clusters do not have 64 KiB'],
-    ['subclusters', ['-o', 'extended_l2=on'], 'it has subclusters'],
+    ['clusters smaller than 64 KiB', ['-o', 'cluster_size=32k'], 'its cluster size is not between 64 KiB and 2 MiB'],
+    ['subclusters', ['-o', 'extended_l2=on'], 'it uses subclusters'],
     ['a backing file', ['-b', 'plain.qcow2', '-F', 'qcow2'], 'it has a backing file'],
-    ['its data elsewhere', ['-o', 'data_file=data.raw'], 'its data is in another file'],
+    ['an external data file', ['-o', 'data_file=data.raw'], 'it uses an external data file'],
   ] as const)('rejects an image with %s', async ([, options, reason]) => {
     create('plain.qcow2', MIB);
     create('odd.qcow2', MIB, ...options);
@@ -147,14 +147,14 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     for (const [at, value, reason] of [
       [0, 1n, 'it is not a qcow2 image'],
       [24, 2n ** 40n, 'its L1 table is too short'],
-      [40, 2n ** 50n, 'invalid place or size'],
+      [40, 2n ** 50n, 'invalid offset or size'],
       [l1, 2n ** 63n + 2n ** 50n, 'outside of the file'],
       [l2, 2n ** 63n + 512n, 'outside of the file'],
-      [24, 1000n, 'no whole sectors'],
+      [24, 1000n, 'not a positive multiple of the sector size'],
       [l1, BigInt(l2) + 1n, 'outside of the file'],
       [l2, 2n ** 56n + BigInt(l2 + CLUSTER_BYTES), 'unknown flags'],
-      [l2, BigInt(l1), 'it uses one cluster twice'],
-      [l2 + 8, image.readBigUInt64BE(l2), 'it uses one cluster twice'],
+      [l2, BigInt(l1), 'it references the same cluster twice'],
+      [l2 + 8, image.readBigUInt64BE(l2), 'it references the same cluster twice'],
     ] as const) {
       const damaged = Buffer.from(image);
       damaged.writeBigUInt64BE(value, at);

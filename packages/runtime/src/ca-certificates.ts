@@ -57,7 +57,7 @@ export function secureContextOf({ caFile = '', includesHost = false }: CaCertifi
  */
 export function readCaCertificates(path: string): string {
   const text = textOf(filesOf(path));
-  if (text === '') throw new Error('it has no certificates. A directory needs "openssl rehash"');
+  if (text === '') throw new Error('no certificates found. If this is a directory, run "openssl rehash" on it');
   return text;
 }
 

@@ -62,7 +62,7 @@ export interface Semaphore {
 
 export function createSemaphore(limit: number): Semaphore {
   if (!Number.isInteger(limit) || limit < 1)
-    throw new TypeError(`the limit of a semaphore must be a whole number above 0, not ${limit}`);
+    throw new TypeError(`a semaphore's limit must be a positive integer, not ${limit}`);
   let active = 0;
   const queue = new Set<() => void>();
   const enter = (signal: AbortSignal | undefined): Promise<void> => {

@@ -6,6 +6,6 @@
  */
 export function copyBytes(source: Uint8Array, target: Uint8Array, offset: number): void {
   if (offset < 0 || offset + source.length > target.length)
-    throw new RangeError(`${source.length} bytes at ${offset} do not fit into ${target.length} bytes`);
+    throw new RangeError(`${source.length} bytes at offset ${offset} do not fit into ${target.length} bytes`);
   if (source.length > 0) Buffer.from(target.buffer, target.byteOffset + offset, source.length).fill(source);
 }

@@ -126,7 +126,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
 }
 
 function checked(bytesPerSecond: number): number {
-  if (!(bytesPerSecond > 0)) throw new TypeError(`a rate must be above 0, not ${bytesPerSecond}`);
+  if (!(bytesPerSecond > 0)) throw new TypeError(`the rate must be greater than 0, not ${bytesPerSecond}`);
   return bytesPerSecond;
 }
 

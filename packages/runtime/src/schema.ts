@@ -73,7 +73,7 @@ export function fromJson<T>(schema: Schema<T>, file?: string): (text: string) =>
     try {
       value = JSON.parse(text);
     } catch (error) {
-      throw fail(`it is not JSON${/ \(line \d+ column \d+\)$/.exec(String(error))?.[0] ?? ''}`);
+      throw fail(`it is not valid JSON${/ \(line \d+ column \d+\)$/.exec(String(error))?.[0] ?? ''}`);
     }
     return parseWith(schema, value, ({ kind, key, description }) =>
       fail(`${key || 'it'} ${kind === 'missing' ? 'is missing' : `must be ${description}`}`),

@@ -88,13 +88,13 @@ export function serveJobs<Setup, Task>(
   port: MessagePort | null,
   begin: (setup: Setup) => (task: Task) => unknown,
 ): void {
-  if (!port) throw new TypeError('this script runs as a worker thread only');
+  if (!port) throw new TypeError('this script must be run as a worker thread');
   const jobs = new Map<number, (task: Task) => unknown>();
   const perform = (message: JobMessage<Setup, Task>): unknown => {
     if ('isClosed' in message) return void jobs.delete(message.job);
     if ('setup' in message) return void jobs.set(message.job, begin(message.setup));
     const work = jobs.get(message.job);
-    if (!work) throw new Error('the thread of this job has ended');
+    if (!work) throw new Error("this job's worker thread has exited");
     return work(message.task);
   };
   port.on('message', ({ id, task: message }: { readonly id: number; readonly task: JobMessage<Setup, Task> }) => {

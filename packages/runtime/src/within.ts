@@ -28,7 +28,7 @@ export async function within<T>(
       cancel = clock.after(moreMs, onTimeout);
       return;
     }
-    late.abort(new RuntimeError('RUNTIME_STALLED', `no answer within ${allowedMs / 1000} s`, { canRetry: true }));
+    late.abort(new RuntimeError('RUNTIME_STALLED', `no response within ${allowedMs / 1000} s`, { canRetry: true }));
   };
   let cancel = clock.after(allowedMs, onTimeout);
   try {

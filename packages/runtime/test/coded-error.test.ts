@@ -7,10 +7,10 @@ class StorageError extends CodedError<'STORAGE_FULL' | 'STORAGE_GONE'> {}
 
 describe('CodedError', () => {
   test("exposes the error's code, details and canRetry flag", () => {
-    const error = new StorageError('STORAGE_FULL', 'no room', { details: { bytes: 5 }, canRetry: true });
+    const error = new StorageError('STORAGE_FULL', 'no space', { details: { bytes: 5 }, canRetry: true });
     expect(error).toMatchObject({ name: 'StorageError', code: 'STORAGE_FULL', details: { bytes: 5 }, canRetry: true });
     expect(error).toBeInstanceOf(Error);
-    expect(String(error)).toBe('StorageError: no room');
+    expect(String(error)).toBe('StorageError: no space');
   });
 
   test('defaults to empty details, no retry and no cause', () => {
@@ -24,11 +24,11 @@ describe('CodedError', () => {
       (cause, n) => new Error(`cause ${n}`, cause === undefined ? undefined : { cause }),
       undefined,
     );
-    const error = new StorageError('STORAGE_FULL', 'no room', { cause: causes });
+    const error = new StorageError('STORAGE_FULL', 'no space', { cause: causes });
     expect(error.cause).toBe(causes);
     expect(JSON.parse(JSON.stringify(error))).toEqual({
       code: 'STORAGE_FULL',
-      message: 'no room',
+      message: 'no space',
       details: {},
       canRetry: false,
       causes: ['cause 1', 'cause 2', 'cause 3'],
@@ -37,7 +37,7 @@ describe('CodedError', () => {
 
   test('distinguishes a CodedError from other errors and from plain objects with a code', () => {
     expect(isCodedError(new StorageError('STORAGE_FULL', ''))).toBe(true);
-    expect(isCodedError(new Error('no room'))).toBe(false);
+    expect(isCodedError(new Error('no space'))).toBe(false);
     expect(isCodedError({ code: 'STORAGE_FULL' })).toBe(false);
   });
 });

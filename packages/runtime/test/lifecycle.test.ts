@@ -7,13 +7,20 @@ describe('lifecycle', () => {
     const seen: string[] = [];
     for (const name of ['cache', 'swarm', 'server']) {
       lifecycle.onClose(name, async () => {
-        seen.push(`${name} begins`);
+        seen.push(`${name} starts`);
         await Promise.resolve();
-        seen.push(`${name} ends`);
+        seen.push(`${name} finishes`);
       });
     }
     await lifecycle.close();
-    expect(seen).toEqual(['server begins', 'server ends', 'swarm begins', 'swarm ends', 'cache begins', 'cache ends']);
+    expect(seen).toEqual([
+      'server starts',
+      'server finishes',
+      'swarm starts',
+      'swarm finishes',
+      'cache starts',
+      'cache finishes',
+    ]);
   });
 
   test("aborts the lifecycle's signal with the given reason before any close callback runs", async () => {

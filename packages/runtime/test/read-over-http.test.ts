@@ -98,11 +98,14 @@ test("fails the body with the signal's reason when the request is aborted", asyn
 });
 
 test.each([
-  ['an error in chunks', 'HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n'],
-  ['two lengths', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\nhello'],
-  ['more data than its length', 'HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nhello'],
+  [
+    'an error status and chunked encoding',
+    'HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n',
+  ],
+  ['two Content-Length headers', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\nhello'],
+  ['more data than its Content-Length', 'HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nhello'],
   ['a folded header', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nX-A: 1\r\n 2\r\n\r\nhello'],
-  ['no HTTP', 'hello, who is there?\r\n\r\n'],
+  ['no HTTP status line', 'hello, who is there?\r\n\r\n'],
 ])('defers to a regular HTTP client for a response with %s', async (_, answer) => {
   expect(await query((socket) => socket.write(answer))).toBeUndefined();
 });

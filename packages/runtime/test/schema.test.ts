@@ -9,8 +9,8 @@ test.for([
   ['{"hosts":[{"port":1},{"port":"secret"}]}', 'hosts[1].port must be a number'],
   ['{"hosts":[{"token":"secret"}]}', 'hosts[0].port is missing'],
   ['"secret"', 'it must be an object'],
-  ['{"hosts":secret}', 'it is not JSON'],
-  ['{\n"hosts":"secret', 'it is not JSON (line 2 column 16)'],
+  ['{"hosts":secret}', 'it is not valid JSON'],
+  ['{\n"hosts":"secret', 'it is not valid JSON (line 2 column 16)'],
 ] as const)('reports the file and key for %j without quoting the content', ([text, why]) => {
   expect(() => read(text)).toThrow(new TypeError(`state.json is damaged: ${why}`));
 });

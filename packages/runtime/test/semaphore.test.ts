@@ -30,11 +30,11 @@ describe('semaphore', () => {
     const semaphore = createSemaphore(1);
     const failing = semaphore.run(() => Promise.reject(new Error('broken')));
     const throwing = semaphore.run(() => {
-      throw new Error('broken at once');
+      throw new Error('thrown synchronously');
     });
     const last = semaphore.run(() => Promise.resolve('done'));
     await expect(failing).rejects.toThrow('broken');
-    await expect(throwing).rejects.toThrow('broken at once');
+    await expect(throwing).rejects.toThrow('thrown synchronously');
     expect(await last).toBe('done');
     expect(semaphore.active).toBe(0);
   });

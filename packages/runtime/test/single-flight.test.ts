@@ -82,7 +82,7 @@ describe('single flight', () => {
     second.abort(new Error('second'));
     await Promise.allSettled(results);
     expect(work.started[0]?.reason).toMatchObject({ message: 'second' });
-    work.fail(new Error('nobody hears this')); // an unhandled rejection would fail the run
+    work.fail(new Error('no caller is waiting')); // an unhandled rejection would fail the run
     await new Promise((resolve) => setImmediate(resolve));
     expect(flight.size).toBe(0);
   });
@@ -95,7 +95,7 @@ describe('single flight', () => {
     controller.abort(new Error('enough'));
     await expect(gone).rejects.toThrow('enough');
     const next = flight.run('a', fresh.run);
-    dying.fail(new Error('cancelled at last'));
+    dying.fail(new Error('canceled late'));
     await new Promise((resolve) => setImmediate(resolve));
     expect(flight.size).toBe(1);
     fresh.finish('done');

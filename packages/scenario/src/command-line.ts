@@ -10,13 +10,13 @@ import { ScenarioError } from './format/scenario.ts';
 
 /** docs/reference/errors.md is generated from this table. */
 export const exitCodes = {
-  ok: { code: 0, doc: 'no byte was wrong, no rule was broken, and each download that could complete did' },
+  ok: { code: 0, doc: 'no data was corrupt, no invariant was violated, and every download that could complete did' },
   broken: {
     code: 1,
-    doc: 'a byte was wrong, a rule was broken, a download did not complete, or the program failed',
+    doc: 'data was corrupt, an invariant was violated, a download did not complete, or the program failed',
   },
-  usage: { code: 2, doc: 'a wrong argument or scenario, an unusable file, no root, or a missing program' },
-  interrupted: { code: 130, doc: 'stopped by Ctrl-C or SIGTERM; everything is removed' },
+  usage: { code: 2, doc: 'invalid argument or scenario, unusable file, missing root privileges, or missing program' },
+  interrupted: { code: 130, doc: 'stopped by Ctrl-C or SIGTERM, after cleaning up' },
 } as const;
 
 /** Results are written to `out`, and all other output to `err`. */
@@ -59,7 +59,7 @@ export function reportError(
   if (error instanceof Error && 'exitCode' in error)
     return error.exitCode === 0 ? exitCodes.ok.code : exitCodes.usage.code;
   if (signal.aborted) {
-    err.write(`${name}: stopped before the end. There is no result.\n`);
+    err.write(`${name}: stopped before completion, so there are no results.\n`);
     return exitCodes.interrupted.code;
   }
   if (isCodedError(error)) {
@@ -121,7 +121,7 @@ export function wholeNumber(least: number, most: number): (text: string) => numb
   return (text) => {
     const value = /^\d+$/.test(text) ? Number(text) : Number.NaN;
     if (value >= least && value <= most) return value;
-    throw bad(text, `a whole number from ${least} to ${most}`);
+    throw bad(text, `an integer from ${least} to ${most}`);
   };
 }
 
@@ -138,6 +138,6 @@ export function linkRate(text: string): number {
 /** Parses `--scale`. */
 export function imageScale(text: string): number {
   const part = parseScale(text);
-  if (part === undefined) throw bad(text, 'a part such as 1/32 or 0.25, above 0');
+  if (part === undefined) throw bad(text, 'a positive fraction such as 1/32 or 0.25');
   return part;
 }

@@ -45,7 +45,12 @@ export function findAbsent(
   // An unlisted image cannot be read even if it still exists, so remove it from the queue.
   for (const image of absent)
     if (image.stage === 'queued')
-      images.put({ ...image, stage: 'skipped', notBeforeMs: 0, reason: 'it is missing in the list of images' });
+      images.put({
+        ...image,
+        stage: 'skipped',
+        notBeforeMs: 0,
+        reason: "the image is missing from the origin's image list",
+      });
   return { absent, suspended };
 }
 
@@ -60,12 +65,12 @@ function suspendDeletion(
   // An empty directory origin may just be an unmounted file system. Glance images, which have a hash, are checked
   // individually before they are deleted.
   if (listed === 0 && (absent.length > ALWAYS_MISSING || absent.some(({ hash }) => hash === undefined)))
-    return because('the list of images is empty');
+    return because('the image list is empty');
   const isOthers = ({ visibility }: WatchedImage): boolean => visibility !== 'public' && visibility !== undefined;
   const others = known.filter(isOthers).length;
   if (others >= MIN_ROLE_LOSS && absent.filter(isOthers).length === others)
-    return because('no private image is listed any more. The user of Quarry may have lost its role');
+    return because("all private images have disappeared from the list. Quarry's account may have lost its role");
   if (absent.length > Math.max(ALWAYS_MISSING, MAX_MISSING_PART * known.length))
-    return because(`more than ${Math.round(MAX_MISSING_PART * 100)} % of all images are missing at once`);
+    return because(`more than ${Math.round(MAX_MISSING_PART * 100)}% of all images went missing at the same time`);
   return undefined;
 }

@@ -40,7 +40,13 @@ export function afterFailure(image: WatchedImage, failure: ReadFailure): Watched
   const { message, isItsOwn, awaitsStore = false, isForbidden, wallMs } = failure;
   const ownFailures = (image.attempts > 0 ? (image.ownFailures ?? 0) : 0) + Number(isItsOwn);
   if (ownFailures >= MAX_ATTEMPTS)
-    return { ...image, attempts: MAX_ATTEMPTS, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
+    return {
+      ...image,
+      attempts: MAX_ATTEMPTS,
+      stage: 'skipped',
+      reason: `gave up after repeated read failures: ${message}`,
+      notBeforeMs: 0,
+    };
   // Attempts made during a store outage do not count against the reads that follow it.
   const earlier = image.awaitsStore && isItsOwn ? ownFailures - 1 : image.attempts;
   const attempts = Math.min(MAX_ATTEMPTS - 1, earlier + 1);
@@ -53,7 +59,7 @@ export function afterFailure(image: WatchedImage, failure: ReadFailure): Watched
     ownFailures,
     awaitsStore,
     isForbidden,
-    reason: `reading failed: ${message}`,
+    reason: `read failed: ${message}`,
     notBeforeMs: wallMs + delayMs,
   };
 }
@@ -67,7 +73,12 @@ export const MAX_LATE_OFFERS = 6;
 export function afterLateOffer(image: WatchedImage, wallMs: number): WatchedImage {
   const { lateOffers = 0, isAwaited } = image;
   const notBeforeMs = isAwaited ? 0 : wallMs + FIRST_BACK_OFF_MS * 2 ** lateOffers;
-  return { ...image, lateOffers: lateOffers + 1, notBeforeMs, reason: 'a host has offered it, but does not send it' };
+  return {
+    ...image,
+    lateOffers: lateOffers + 1,
+    notBeforeMs,
+    reason: 'a host offered the image but is not sending its data',
+  };
 }
 
 export interface Postponement {
@@ -136,7 +147,7 @@ export function evaluated(
     // Nova's snapshots of Ceph-backed disks have no hash, but hosts never download them, so only operator images are
     // flagged.
     const problem = shareOwnerOf(base) === undefined ? 'no-hash' : undefined;
-    return { ...base, problem, reason: 'Glance has no hash of it that Quarry can check' };
+    return { ...base, problem, reason: 'the image has no hash in Glance that Quarry can verify' };
   }
   const { seeded } = base;
   const isHere = seeded !== undefined && seeded.content === content && seeded.dedupScope === dedupScope;

@@ -65,10 +65,10 @@ export function createSettling(): Settling {
       const readyAtMs = Math.max(changedAtMs + neededMs, beganAtMs + NEW_FILE_MS);
       if (wallMs >= readyAtMs) return undefined;
       dueAtMs = Math.min(dueAtMs ?? Infinity, readyAtMs);
-      const until = `Quarry reads it when it has not changed for ${formatDuration(neededMs)}`;
+      const until = `Quarry will read it once it has been unchanged for ${formatDuration(neededMs)}`;
       return writingMs < LONG_COPY_MS
-        ? `another program still writes to it. ${until}`
-        : `another program has written to it for ${formatDuration(writingMs)}. ${until}. Remove it if it is the disk of a running machine`;
+        ? `another program is still writing to the file. ${until}`
+        : `another program has been writing to the file for ${formatDuration(writingMs)}. ${until}. Remove it if it is the disk of a running VM`;
     },
     get dueAtMs() {
       return dueAtMs;

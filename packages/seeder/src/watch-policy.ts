@@ -78,7 +78,11 @@ export function defaultPolicy(recentMs: number): WatchPolicy {
  */
 export const selectAll: WatchPolicy = Object.freeze({ rules: [{ ...anyImage, name: 'all' }] });
 
-const EFFECTS = { take: 'selects it', 'on-request': 'selects it when a host needs it', skip: 'skips it' } as const;
+const EFFECTS = {
+  take: 'selects the image',
+  'on-request': 'selects the image when a host needs it',
+  skip: 'skips the image',
+} as const;
 
 /** Applies the policy to an image. `isRequested` means that a host has requested or offered the image. */
 export function evaluateImage(
@@ -88,10 +92,10 @@ export function evaluateImage(
   isRequested = false,
 ): PolicyDecision {
   if (image.unreadable !== undefined) return skipped(image.unreadable);
-  if (image.status === 'deactivated') return skipped('it is deactivated in Glance');
+  if (image.status === 'deactivated') return skipped('the image is deactivated in Glance');
   if (image.status !== 'active' || image.imageBytes === undefined || image.content === undefined)
-    return skipped(`it has no data yet. Its status is ${image.status}`);
-  if (image.imageBytes === 0) return skipped('it is empty. The snapshot of a volume has its data in Cinder');
+    return skipped(`the image has no data yet (status: ${image.status})`);
+  if (image.imageBytes === 0) return skipped('the image is empty. Volume snapshots store their data in Cinder');
   let nearest: { readonly rule: WatchRule; readonly misses: readonly string[] } | undefined;
   for (const rule of rules) {
     const misses = missesOf(rule, image, wallMs);
@@ -106,7 +110,7 @@ export function evaluateImage(
   return skipped(
     nearest === undefined
       ? 'no rule selects any image'
-      : `no rule selects it. The closest is "${nearest.rule.name}": ${nearest.misses.join(', ')}`,
+      : `no rule selects the image. The closest is "${nearest.rule.name}": ${nearest.misses.join(', ')}`,
   );
 }
 
@@ -122,20 +126,29 @@ function missesOf(rule: WatchRule, image: ListedImage, wallMs: number): string[]
   };
   const size = image.imageBytes ?? 0;
   const ageMs = image.createdAtMs === undefined ? 0 : wallMs - image.createdAtMs;
-  check(isAmong(image.visibility, rule.visibility), () => `it is ${image.visibility ?? 'of unknown visibility'}`);
+  check(isAmong(image.visibility, rule.visibility), () => `its visibility is ${image.visibility ?? 'unknown'}`);
   check(
     rule.names.length === 0 || rule.names.some((glob) => globMatcher(glob)(image.name)),
     () => 'its name does not match',
   );
-  check(rule.tags.length === 0 || image.tags.some((tag) => isAmong(tag, rule.tags)), () => 'it has none of the tags');
+  check(
+    rule.tags.length === 0 || image.tags.some((tag) => isAmong(tag, rule.tags)),
+    () => 'it has none of the required tags',
+  );
   check(isAmong(image.owner, rule.projects), () => 'it belongs to another project');
   for (const [key, value] of Object.entries(rule.properties))
     check(
       Object.entries(image.properties).some(([name, has]) => isSameName(name, key) && isAmong(has, [value])),
       () => `its property ${key} is not ${value}`,
     );
-  check(size >= rule.minBytes, () => `${formatBytes(size)} is less than ${formatBytes(rule.minBytes)}`);
-  check(size <= rule.maxBytes, () => `${formatBytes(size)} is more than ${formatBytes(rule.maxBytes)}`);
+  check(
+    size >= rule.minBytes,
+    () => `its size ${formatBytes(size)} is below the minimum of ${formatBytes(rule.minBytes)}`,
+  );
+  check(
+    size <= rule.maxBytes,
+    () => `its size ${formatBytes(size)} is above the maximum of ${formatBytes(rule.maxBytes)}`,
+  );
   check(ageMs <= rule.maxAgeMs, () => `it is older than ${formatDuration(rule.maxAgeMs)}`);
   return misses;
 }
@@ -194,7 +207,7 @@ const ruleSchema: Schema<WatchRule> = v.pipe(
   })),
 );
 
-const NO_RULE = 'it has no [[rule]], so it would select no image';
+const NO_RULE = 'the policy has no [[rule]], so it would select no images';
 const policySchema = strictTable({ rule: v.pipe(v.array(v.unknown()), v.nonEmpty()) });
 
 /**
@@ -206,26 +219,26 @@ export function parsePolicy(document: unknown, where: string): WatchPolicy {
   const bad = (why: string): SeederError =>
     new SeederError('SEEDER_BAD_POLICY', `${where}: ${why}`, { details: { where } });
   const { rule: tables } = parseWith(policySchema, document, ({ kind, key }) =>
-    bad(kind === 'unknown' ? `"${key}" is not allowed. A policy is a list of [[rule]]` : NO_RULE),
+    bad(kind === 'unknown' ? `"${key}" is not allowed. A policy consists only of [[rule]] tables` : NO_RULE),
   );
   const rules: WatchRule[] = [];
   for (const [index, table] of tables.entries()) {
     const title = tryParse(v.object({ name: v.string() }), table)?.name;
     const place = `rule ${index + 1}${title === undefined ? '' : ` ("${title}")`}`;
     const rule = parseWith(ruleSchema, table, (problem) => bad(`${place}: ${explain(problem)}`));
-    if (rule.minBytes > rule.maxBytes) throw bad(`${place}: minSize is above maxSize`);
+    if (rule.minBytes > rule.maxBytes) throw bad(`${place}: minSize is greater than maxSize`);
     if (rules.some(({ name }) => name === rule.name))
       throw bad(`rule ${index + 1}: an earlier rule already has the name "${rule.name}"`);
     rules.push(rule);
   }
   if (!rules.some(({ action }) => action !== 'skip'))
-    throw bad('no rule has action = "take", so it would select no image');
+    throw bad('no rule has action = "take", so the policy would select no images');
   return { rules };
 }
 
 function explain({ kind, key, description, value }: Problem): string {
-  if (kind === 'unknown') return `unknown key "${key}". Allowed are ${description}`;
-  if (kind === 'missing') return `it needs a ${key}`;
-  const subject = key.endsWith(']') ? key.replace(/\[\d+\]$/, ' has') : `${key || 'it'} is`;
+  if (kind === 'unknown') return `unknown key "${key}". Allowed keys: ${description}`;
+  if (kind === 'missing') return `missing required key "${key}"`;
+  const subject = key.endsWith(']') ? key.replace(/\[\d+\]$/, ' contains') : `${key || 'the rule'} is`;
   return `${subject} ${JSON.stringify(value).slice(0, 80)}, but must be ${description}`;
 }

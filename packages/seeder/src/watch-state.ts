@@ -158,7 +158,7 @@ export function decodeWatchState(text: string): WatchState {
     const { markMs, listedAtMs, images } = fromJson(stateSchema)(text);
     return { markMs, listedAtMs, images };
   } catch (error) {
-    throw new SeederError('SEEDER_STATE_UNUSABLE', `cannot read the saved list of images: ${messageOf(error)}`);
+    throw new SeederError('SEEDER_STATE_UNUSABLE', `cannot read the saved image list: ${messageOf(error)}`);
   }
 }
 
@@ -184,7 +184,7 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
 });
 
 const stateSchema = v.object({
-  version: v.literal(VERSION, `${VERSION}, the version that this Quarry reads`),
+  version: v.literal(VERSION, `${VERSION}, the version supported by this release of Quarry`),
   markMs: orNone(finite),
   listedAtMs: orNone(finite),
   images: v.array(imageSchema),

@@ -158,7 +158,8 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     request: (ref, demand) => request(index, ref, demand),
     resume(ref, wallMs) {
       const known = images.get(ref);
-      if (known?.stage === 'skipped' && known.notBeforeMs > 0) put(queuedWith(known, 'a host will keep it', wallMs));
+      if (known?.stage === 'skipped' && known.notBeforeMs > 0)
+        put(queuedWith(known, 'a host will store a replica of the image', wallMs));
     },
     readInBackground(ref, bytes) {
       const known = images.get(ref);
@@ -208,7 +209,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       if (!known) return;
       const without = { ...known, seeded: undefined };
       if (known.stage !== 'seeded') return put(without);
-      put(queuedWith(without, 'chunks of it are missing in the cache of this seeder', wallMs));
+      put(queuedWith(without, "chunks of the image are missing from this seeder's cache", wallMs));
     },
     postponed: (ref, why) => postpone(index, ref, why),
     evict: (bytes, reason) => evict(index, OF_OPERATOR, bytes, reason),
@@ -217,7 +218,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       let count = 0;
       for (const image of images.values()) {
         if (image.stage !== 'skipped' || (image.attempts < MAX_ATTEMPTS && image.notBeforeMs === 0)) continue;
-        put(queuedWith(image, 'another chance', wallMs));
+        put(queuedWith(image, 'retry requested by an operator', wallMs));
         count += 1;
       }
       return count;

@@ -48,7 +48,7 @@ test('avoids repeatedly reading the disk of a running VM, and reports the reason
     hours,
   );
   expect(reads.length).toBeLessThan(5);
-  expect(reason).toContain('disk of a running machine');
+  expect(reason).toContain('disk of a running VM');
 });
 
 test('schedules the next listing early, for when a file may be complete', () => {

@@ -36,7 +36,7 @@ describe('watch policy', () => {
     );
     expect(evaluateImage(policy, listedImage('win-2025'), 0)).toMatchObject({
       isSelected: false,
-      reason: 'rule "no windows" skips it',
+      reason: 'rule "no windows" skips the image',
     });
     expect(evaluateImage(policy, listedImage('debian'), 0)).toMatchObject({
       isSelected: true,
@@ -52,7 +52,7 @@ describe('watch policy', () => {
     );
     const image = listedImage('old', { imageBytes: 2 ** 31, tags: ['golden'], createdAtMs: 0 });
     expect(evaluateImage(policy, image, 31 * DAY_MS).reason).toBe(
-      'no rule selects it. The closest is "fresh": 2.00 GiB is more than 1.00 GiB, it is older than 720.0 h',
+      'no rule selects the image. The closest is "fresh": its size 2.00 GiB is above the maximum of 1.00 GiB, it is older than 720.0 h',
     );
   });
 
@@ -62,7 +62,7 @@ describe('watch policy', () => {
     ).toBe(false);
     const queued = listedImage('b', { status: 'queued', imageBytes: undefined, content: undefined });
     expect(evaluateImage(defaultPolicy(30 * 86_400_000), queued, 0).reason).toBe(
-      'it has no data yet. Its status is queued',
+      'the image has no data yet (status: queued)',
     );
   });
 
@@ -72,15 +72,15 @@ describe('watch policy', () => {
   });
 
   test.each([
-    [{}, 'policy.toml: it has no [[rule]]'],
+    [{}, 'policy.toml: the policy has no [[rule]]'],
     [{ rules: [] }, '"rules" is not allowed'],
-    [{ rule: [{ action: 'take' }] }, 'rule 1: it needs a name'],
+    [{ rule: [{ action: 'take' }] }, 'rule 1: missing required key "name"'],
     [{ rule: [{ name: 'a', maxSize: 'big' }] }, 'rule 1 ("a"): maxSize is "big", but must be a size'],
-    [{ rule: [{ name: 'a', visibility: ['open'] }] }, 'rule 1 ("a"): visibility has "open"'],
+    [{ rule: [{ name: 'a', visibility: ['open'] }] }, 'rule 1 ("a"): visibility contains "open"'],
     [{ rule: [{ name: 'a', tag: ['x'] }] }, 'rule 1 ("a"): unknown key "tag"'],
     [{ rule: [{ name: 'a' }, { name: 'a' }] }, 'rule 2: an earlier rule already has the name "a"'],
-    [{ rule: [{ name: 'a', action: 'skip' }] }, 'so it would select no image'],
-    [{ rule: [{ name: 'a', minSize: '2GiB', maxSize: '1GiB' }] }, 'minSize is above maxSize'],
+    [{ rule: [{ name: 'a', action: 'skip' }] }, 'so the policy would select no images'],
+    [{ rule: [{ name: 'a', minSize: '2GiB', maxSize: '1GiB' }] }, 'minSize is greater than maxSize'],
     [{ rule: [{ name: 'a', properties: { x: 1 } }] }, 'properties is {"x":1}, but must be a table of strings'],
   ])('rejects the policy %j, and reports the location and cause of the error', (document, message) => {
     expect(() => parsePolicy(document, 'policy.toml')).toThrow(message);

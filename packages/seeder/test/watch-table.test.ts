@@ -43,7 +43,7 @@ describe('watch table', () => {
     table.list(images, { isWhole: true, wallMs: 0 });
     expect(readAll(table)).toHaveLength(200);
     const [first, second, third, , , ...others] = images;
-    if (!first || !second || !third) throw new Error('too few');
+    if (!first || !second || !third) throw new Error('expected at least three images');
     const outcome = table.list(
       [
         { ...first, content: 'sha512=other' },
@@ -69,8 +69,8 @@ describe('watch table', () => {
   });
 
   test.each([
-    ['nothing at all', 20, () => [], 'the list of images is empty'],
-    ['far fewer', 100, (all: ListedImage[]) => all.slice(0, 79), 'more than 20 %'],
+    ['no images', 20, () => [], 'the image list is empty'],
+    ['far fewer images', 100, (all: ListedImage[]) => all.slice(0, 79), 'more than 20%'],
   ])('suspends deletions until they are confirmed if a listing contains %s', (_, count, left, reason) => {
     const table = tableOf();
     const all = many(count);
@@ -130,7 +130,7 @@ describe('watch table', () => {
     let wallMs = 0;
     const waits: number[] = [];
     for (let image = table.next(wallMs, IDLE); image; image = table.next(wallMs, IDLE)) {
-      table.failed(image, { message: 'its hash is another', isItsOwn: true, wallMs });
+      table.failed(image, { message: 'hash mismatch', isItsOwn: true, wallMs });
       const dueAtMs = table.dueAtMs(IDLE);
       if (dueAtMs === undefined) break;
       expect(table.next(dueAtMs - 1, IDLE)).toBeUndefined();
@@ -139,7 +139,10 @@ describe('watch table', () => {
     }
     expect(waits).toEqual([10, 20, 40, 80, 160, 320, 640].map((s) => s * 1000));
     table.list([listedImage('a')], { isWhole: true, wallMs });
-    expect(table.images()[0]).toMatchObject({ stage: 'skipped', reason: 'given up: its hash is another' });
+    expect(table.images()[0]).toMatchObject({
+      stage: 'skipped',
+      reason: 'gave up after repeated read failures: hash mismatch',
+    });
     expect(table.retryFailed(wallMs)).toBe(1);
     expect(table.next(wallMs, IDLE)?.ref).toBe('a');
   });
@@ -179,6 +182,6 @@ describe('watch table', () => {
 
   test.each(['', '{}', '{"version":2,"images":[]}', '{"version":1,"images":[{"ref":"a"}]}'])(
     'rejects a state file containing %j',
-    (text) => expect(() => decodeWatchState(text)).toThrow('cannot read the saved list of images'),
+    (text) => expect(() => decodeWatchState(text)).toThrow('cannot read the saved image list'),
   );
 });

@@ -55,52 +55,54 @@ Examples:
   npm run simulate -- --scenario killed --seed 7 --trace killed.json   # open it at ui.perfetto.dev
   npm run simulate -- --scenario my-storm.toml --json
   npm run simulate -- --chaos --runs 2000                              # search for bugs
-  npm run simulate -- --chaos --seed 1234 --trace 1234.json            # repeat one of these runs
+  npm run simulate -- --chaos --seed 1234 --trace 1234.json            # reproduce one of these runs
 
 Exit codes: ${Object.values(exitCodes)
   .map(({ code, doc }) => `${code} ${doc}`)
   .join('; ')}.
-docs/load-harness.md explains the results, and how to write a scenario.`;
+docs/load-harness.md explains the results and how to write a scenario.`;
 
 function simulateCommand(): Command {
   const count = wholeNumber(1, 1e9);
   return new Command('simulate')
     .description(
-      'Simulates many hosts that download images at once, with the real decisions of the tracker. Compares the time with the lower bound.',
+      'Simulate concurrent image downloads on many hosts with the real tracker logic, and compare the completion time with the theoretical lower bound',
     )
     .addOption(
-      new Option('--scenario <name|file>', 'one of --list, or a TOML file (docs/load-harness.md)').conflicts([
-        'chaos',
-        'runs',
-        'from',
-        'maxFailures',
-      ]),
+      new Option(
+        '--scenario <name|file>',
+        'a built-in scenario (see --list) or a TOML file (see docs/load-harness.md)',
+      ).conflicts(['chaos', 'runs', 'from', 'maxFailures']),
     )
     .option(
       '--seed <n>',
-      `seed of all random choices. With --chaos: repeats this run (default ${DEFAULT_SEED})`,
+      `random seed; with --chaos, reproduces the run with this seed (default ${DEFAULT_SEED})`,
       seedNumber,
     )
-    .option('--nodes <n>', 'number of hosts. Default: as in the scenario', count)
+    .option('--nodes <n>', 'number of hosts (default: from the scenario)', count)
     .option(
       '--link <rate>',
-      'rate of each host’s link, e.g. 10Gbit/s. Other links change in proportion. Default: as in the scenario',
+      'link rate of each host, such as 10Gbit/s; other links scale proportionally (default: from the scenario)',
       linkRate,
     )
-    .option('--scale <part>', 'reduces the size of all images to this part, e.g. 1/32', imageScale)
-    .option('--json [file]', 'prints the result as one JSON object, or writes it to the file')
-    .option('--trace <file>', 'writes all events, for ui.perfetto.dev or chrome://tracing. About 400 bytes per stream')
-    .option('--list', 'lists the scenarios of Quarry')
-    .addOption(
-      new Option('--chaos', 'runs small random scenarios with random faults, to find one that breaks a rule').conflicts(
-        ['nodes', 'link', 'scale'],
-      ),
+    .option('--scale <fraction>', 'scale all image sizes by this fraction, such as 1/32', imageScale)
+    .option('--json [file]', 'print the result as one JSON object, or write it to the file')
+    .option(
+      '--trace <file>',
+      'write a trace of all events for ui.perfetto.dev or chrome://tracing (about 400 bytes per stream)',
     )
-    .option('--runs <n>', 'chaos: number of seeds', count, 200)
-    .option('--from <seed>', 'chaos: the first seed', seedNumber, 1)
-    .option('--max-failures <n>', 'chaos: stops after this number of failures', count, 5)
+    .option('--list', 'list the built-in scenarios')
+    .addOption(
+      new Option(
+        '--chaos',
+        'run small random scenarios with random faults to search for invariant violations',
+      ).conflicts(['nodes', 'link', 'scale']),
+    )
+    .option('--runs <n>', 'with --chaos: number of seeds to run', count, 200)
+    .option('--from <seed>', 'with --chaos: first seed to run', seedNumber, 1)
+    .option('--max-failures <n>', 'with --chaos: stop after this many failures', count, 5)
     .addHelpText('after', examples)
-    .showHelpAfterError('(--help lists all options)')
+    .showHelpAfterError('(use --help to list all options)')
     .allowExcessArguments(false)
     .exitOverride();
 }
@@ -129,7 +131,9 @@ async function run(flags: Flags, context: SimulateContext): Promise<number> {
   if (chaos && seed !== undefined) return await runOne(randomStorm(seed), flags, context);
   if (chaos && trace === undefined) return await searchForErrors(flags, context);
   if (scenario === undefined) {
-    const what = chaos ? '--trace needs one storm: add --seed' : 'name a scenario with --scenario (see --list)';
+    const what = chaos
+      ? '--trace requires a single run: add --seed'
+      : 'specify a scenario with --scenario (see --list)';
     throw new SimulatorError('SIMULATOR_BAD_ARGUMENT', what);
   }
   const storm = expandScenario(loadScenario(scenario), { seed: seed ?? DEFAULT_SEED, nodes, link, scale });

@@ -59,19 +59,19 @@ export function textReport({ report, ...result }: SimulationResult, bound: Bound
     ['p50, p99', `${seconds(report.p50Seconds)}, ${seconds(report.p99Seconds)}`],
     [
       'store',
-      `${formatBytes(report.originBytes)} for ${formatBytes(report.uniqueBytes)}: × ${report.originAmplification.toFixed(4)}`,
+      `${formatBytes(report.originBytes)} read for ${formatBytes(report.uniqueBytes)} of unique data (${report.originAmplification.toFixed(4)}x)`,
     ],
     ...(result.shelved ? [['shelved', describeShelved(result.shelved, report.originBytes)] as const] : []),
-    ['again', again.length === 0 ? 'no chunk left the store twice' : `${again.join(', ')} chunks`],
+    ['re-read', again.length === 0 ? 'no chunk was read from the Glance store twice' : `${again.join(', ')} chunks`],
     ['duplicates', formatBytes(report.duplicateBytes)],
     ['cross-zone', formatBytes(report.crossZoneBytes)],
-    ['counted', Object.entries(result.notes).flat().join(' ')],
-    ['invariants', report.invariantsBroken === 0 ? 'all hold' : `${report.invariantsBroken} broken`],
-    ['real time', `${realSeconds.toFixed(1)} s, ${result.events} events`],
+    ['counters', Object.entries(result.notes).flat().join(' ')],
+    ['invariants', report.invariantsBroken === 0 ? 'all hold' : `${report.invariantsBroken} violations`],
+    ['wall time', `${realSeconds.toFixed(1)} s, ${result.events} events`],
   ];
   return [
     ...rows.map(([name, value]) => `${name.padEnd(12)}${value}`),
-    ...result.broken.map(({ atMs, name, message }) => `BROKEN at ${seconds(atMs / 1000)}: ${name}: ${message}`),
+    ...result.broken.map(({ atMs, name, message }) => `VIOLATION at ${seconds(atMs / 1000)}: ${name}: ${message}`),
   ].join('\n');
 }
 
@@ -86,16 +86,16 @@ export function chaosFailureText({ seed, broken, crash }: ChaosOutcome): string 
     .map(({ atMs, name, message }) => `  at ${(atMs / 1000).toFixed(3)} s: ${name}: ${message}`);
   if (broken.length > MAX_LISTED_PER_SEED) lines.push(`  and ${broken.length - MAX_LISTED_PER_SEED} more`);
   if (crash !== undefined) lines.push(...crash.split('\n').map((text) => `  ${text}`));
-  return [`seed ${seed} FAILED`, ...lines, `  again: ${replayOf(seed)}`].join('\n');
+  return [`seed ${seed} FAILED`, ...lines, `  to reproduce: ${replayOf(seed)}`].join('\n');
 }
 
 export function chaosText(summary: ChaosSummary, wantedRuns: number, realSeconds: number): string {
   const { runs, fromSeed, failures, unshelves, expectedToFinish, finished, events } = summary;
   const failed = `${failures.length} FAILED: ${failures.map(({ seed }) => seed).join(' ')}`;
-  const stopped = runs < wantedRuns ? ` (stopped before the other ${wantedRuns - runs})` : '';
+  const stopped = runs < wantedRuns ? ` (stopped early, ${wantedRuns - runs} not run)` : '';
   return [
-    `${runs} seeds from ${fromSeed} on: ${failures.length === 0 ? 'no invariant broken' : failed}${stopped}`,
-    `${finished} of ${unshelves} unshelves finished, ${expectedToFinish} had to`,
+    `${runs} seeds starting at ${fromSeed}: ${failures.length === 0 ? 'no invariant violations' : failed}${stopped}`,
+    `${finished} of ${unshelves} unshelves finished, ${expectedToFinish} expected`,
     `${events} events in ${realSeconds.toFixed(1)} s`,
   ].join('\n');
 }

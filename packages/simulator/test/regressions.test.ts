@@ -12,7 +12,7 @@ const SLOW_HOP_MS = 1000;
  * that reproduces the bug.
  */
 const seeds: readonly (readonly [seed: number, found: string])[] = [
-  [889, 'a stream from a silent liar was never replaced if other hosts had only a part of the segment'],
+  [889, 'a stream from an unresponsive malicious peer was never replaced if other hosts had only part of the segment'],
 ];
 
 describe('regression seeds', () => {

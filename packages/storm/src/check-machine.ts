@@ -50,16 +50,16 @@ export async function checkMachine(storm: Storm, mode: LoadTestMode, directory: 
   const memoryBytes = process.availableMemory();
   if (storm.hosts.length * hostBytes > memoryBytes)
     refuse(
-      `${formatBytes(storm.hosts.length * hostBytes)} of memory, but ${formatBytes(memoryBytes)} are available. Use --hosts ${Math.floor(memoryBytes / hostBytes)}`,
+      `${formatBytes(storm.hosts.length * hostBytes)} of memory, but only ${formatBytes(memoryBytes)} is available. Use --hosts ${Math.floor(memoryBytes / hostBytes)}`,
     );
   const diskBytes = diskBytesFor(storm, mode);
   const { bavail, bsize } = await statfs(directory);
   if (diskBytes > bavail * bsize)
     refuse(
-      `${formatBytes(diskBytes)} in ${directory}, but ${formatBytes(bavail * bsize)} are free. Use a smaller --scale, or set TMPDIR`,
+      `${formatBytes(diskBytes)} in ${directory}, but only ${formatBytes(bavail * bsize)} is free. Use a smaller --scale, or set TMPDIR`,
     );
 }
 
 function refuse(need: string): never {
-  throw new LoadTestError('STORM_IMPOSSIBLE_HERE', `this storm needs ${need}`);
+  throw new LoadTestError('STORM_IMPOSSIBLE_HERE', `this load test requires ${need}`);
 }

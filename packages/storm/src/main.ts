@@ -68,14 +68,14 @@ const MISSION: Partial<LoadTestOptions> = {
 };
 
 const text = `
-Without --scenario, the storm is "--scenario mission --until disk --against direct": 25 hosts shelve 300 instances, and other
-hosts unshelve them, first with Quarry and then with Glance alone. That needs 5 GiB of memory, 15 GiB of disk space, and two cores.
-It prints the address of a console that shows the storm, and writes its report to load-test-report.html.
+Without --scenario, the load test runs "--scenario mission --until disk --against direct": 25 hosts shelve 300 instances,
+which are then unshelved on other hosts, first with Quarry and then directly from Glance. This requires 5 GiB of memory,
+15 GiB of disk space and two CPU cores. It prints the URL of a live console and writes a report to load-test-report.html.
 
-Everything runs on this machine: each host is a network namespace with a link of limited speed and a real daemon. At the end,
-each image is compared with its source, byte by byte. All hosts share the processors of this machine, so links and images are
-small: ${LINK} and ${SCALE} of the size by default. The bound T* shrinks in the same way. If the last column of the table shows
-that the processors were the limit, use a slower --link.
+Everything runs on this machine. Each host is a network namespace with a rate-limited link and a real daemon. At the end,
+every image is compared with its source byte by byte. Because all hosts share this machine's CPUs, links and images are
+scaled down, by default to ${LINK} and ${SCALE} of the image size. T*, the theoretical lower bound on completion time, scales
+with them. If the "idle" column of the results shows that the CPUs were the bottleneck, use a slower --link.
 
 Examples:
   npm run storm
@@ -88,40 +88,41 @@ Examples:
   npm run storm -- --hosts 20 --json
   npm run storm -- --scenario my-storm.toml --link file --scale 1
 
-"npm run storm -- month" plays a month of shelves and unshelves instead, without root. It has its own --help.
+"npm run storm -- month" runs the month test instead: a simulated month of shelves and unshelves that does not require
+root. It has its own --help.
 
 Exit codes: ${Object.values(exitCodes)
   .map(({ code, doc }) => `${code} ${doc}`)
   .join('; ')}.
-docs/load-harness.md explains the results, and how to write a scenario.`;
+See docs/load-harness.md for how to read the results and write a scenario.`;
 
 function loadTestCommand(): Command {
   return new Command('storm')
-    .description('Plays a storm with real daemons on links of limited speed. Needs Linux and root.')
-    .option('--scenario <name|file>', 'a name from --list, or a TOML file (docs/load-harness.md)')
-    .option('--hosts <n>', 'number of hosts. Default: as in the scenario', wholeNumber(1, 250))
-    .option('--against <names>', `compare with ${otherNames}`, against, [])
-    .option('--seed <n>', 'start value of the random numbers', seedNumber, 1)
+    .description('Runs an unshelve storm load test with real daemons over rate-limited links. Requires Linux and root.')
+    .option('--scenario <name|file>', 'a scenario name from --list, or a TOML file (see docs/load-harness.md)')
+    .option('--hosts <n>', 'number of hosts (default: from the scenario)', wholeNumber(1, 250))
+    .option('--against <names>', `compare Quarry with ${otherNames}`, against, [])
+    .option('--seed <n>', 'random seed', seedNumber, 1)
     .option(
       '--link <rate>',
-      'link of each host. Other links change in the same way. "file": as in the scenario',
+      'link rate of each host; other links are scaled in proportion. "file" uses the rates in the scenario',
       (rate: string) => (rate === 'file' ? rate : linkRate(rate)),
       linkRate(LINK),
     )
-    .option('--scale <part>', 'reduce images to this part of their size', imageScale, imageScale(SCALE))
+    .option('--scale <fraction>', 'scale images down to this fraction of their size', imageScale, imageScale(SCALE))
     .addOption(
       new Option(
         '--until <what>',
-        'measure until the gateway has sent the image, "quarry fetch" has written a file, or the instance’s disk is ready',
+        'measure until the gateway has sent the image, "quarry fetch" has written the file, or the instance\'s disk is ready',
       )
         .choices(['image', 'file', 'disk'])
         .default('image'),
     )
-    .option('--compressed', 'with --until disk: Glance has compressed qcow2 images, which Nova must convert')
-    .option('--json [file]', 'print the result as JSON, or write it to this file')
-    .option('--report <file>', 'write the result with charts as one HTML file, to show it to others')
+    .option('--compressed', 'with --until disk: store images in Glance as compressed qcow2, which Nova must convert')
+    .option('--json [file]', 'print the results as JSON, or write them to this file')
+    .option('--report <file>', 'write the results and charts to a self-contained HTML file')
     .option('--logs <dir>', 'write the logs of all processes to this directory')
-    .option('--list', 'list the scenarios')
+    .option('--list', 'list the built-in scenarios')
     .addHelpText('after', text)
     .showHelpAfterError('Run "npm run storm -- --help" for a list of options.')
     .allowExcessArguments(false)
@@ -164,7 +165,7 @@ async function run(options: LoadTestOptions, context: CommandContext): Promise<n
   const storm = expandScenario(loadScenario(scenario ?? ''), { seed, nodes: hosts, link, scale });
   const isCompressed = options.compressed === true;
   if (isCompressed && (options.until !== 'disk' || !isEachDownloadNew(storm))) {
-    const message = '--compressed needs --until disk, and a scenario with only new images, such as same-image';
+    const message = '--compressed requires --until disk and a scenario with only new images, such as same-image';
     throw new LoadTestError('STORM_BAD_ARGUMENT', message);
   }
   const chosen = [createQuarry(undefined, options.until === 'file' ? 'file' : 'gateway'), ...options.against];
@@ -180,7 +181,7 @@ async function run(options: LoadTestOptions, context: CommandContext): Promise<n
   if (report !== undefined) {
     const page = await buildReport(loadTestReport(result, storm.origin.budgetBytesPerSecond, recordings));
     await writeFile(report, page).catch(cannotWrite(report));
-    context.err.write(`The report is in ${resolve(report)}\n`);
+    context.err.write(`Report written to ${resolve(report)}\n`);
   }
   return code;
 }
@@ -203,7 +204,7 @@ function against(value: string): readonly Contestant[] {
     if (found) return found;
     throw new LoadTestError(
       'STORM_BAD_ARGUMENT',
-      `there is no contestant "${wanted}": ${otherNames}. Quarry always runs`,
+      `unknown download method "${wanted}": use ${otherNames}. Quarry always runs`,
     );
   });
 }

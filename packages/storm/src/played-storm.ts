@@ -124,9 +124,9 @@ export function boundFor(played: Played, contestant: string): Bound {
 }
 
 const ENDS = {
-  image: 'until the last byte of each image has arrived',
-  file: 'until each image is in a file',
-  disk: 'until the disk of each instance is ready',
+  image: 'timed until the last byte of each image arrives',
+  file: 'timed until each image is written to a file',
+  disk: "timed until each instance's disk is ready",
 } as const;
 
 /** Describes the unshelves, the image files and the initial cache state, in one line each. */
@@ -145,9 +145,9 @@ export function describePlayed(played: Played): readonly string[] {
   const stored = formatBytes(CHUNK * chunksOf(storm.holdings.map(({ run }) => run)));
   return [
     `${storm.unshelves.length} unshelves of ${used.size === 1 ? 'one image' : `${used.size} different images`}, ${ENDS[until]}` +
-      (baseImages > 0 ? `. For that, Nova also downloads a base image ${baseImages} times` : ''),
-    `${files.join(' and ')} with ${data}, ${formatBytes(images.files.reduce((sum, file) => sum + file.sizeBytes, 0))} together`,
-    `at the start ${holders === 0 ? 'the hosts have no image data' : `${holders} hosts have ${stored} of image data together`}` +
+      (baseImages > 0 ? `. Nova also makes ${baseImages} base image downloads` : ''),
+    `${files.join(' and ')} with ${data}, ${formatBytes(images.files.reduce((sum, file) => sum + file.sizeBytes, 0))} in total`,
+    `initially, ${holders === 0 ? 'the hosts have no image data' : `${holders} hosts have ${stored} of image data in total`}` +
       describeSeeders(storm),
   ];
 }
@@ -155,8 +155,8 @@ export function describePlayed(played: Played): readonly string[] {
 function describeSeeders({ origin, images }: Storm): string {
   if (origin.seeders === 0) return '';
   const unread = images.filter(({ isUnread }) => isUnread).length;
-  if (unread > 0) return `, and no seeder of Quarry has read ${unread === 1 ? 'the image' : `${unread} images`}`;
+  if (unread > 0) return `, and no Quarry seeder has read ${unread === 1 ? 'the image' : `${unread} of the images`}`;
   const shelved = images.filter(({ shelvedOn }) => shelvedOn !== undefined).length;
-  if (shelved > 0) return `. With Quarry, they have shelved ${shelved} snapshots through their gateways`;
-  return ', and the seeders of Quarry have read their images from Glance';
+  if (shelved > 0) return `. With Quarry, the hosts have shelved ${shelved} snapshots through their gateways`;
+  return ", and Quarry's seeders have already read their images from Glance";
 }

@@ -65,12 +65,12 @@ export async function onSite<T>(
     cancelNote = clock.after(PROGRESS_MS, noteProgress);
   };
   let cancelNote = clock.after(PROGRESS_MS, noteProgress);
-  lifecycle.onClose('the progress', () => cancelNote());
+  lifecycle.onClose('the progress timer', () => cancelNote());
   try {
     const mode = { until, isCompressed };
     await checkMachine(storm, mode, directory);
-    note(`making ${storm.images.length} images and a network of ${storm.hosts.length} hosts`);
-    const onMade = (count: number): void => progress(`${count} of ${storm.images.length} images are made`);
+    note(`creating ${storm.images.length} images and a network of ${storm.hosts.length} hosts`);
+    const onMade = (count: number): void => progress(`created ${count} of ${storm.images.length} images`);
     const options = { ...mode, directory: join(directory, 'images'), seed: storm.seed, signal, onMade };
     const images = await makeSourceImages(storm, options);
     const network = await createTestNetwork({ clock, lifecycle, note }, { storm, signal });
@@ -103,7 +103,7 @@ async function workDirectory(note: (text: string) => void): Promise<string> {
   const stale = await stalePrefixes(entries);
   for (const entry of entries.filter((each) => stale.some((prefix) => each.startsWith(prefix))))
     await rm(join(parent, entry), { recursive: true, force: true }).catch((error: Error) =>
-      note(`a killed storm left something: ${error.message}`),
+      note(`could not clean up after a killed load test: ${error.message}`),
     );
   return await mkdtemp(join(parent, name));
 }

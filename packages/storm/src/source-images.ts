@@ -98,7 +98,7 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
     files,
     async countWrongBytes(image, file, abortOptions) {
       const source = files[image];
-      if (source === undefined) throw new RangeError(`there is no image ${image}`);
+      if (source === undefined) throw new RangeError(`the scenario has no image ${image}`);
       if (options.until === 'disk') return await countWrongDiskBytes(source, file, abortOptions);
       return await countWrongBytes(source.path, file, abortOptions);
     },

@@ -181,7 +181,7 @@ const PURPOSES: Readonly<Record<DownloadVia, string>> = {
   base: 'base file',
   lazy: 'lazy base file',
   unshelve: 'fast unshelve',
-  prefetch: 'copy for later',
+  prefetch: 'replication',
   seed: 'signing',
 };
 

@@ -243,7 +243,7 @@ describe('a second seeder', () => {
     const dial = a.network.dial.bind(a.network);
     a.network.dial = (peer, addresses, options) =>
       addresses.includes('false') ? Promise.reject(new Error('no address')) : dial(peer, addresses, options);
-    second.network.dial = () => Promise.reject(new Error('it calls no host'));
+    second.network.dial = () => Promise.reject(new Error('dialing is disabled'));
     await clock.advance(5000);
     first.kill();
     await clock.advance(10_000);

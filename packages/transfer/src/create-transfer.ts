@@ -22,7 +22,7 @@ const SEED_BYTES = 32;
 export async function createTransfer(deps: TransferDeps, options: TransferOptions): Promise<TransferService> {
   const { cache, network, identity, admits, quota, clock, logger } = deps;
   const files = cache.chunkFiles;
-  if (!files) throw new TypeError('transfers need a cache with files');
+  if (!files) throw new TypeError('transfers require a file-backed cache');
   const announced = (options.announce ?? []).map(parseEndpoint);
   let listen = options.listen.map(parseEndpoint);
   let rates = checkRates(options.rates ?? NO_LIMITS);
@@ -126,5 +126,7 @@ function ownKeysOf({ identity, certificate, cluster }: TransferDeps): OwnKeys {
 /** Validates the rates up front, so that an invalid value throws here rather than in the thread. */
 function checkRates({ uploadBytesPerSecond, downloadBytesPerSecond }: TransferRates): TransferRates {
   if (uploadBytesPerSecond > 0 && downloadBytesPerSecond > 0) return { uploadBytesPerSecond, downloadBytesPerSecond };
-  throw new TypeError(`rates must be above 0, not ${uploadBytesPerSecond} and ${downloadBytesPerSecond}`);
+  throw new TypeError(
+    `upload and download rates must be greater than 0, but are ${uploadBytesPerSecond} and ${downloadBytesPerSecond}`,
+  );
 }

@@ -18,7 +18,7 @@ export function parseEndpoint(multiaddr: string): Endpoint {
   if (Number(port) < 2 ** 16 && (!multiaddr.startsWith('/ip') || isIP(host))) return { host, port: Number(port) };
   throw new SwarmError(
     'SWARM_BAD_ADDRESS',
-    `${JSON.stringify(multiaddr)} is not a valid address for image data. Example: /ip4/192.0.2.7/tcp/4748`,
+    `${JSON.stringify(multiaddr)} is not a valid data port address. Example: /ip4/192.0.2.7/tcp/4748`,
   );
 }
 

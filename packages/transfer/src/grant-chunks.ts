@@ -114,14 +114,14 @@ async function untilAnswerable(
   const { pack, segment } = request;
   const graceMs = request.skipsMissing ? 0 : GRACE_MS;
   for (;;) {
-    if (!deps.admits(peer)) throw new RangeError('the peer is not admitted');
+    if (!deps.admits(peer)) throw new RangeError('the peer is not allowed to read from this host');
     const descriptor = mayRead(deps, answer) ? (answer.descriptor ?? (await cache.findPack(pack))) : undefined;
     let isArriving = false;
     if (descriptor) {
       answer.descriptor = descriptor;
       const { first, count } = segmentChunks(descriptor.chunkCount, segment);
       if (segment >= segmentCount(descriptor.chunkCount) || (chunks.at(-1) ?? 0) >= count)
-        throw new RangeError('it names chunks that do not exist');
+        throw new RangeError('the request refers to chunks that do not exist');
       const present = cache.present(pack);
       const stream = present && arrivals.streams.get(segmentKey(pack, segment));
       const isWanted = stream?.relayed?.file.target.isWanted;
@@ -158,9 +158,9 @@ export async function dropDamaged(
   const damaged = createChunkSet(descriptor.chunkCount);
   for (const chunk of chunks) addChunk(damaged, first + chunk);
   if (!answer.hasDamage)
-    logger.warn('deleted chunks from the cache that are damaged, or whose file has changed', { pack: request.pack });
+    logger.warn('dropped cached chunks that are damaged or whose file has changed', { pack: request.pack });
   answer.hasDamage = true;
   await cache.dropChunks(request.pack, damaged).catch((error: unknown) => {
-    logger.warn('could not save that damaged chunks are absent', { pack: request.pack, error: errorCode(error) });
+    logger.warn('cannot persist the removal of damaged chunks', { pack: request.pack, error: errorCode(error) });
   });
 }

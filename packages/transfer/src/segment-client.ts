@@ -136,7 +136,9 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
     } else if (outcome === 'mismatch') {
       state.badPieces += 1;
       if (isChecked) return 'corrupt';
-      deps.logger.warn('a peer sent a damaged chunk. It must check its chunks from now on', { peer: source.peer });
+      deps.logger.warn('received a corrupt chunk; requiring the peer to verify its chunks from now on', {
+        peer: source.peer,
+      });
       setRecent(state.suspects, source.peer, true, MAX_PEERS);
     } else if (outcome === 'recalled') {
       // The cache recalls a write target when it is complete, when the cache closes, or when another stream replaces

@@ -29,7 +29,7 @@ export interface ServerDeps extends GrantDeps, Pick<TransferDeps, 'quota'> {
  */
 const MAX_URGENT_PER_PEER = 4;
 /** A shared abort reason, because the default one would capture a stack trace for every request. */
-const ENDED = new Error('the answer has ended');
+const ENDED = new Error('the response has finished');
 
 export function createSegmentServer(deps: ServerDeps): SegmentServer {
   const { clients, logger } = deps;
@@ -39,7 +39,7 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
   const begin = ({ id, request: bytes }: GrantRequest, client: Client): Answer | undefined => {
     const request = chunkRequest.decode(bytes);
     const chunks = chunksOfMask(request.mask);
-    if (chunks.length === 0) throw new RangeError('it names no chunk');
+    if (chunks.length === 0) throw new RangeError('the request does not specify any chunks');
     // Never move an urgent request, which would have to wait for a new handshake.
     if (!request.isUrgent && clients.move(client)) return undefined;
     const { owner: peer, isLibp2p } = client;
@@ -68,7 +68,7 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
     if (answer.isUrgent) answer.client.thread.send({ kind: 'urgent', id: answer.id });
   };
   const refuse = (client: Client, error: unknown): void => {
-    logger.debug('refused a request for a segment', { peer: client.owner, error: messageOf(error) });
+    logger.debug('rejected a segment request', { peer: client.owner, error: messageOf(error) });
     client.close();
   };
   const beginOrRefuse = (event: GrantRequest): Answer | undefined => {

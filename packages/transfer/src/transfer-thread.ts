@@ -37,7 +37,7 @@ export function startTransferThread(start: ThreadStart, { onMessage, onExit }: T
     // The thread retains few objects, and a small young generation fits in the CPU core's cache.
     resourceLimits: { maxYoungGenerationSizeMb: 6 },
   });
-  let cause: unknown = 'it was stopped';
+  let cause: unknown = 'the thread was stopped';
   let hasEnded = false;
   worker.on('error', (error) => (cause = error));
   worker.on('message', onMessage);

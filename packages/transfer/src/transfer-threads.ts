@@ -53,7 +53,7 @@ const MEASURE_EVERY_MS = 100;
 type State = 'starting' | 'ready' | 'ending';
 
 function cannotListen(cause: unknown): SwarmError {
-  const message = `cannot open the port for image data: ${messageOf(cause)}. Check network.bulkListen`;
+  const message = `cannot listen on the data port: ${messageOf(cause)}. Check network.bulkListen`;
   return new SwarmError('SWARM_BAD_ADDRESS', message, { cause });
 }
 
@@ -193,7 +193,7 @@ class ThreadSet implements TransferThreads {
     for (const thread of this.#states.keys()) void this.#stop(thread);
     if (!this.#hasListened) this.#listening.reject(cannotListen(cause));
     if (this.#isClosed || (hasDataPort && !this.#hasListened)) return;
-    logger.error('the transfer thread has ended. Starting it again', { error: messageOf(cause) });
+    logger.error('transfer thread exited; restarting it', { error: messageOf(cause) });
     // Without a data port, the thread is restarted lazily by the next stream.
     if (hasDataPort) this.#cancelRestart = clock.after(RESTART_DELAY_MS, () => void this.first());
   }
@@ -201,6 +201,8 @@ class ThreadSet implements TransferThreads {
   #noteFailure(cause: unknown): void {
     const { clock, logger } = this.#deps;
     this.#pausedUntilMs = clock.now() + FAILURE_PAUSE_MS;
-    logger.error('a further transfer thread has failed. The others take its work', { error: messageOf(cause) });
+    logger.error('additional transfer thread failed; the remaining threads take over its work', {
+      error: messageOf(cause),
+    });
   }
 }

@@ -162,9 +162,9 @@ describe('zstd frames', () => {
 
   test.each<[string, () => Uint8Array]>([
     ['is one byte larger than a block', () => zstdCompressSync(Buffer.alloc(BLOCK_BYTES + 1))],
-    ['is followed by another', () => Buffer.concat([encodeFrame(text), encodeFrame(text)])],
-    ['is cut', () => encodeFrame(text).subarray(0, -5)],
-    ['demands a window of 128 MiB', () => Buffer.from('28b52ffd008809000041', 'hex')],
+    ['is followed by another frame', () => Buffer.concat([encodeFrame(text), encodeFrame(text)])],
+    ['is truncated', () => encodeFrame(text).subarray(0, -5)],
+    ['requires a 128 MiB window', () => Buffer.from('28b52ffd008809000041', 'hex')],
   ])('rejects a frame that %s', (_, frame) => {
     expect(decodeFrame(frame())).toBeUndefined();
   });

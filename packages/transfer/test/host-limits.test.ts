@@ -81,13 +81,13 @@ test('avoids a cross-thread call per record while the limit is not reached, unti
   await expect(further.upload.take(1000)).resolves.toBeUndefined();
 });
 
-test.each(['is cancelled', 'has lost its thread'])('does not delay other calls after a call %s', async (how) => {
+test.each(['is canceled', 'loses its thread'])('does not delay other calls after a call %s', async (how) => {
   const { first, further, clock, ports, roundTrip } = startThreads();
   const cancel = new AbortController();
   further.upload.take(1000 * RATE, cancel)?.catch(() => {}); // canceled below
   await roundTrip();
   const next = first.upload.take(1000);
-  if (how === 'is cancelled') {
+  if (how === 'is canceled') {
     cancel.abort();
     await roundTrip();
   } else {
@@ -96,7 +96,7 @@ test.each(['is cancelled', 'has lost its thread'])('does not delay other calls a
   }
   await clock.advance(2);
   await next;
-  expect(first.isShared()).toBe(how === 'is cancelled');
+  expect(first.isShared()).toBe(how === 'is canceled');
 });
 
 test('counts probes and handshakes across all threads', async () => {

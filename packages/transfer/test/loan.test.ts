@@ -20,7 +20,7 @@ function playedThread(index: number) {
   return { index, streams: 0, connections: 0, messages, send, stop: async () => {} };
 }
 
-test.each(['has returned it', 'has died'])(
+test.each(['releases it', 'dies'])(
   'keeps the file of an incoming segment open until a relaying thread %s',
   async (how) => {
     const host = await startHost({ listen: [] });
@@ -50,7 +50,7 @@ test.each(['has returned it', 'has died'])(
     await until(() => relaying.messages.some(({ kind }) => kind === 'recall'));
     expect(await Promise.race([done, sleep(100, 'still open')])).toBe('still open');
 
-    if (how === 'has died') server.handleThreadExit(relaying);
+    if (how === 'dies') server.handleThreadExit(relaying);
     else server.handle({ kind: 'returned', id: 5 });
     expect(await done).toMatchObject({ outcome: 'failed' });
   },

@@ -327,8 +327,8 @@ describe('streams in progress', () => {
 
 describe('damaged and corrupt data', () => {
   test.each<[string, (pack: SamplePack) => Promise<unknown>, number[]]>([
-    ['a rotten chunk', (pack) => a.put(pack).then(() => a.damage(pack, 5)), [0, 1, 2, 3, 4, 6, 7]],
-    ['a file that was cut', (pack) => a.put(pack).then(() => truncate(a.pathOf(pack), 7000)), [0, 1]],
+    ['a corrupt chunk', (pack) => a.put(pack).then(() => a.damage(pack, 5)), [0, 1, 2, 3, 4, 6, 7]],
+    ['a truncated file', (pack) => a.put(pack).then(() => truncate(a.pathOf(pack), 7000)), [0, 1]],
   ])('sends and keeps the intact chunks if an honest host has %s', async (_, prepare, good) => {
     const pack = newPack({ isCompressible: true });
     await prepare(pack);
@@ -360,18 +360,18 @@ describe('damaged and corrupt data', () => {
   });
 
   test.each<[string, (pack: SamplePack) => Buffer]>([
-    ['an unknown record', () => record(9, 1)],
+    ['an unknown record kind', () => record(9, 1)],
     ['an empty record', () => record(PLAIN, 0)],
     ['more chunks than requested', () => record(PLAIN, 9)],
-    ['a huge frame', () => record(FRAME, 0xffffff)],
-    ['a bomb', () => frameOf(Buffer.alloc(2 ** 24))],
-    ['a frame of nothing', () => frameOf(Buffer.alloc(0))],
-    ['a frame that ends within a chunk', (pack) => frameOf(pack.run(0, 2).subarray(0, -1))],
+    ['an oversized frame', () => record(FRAME, 0xffffff)],
+    ['a decompression bomb', () => frameOf(Buffer.alloc(2 ** 24))],
+    ['an empty frame', () => frameOf(Buffer.alloc(0))],
+    ['a frame that ends in the middle of a chunk', (pack) => frameOf(pack.run(0, 2).subarray(0, -1))],
     ['a frame with more chunks than requested', (pack) => frameOf(Buffer.concat([pack.bytes, pack.chunk(0)]))],
-    ['a frame with bytes after it', (pack) => frameRecord(Buffer.concat([zstdCompressSync(pack.bytes), Buffer.of(0)]))],
-    ['a frame of other chunks', (pack) => frameOf(pack.run(4, 4))],
+    ['a frame with trailing bytes', (pack) => frameRecord(Buffer.concat([zstdCompressSync(pack.bytes), Buffer.of(0)]))],
+    ['a frame with the wrong chunks', (pack) => frameOf(pack.run(4, 4))],
     ['a frame that is not zstd', () => frameRecord(Buffer.alloc(50, 1))],
-    ['bytes after the end', () => Buffer.concat([absentRecord(8), absentRecord(1)])],
+    ['bytes after the end of the response', () => Buffer.concat([absentRecord(8), absentRecord(1)])],
   ])('reports a source as corrupt if it sends %s', async (_, answer) => {
     const pack = newPack({ isCompressible: true, chunkBytes: () => 3000 });
     const source = await rawServer((_request, socket) => socket.write(answer(pack)));

@@ -89,5 +89,5 @@ function turnAt(pieces: readonly Piece[], offset: number): number {
     end += bytes.length;
     if (offset < end) return turn;
   }
-  throw new Error(`no piece of the connection holds byte ${offset}`);
+  throw new Error(`byte ${offset} is beyond the data recorded for this connection`);
 }

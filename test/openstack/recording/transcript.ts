@@ -18,7 +18,7 @@ export function transcribe(exchanges: readonly Exchange[], outcomes: readonly st
         .filter(({ startLine }) => !startLine.includes(' 100 ')) // uWSGI never sends 100 Continue
         .flatMap((answer) => linesOf('<', answer, neutral, { showsBody: true })),
     ];
-    if (answers.length === 0) lines.push('< (no answer)');
+    if (answers.length === 0) lines.push('< (no response)');
     return lines.join('\n');
   });
   return [...spoken, ...outcomes.map(neutral)];
@@ -41,7 +41,7 @@ function linesOf(
   }
   // The body is omitted for incomplete exchanges: if the server rejects a request early, the amount sent varies.
   if (showsBody && message.body.length > 0) lines.push(...bodyOf(message, neutral).split('\n'));
-  if (!message.isWhole && sign === '<') lines.push('(cut)');
+  if (!message.isWhole && sign === '<') lines.push('(truncated)');
   return lines.map((line) => `${sign} ${line}`);
 }
 

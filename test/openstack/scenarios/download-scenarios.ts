@@ -34,7 +34,7 @@ async function eachHeader(stage: Stage, path: string, name: string, values: read
 
 export const downloadScenarios: readonly Scenario[] = [
   {
-    title: 'a file with every kind of Range, before it was ever read as a whole and after',
+    title: 'handles every kind of Range header, before and after the first full download',
     statuses:
       '206 206 206 206 206 206 206 206 416 416 400 416 206 416 416 416 416 206 206 206 416 416 200 200 206 206 206 206 206 206 206 206 416 416 400 416 206 416 416 416 416 206 206 206 416 416 206 206 416 200 200 200 200 206',
     async run(stage) {
@@ -51,7 +51,7 @@ export const downloadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'a small file, and one of no bytes',
+    title: 'serves a small image and an empty image',
     statuses: '200 206 416 400 200 200 416 416 400',
     async run(stage) {
       await withImage(stage, small, async (file) => {
@@ -66,7 +66,7 @@ export const downloadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'an image whose data was never sent',
+    title: 'handles downloads of an image whose data was never uploaded',
     statuses: '200 204 400',
     async run(stage) {
       await withImage(stage, undefined, async (file, image) => {
@@ -77,7 +77,7 @@ export const downloadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'methods that Glance does not know of',
+    title: 'handles HTTP methods that Glance does not support',
     statuses: '405 405 200 405 405 415 405 405 405 200 415 405 405',
     async run(stage) {
       await withImage(stage, large, async (file, image) => {
@@ -91,7 +91,7 @@ export const downloadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'odd paths',
+    title: 'handles unusual and malformed request paths',
     statuses: '200 200 404 200 404 200 200 200 200 200 200 200 404 404 200 200 404 404 404 404 404 404 200 300 300 300',
     async run(stage) {
       await withImage(stage, large, async (file, image, id) => {
@@ -128,7 +128,7 @@ export const downloadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'a GET with a body',
+    title: 'handles GET and DELETE requests that have a body',
     statuses: '400 200 400 200 400',
     async run(stage) {
       await withImage(stage, large, async (file, image) => {
@@ -143,7 +143,7 @@ export const downloadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'a store that has lost its file',
+    title: 'handles downloads of an image whose file is missing from the Glance store',
     statuses: '200 204 204 416',
     async run(stage) {
       await withImage(stage, makeBytes('lost', large.length), async (file, image, id) => {

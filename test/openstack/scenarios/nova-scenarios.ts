@@ -19,12 +19,13 @@ async function sameFile(path: string, bytes: Uint8Array): Promise<void> {
   const found = createHash('sha256')
     .update(await readFile(path))
     .digest('hex');
-  if (found !== createHash('sha256').update(bytes).digest('hex')) throw new Error(`${path} holds other bytes`);
+  if (found !== createHash('sha256').update(bytes).digest('hex'))
+    throw new Error(`${path} does not contain the expected data`);
 }
 
 export const novaScenarios: readonly Scenario[] = [
   {
-    title: 'Nova downloads an image twice',
+    title: 'lets Nova download the same image twice',
     statuses: '200 200 200 200',
     async run(stage) {
       const id = await makeImage(stage);
@@ -37,7 +38,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'Nova unshelves, which deletes the image, and cannot do it again',
+    title: 'lets Nova unshelve once, and fails a second unshelve because the snapshot was deleted',
     statuses: '200 200 200 200 200 200 204 404',
     async run(stage) {
       const id = await makeImage(stage);
@@ -48,7 +49,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'Nova shelves and unshelves',
+    title: 'lets Nova shelve and unshelve an instance',
     statuses: '200 201 200 200 200 200 200 200 200 200 200 204 200 200 200 200 200 200 200 200 204',
     async run(stage) {
       const id = await makeImage(stage);
@@ -64,7 +65,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'Nova with the token of another project finds nothing',
+    title: "hides a private image from Nova when it uses another project's token",
     statuses: '404 404 404 404',
     async run(stage) {
       const id = await makeImage(stage);
@@ -77,7 +78,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'Nova of a project that an image is shared with downloads it, and may not delete it',
+    title: "lets Nova download, but not delete, an image shared with the caller's project",
     statuses: '200 200 200 403 200 200',
     async run(stage) {
       const id = await makeImage(stage, 'shared');
@@ -95,7 +96,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'a deactivated image is had by the administrator only',
+    title: 'allows only an administrator to download a deactivated image',
     statuses: '200 200 200 403 200 200',
     async run(stage) {
       const id = await makeImage(stage);
@@ -109,7 +110,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'a deleted image, and one that never was',
+    title: 'returns 404 to Nova for a deleted image and for an unknown image',
     statuses: '200 200 204 404 404 404 404 404',
     async run(stage) {
       const id = await makeImage(stage);
@@ -125,7 +126,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'a token that is none',
+    title: 'rejects requests from Nova with an invalid token',
     statuses: '401 401 401',
     async run(stage) {
       const id = await makeImage(stage);
@@ -137,7 +138,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'an image without data is unacceptable to Nova',
+    title: 'makes Nova reject an image that has no data',
     statuses: '200 204',
     async run(stage) {
       const image = await stage.straight(stage.alice).createImage({ name: 'queued', diskFormat: 'raw' });
@@ -146,7 +147,7 @@ export const novaScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'Nova sends its own token beside the user’s',
+    title: "lets Nova unshelve when it sends a service token along with the user's token",
     statuses: '200 200 200 200 200 200 204',
     async run(stage) {
       const id = await makeImage(stage);

@@ -6,7 +6,7 @@ const nobody: Identity = { userId: '', projectId: '', token: 'nobody' };
 
 export const permissionScenarios: readonly Scenario[] = [
   {
-    title: 'no token, a bad one, and one of another project, in every form of an error',
+    title: "rejects a missing token, an invalid token and another project's token, in every error format",
     statuses:
       '200 401 401 401 401 401 401 401 401 401 401 401 401 401 401 401 404 404 404 404 404 404 404 404 404 404 404 404 404 200 400 401 401 401 401 401 401 404 404 404',
     async run(stage) {
@@ -32,7 +32,7 @@ export const permissionScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'a shared image before, while and after it is shared',
+    title: 'gives another project access to an image only while the image is shared with it',
     statuses: '404 200 409 200 200 200 200 200 206 403 403 200 204 404 200',
     async run(stage) {
       const { alice, bob } = stage;
@@ -64,7 +64,7 @@ export const permissionScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'an image that is deactivated and reactivated, one that is public, one that is protected',
+    title: 'enforces permissions on deactivated, reactivated, public and protected images',
     statuses: '200 204 403 403 403 403 200 200 204 200 200 200 403 200 403 200 204 404 404 404 404',
     async run(stage) {
       const { alice, admin, bob } = stage;

@@ -3,7 +3,7 @@ import { json, large, octets, patch, small, withImage } from './with-image.ts';
 
 export const recordScenarios: readonly Scenario[] = [
   {
-    title: 'lists with filters, schemas, versions and what else there is',
+    title: 'handles filtered image lists, schemas, versions and other endpoints',
     statuses:
       '200 200 200 200 200 400 200 200 300 300 200 200 401 302 401 404 200 200 300 300 401 404 200 200 200 200 200 200 200 200 404 403 200 403',
     async run(stage) {
@@ -35,7 +35,7 @@ export const recordScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'changes of the record: patches, tags, import and stage',
+    title: 'handles image metadata patches, tags, import and staging',
     statuses: '200 200 409 403 403 400 415 200 204 204 204 404 400 404 404 400 400 500 400 400 201',
     async run(stage) {
       const { alice } = stage;

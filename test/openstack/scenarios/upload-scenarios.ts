@@ -6,7 +6,8 @@ const UNKNOWN = '00000000-0000-4000-8000-000000000000';
 
 export const uploadScenarios: readonly Scenario[] = [
   {
-    title: 'uploads: with a length, in chunks, after a question, of nothing, and a second time',
+    title:
+      'handles uploads with a Content-Length, chunked encoding, Expect: 100-continue or no data, and rejects a second upload',
     statuses:
       '204 200 200 409 409 200 204 200 200 409 409 200 204 200 200 409 409 200 204 200 200 409 409 200 204 200 200 409 409 200 204 200 200 409 409 200',
     async run(stage) {
@@ -32,7 +33,7 @@ export const uploadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'uploads that Glance refuses leave the image as it was',
+    title: 'leaves an image unchanged when Glance rejects its upload',
     statuses: '201 400 204 415 415 415 413 200 204 200 204 200 404',
     async run(stage) {
       const { alice } = stage;
@@ -60,7 +61,7 @@ export const uploadScenarios: readonly Scenario[] = [
     },
   },
   {
-    title: 'what is uploaded is deleted at once, and its name is free for no other',
+    title: 'deletes an image right after its upload, and does not allow its ID to be reused',
     statuses: '201 409 204 200 204 404 404 409',
     async run(stage) {
       const { alice } = stage;

@@ -193,7 +193,7 @@ async function takeTheRest(path: string): Promise<void> {
 }
 
 function never(): never {
-  throw new Error('there are twelve packs');
+  throw new Error('expected twelve sample packs');
 }
 
 console.log(

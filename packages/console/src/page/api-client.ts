@@ -43,7 +43,7 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
       response = await deps.fetch(path, { ...init, headers, cache: 'no-store', credentials: 'omit' });
     } catch (error) {
       if (init.signal?.aborted) throw error;
-      throw new ApiError('gone', 'the daemon does not answer');
+      throw new ApiError('gone', 'the daemon is not responding');
     }
     if (response.ok) return response;
     throw new ApiError(kinds[response.status] ?? 'refused', await messageOf(response));
@@ -52,7 +52,7 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
     async get<T>(path: string, signal?: AbortSignal) {
       const response = await send(path, signal ? { signal } : {});
       const answer = (await response.json().catch(() => {
-        throw new ApiError('gone', 'the connection to the daemon broke');
+        throw new ApiError('gone', 'the connection to the daemon was lost');
       })) as (T & { readonly event?: unknown; readonly error?: unknown }) | null;
       // A long-running call sends status 200 up front, so a later failure is reported in the body.
       if (answer?.event === 'error') throw new ApiError('refused', wordsOf(answer.error));
@@ -63,7 +63,8 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
       const text = await response.text().catch(() => ''); // a missing final event is reported below
       const last = parsed(text.trim().split('\n').at(-1) ?? '');
       if (last.event === 'error') throw new ApiError('refused', wordsOf(last.error));
-      if (last.event !== 'done') throw new ApiError('gone', 'the connection to the daemon broke before it answered');
+      if (last.event !== 'done')
+        throw new ApiError('gone', 'the connection to the daemon was lost before it responded');
       return last.result as T;
     },
   };
@@ -71,7 +72,7 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
 
 async function messageOf(response: Response): Promise<string> {
   // If the body contains no error message, report the HTTP status instead.
-  return wordsOf(parsed(await response.text().catch(() => '')).error) || `the daemon answered ${response.status}`;
+  return wordsOf(parsed(await response.text().catch(() => '')).error) || `the daemon returned HTTP ${response.status}`;
 }
 
 function parsed(text: string): Readonly<Record<string, unknown>> {

@@ -125,7 +125,7 @@ function Session({ query }: { query: Query<SessionSummary> }): VNode {
       </p>
       {error && (
         <button type="button" onClick={again}>
-          Try now
+          Retry now
         </button>
       )}
     </>
@@ -133,7 +133,7 @@ function Session({ query }: { query: Query<SessionSummary> }): VNode {
 }
 
 function sentenceOf({ kind, message }: ApiError): string {
-  return kind === 'gone' ? 'No answer.' : `${message}.`;
+  return kind === 'gone' ? 'No response.' : `${message}.`;
 }
 
 function SignIn({ refusal, enter }: { refusal: string; enter: (token: string) => void }): VNode {
@@ -166,7 +166,7 @@ function SignIn({ refusal, enter }: { refusal: string; enter: (token: string) =>
         />
         <button type="submit">Open the console</button>
         <p class="quiet">
-          Run <code>quarry console</code> on the host, and open the address that it prints. The browser keeps its token
+          Run <code>quarry console</code> on the host and open the URL that it prints. The browser stores the token
           until this tab is closed.
         </p>
       </form>

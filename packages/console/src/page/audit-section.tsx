@@ -52,7 +52,7 @@ export function AuditSection(): VNode {
         <>
           {session?.role === 'seeder' && (
             <p class="notice">
-              To see which hosts got a private image, run <code>quarry audit --image IMAGE</code>.
+              To see which hosts received a private image, run <code>quarry audit --image IMAGE</code>.
             </p>
           )}
           <Table

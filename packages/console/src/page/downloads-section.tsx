@@ -31,7 +31,7 @@ const RUNNING: readonly Column<Running>[] = [
   { title: 'Purpose', show: purposeText, by: purposeText },
   { title: 'Sources', show: ({ bytesBySource }) => sourcesText(bytesBySource) },
   {
-    title: 'Done',
+    title: 'Progress',
     show: ({ doneBytes, totalBytes }) =>
       totalBytes === null
         ? formatBytes(doneBytes)
@@ -43,7 +43,7 @@ const RUNNING: readonly Column<Running>[] = [
     by: ({ bytesPerSecond }) => bytesPerSecond,
   },
   {
-    title: 'Left',
+    title: 'Remaining',
     show: ({ etaMs }) => (etaMs === null ? '–' : formatDuration(etaMs)),
     by: ({ etaMs }) => etaMs ?? -1,
   },
@@ -53,12 +53,12 @@ const ENDED: readonly Column<Ended>[] = [
   { title: 'Image', show: ({ image }) => image, by: ({ image }) => image },
   { title: 'Host', show: hostName, by: hostName },
   { title: 'Purpose', show: purposeText, by: purposeText },
-  { title: 'Began', show: ({ beganAtMs }) => formatDateTime(beganAtMs), by: ({ beganAtMs }) => beganAtMs },
-  { title: 'Took', show: ({ durationMs }) => formatDuration(durationMs), by: ({ durationMs }) => durationMs },
+  { title: 'Started', show: ({ beganAtMs }) => formatDateTime(beganAtMs), by: ({ beganAtMs }) => beganAtMs },
+  { title: 'Duration', show: ({ durationMs }) => formatDuration(durationMs), by: ({ durationMs }) => durationMs },
   { title: 'Size', show: ({ imageBytes }) => formatBytes(imageBytes), by: ({ imageBytes }) => imageBytes },
   { title: 'Sources', show: ({ bytesBySource }) => sourcesText(bytesBySource) },
   {
-    title: 'Main reason',
+    title: 'Main cause',
     show: ({ isOk, cause }) => (isOk ? withShortPeers(cause) : <span class="failed">✕ {withShortPeers(cause)}</span>),
     by: ({ isOk }) => Number(!isOk),
   },
@@ -88,7 +88,7 @@ export function DownloadsSection(): VNode {
       <QueryContent query={ended} what="recent downloads">
         {(rows) =>
           rows.length === 0 ? (
-            <p class="quiet">None. Only a seeder sees those of other hosts.</p>
+            <p class="quiet">None. Downloads on other hosts are visible only on a seeder.</p>
           ) : (
             <Table
               label="Recent downloads"
@@ -111,11 +111,11 @@ function Explanation({ fetch }: { fetch: Ended }): VNode {
   const path = `${summaryPaths.fetches}/${encodeURIComponent(fetch.fetch)}?host=${encodeURIComponent(fetch.node)}`;
   const query = useQuery<DownloadExplanation>(path, ONCE_MS);
   return (
-    <section class="card" aria-label="Reasons for the duration">
+    <section class="card" aria-label="Time breakdown">
       <h4>
         {fetch.image} on {hostName(fetch)}
       </h4>
-      <QueryContent query={query} what="the reasons for the duration">
+      <QueryContent query={query} what="the time breakdown">
         {({ words, waits, durationMs }) => (
           <>
             {words.map((text) => (

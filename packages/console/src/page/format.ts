@@ -29,16 +29,16 @@ export function formatElapsed(ms: number): string {
 
 /** Formats a fraction as a percentage, without ever rounding to 0% or 100%. */
 export function formatPercent(part: number): string {
-  if (part <= 0) return '0\u00a0%';
-  if (part >= 1) return '100\u00a0%';
+  if (part <= 0) return '0%';
+  if (part >= 1) return '100%';
   const percent = Math.min(99.9, Math.max(0.1, part * 100));
-  return `${percent < 10 || percent > 99 ? percent.toFixed(1) : percent.toFixed(0)}\u00a0%`;
+  return `${percent < 10 || percent > 99 ? percent.toFixed(1) : percent.toFixed(0)}%`;
 }
 
 export function formatCount(count: number): string {
   return Math.round(count)
     .toString()
-    .replaceAll(/\B(?=(\d{3})+$)/g, '\u202f');
+    .replaceAll(/\B(?=(\d{3})+$)/g, ',');
 }
 
 const two = (value: number): string => String(value).padStart(2, '0');

@@ -3,7 +3,7 @@ import type { BytesBySource, HostProgress, Savings } from '@quarry/summaries';
 import { counted, formatElapsed, formatPercent, withShortPeers } from './format.ts';
 
 export const SOURCES: readonly { readonly source: keyof BytesBySource; readonly name: string }[] = [
-  { source: 'local', name: 'own disk' },
+  { source: 'local', name: 'local disk' },
   { source: 'peer', name: 'other hosts' },
   { source: 'seeder', name: 'seeders' },
   { source: 'origin', name: 'Glance' },
@@ -67,7 +67,7 @@ function doneText({ downloads: { done }, elapsedMs }: HostProgress): string {
 }
 
 export function causeText({ cause }: HostProgress): string {
-  return cause === '' ? 'not known' : withShortPeers(cause);
+  return cause === '' ? 'unknown' : withShortPeers(cause);
 }
 
 /** Returns the bytes that would be read from the Glance store without Quarry. */

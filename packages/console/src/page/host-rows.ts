@@ -34,7 +34,7 @@ export function needsApproval({ state, listed }: HostRow): boolean {
 }
 
 export function stateText(row: HostRow): string {
-  const text = row.state === 'silent' ? 'absent' : row.state;
+  const text = row.state === 'silent' ? 'offline' : row.state;
   if (!needsApproval(row)) return text;
   return row.state === 'ok' ? 'waiting' : `waiting, ${text}`;
 }

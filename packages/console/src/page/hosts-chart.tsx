@@ -24,14 +24,15 @@ export function HostsChart(props: { hosts: readonly HostProgress[]; children?: C
     return (
       <section class="card">
         <h3>Hosts</h3>
-        <p class="empty">No downloads yet. When hosts download images, each host gets a bar here.</p>
+        <p class="empty">No downloads yet. Each host will appear here as a bar once it downloads an image.</p>
         {props.children}
       </section>
     );
   const running = hosts.filter(isRunning).length;
   const all = counted(hosts.length, 'host');
-  const title = running > 0 ? `${formatCount(running)} of ${all} downloading` : `${all}: time, and source of the data`;
-  const label = `${title}. One bar for each host, coloured by source. The list "Slowest hosts" names the first ones.`;
+  const title =
+    running > 0 ? `${formatCount(running)} of ${all} downloading` : `${all}: download time and data sources`;
+  const label = `${title}. One bar per host, colored by data source. The "Slowest hosts" list describes the first few.`;
   return (
     <>
       <section class="card wide">
@@ -43,7 +44,7 @@ export function HostsChart(props: { hosts: readonly HostProgress[]; children?: C
         {props.children}
       </section>
       <section class="card side">
-        <h3>Slowest hosts, and why</h3>
+        <h3>Slowest hosts</h3>
         <ol>
           {hosts.slice(0, SLOWEST).map((host, index) => (
             <li key={index}>
@@ -72,7 +73,7 @@ function tooltipOf(host: HostProgress): string[] {
     `${counted(downloads.running + downloads.done + downloads.failed, 'download')}, ${formatBytes(totalBytes)}`,
     stateText(host),
     sourcesText(bytesBySource),
-    `Main reason: ${causeText(host)}`,
+    `Main cause: ${causeText(host)}`,
   ].filter((line) => line !== '');
 }
 
@@ -85,9 +86,9 @@ function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfig
     stacked: true,
     grid: { display: false },
     ticks: { color, display: hosts.length <= MAX_NAMED_COLUMNS, autoSkip: false },
-    title: { color, display: !hasRows, text: '← slowest        one bar for each host        fastest →' },
+    title: { color, display: !hasRows, text: '← slowest        one bar per host        fastest →' },
   };
-  const valueText = (value: number): string => (isOver ? formatElapsed(value) : `${value}\u00a0%`);
+  const valueText = (value: number): string => (isOver ? formatElapsed(value) : `${value}%`);
   const values = {
     stacked: true,
     min: 0,

@@ -20,7 +20,7 @@ const LIST_COLUMNS: readonly Column<HostRow>[] = [
   { title: 'Group', show: groupOf, by: groupOf },
   { title: 'Last contact', show: contactText, by: contactText },
   {
-    title: 'Keeps for others',
+    title: 'Stored for others',
     show: ({ listed }) => typeof listed?.keptBytes === 'number' && formatBytes(listed.keptBytes),
     by: ({ listed }) => listed?.keptBytes ?? 0,
   },
@@ -45,12 +45,12 @@ const columnsFor = (tracker: string | null, hasList: boolean): readonly Column<H
   },
   { title: 'Downloads', show: ({ stats }) => stats?.fetches, by: ({ stats }) => stats?.fetches ?? 0 },
   {
-    title: 'Receives',
+    title: 'Receiving',
     show: ({ stats }) => stats && formatRate(stats.receivedBytesPerSecond),
     by: ({ stats }) => stats?.receivedBytesPerSecond ?? 0,
   },
   {
-    title: 'Sends',
+    title: 'Sending',
     show: ({ stats }) => stats && formatRate(stats.sentBytesPerSecond),
     by: ({ stats }) => stats?.sentBytesPerSecond ?? 0,
   },
@@ -94,8 +94,8 @@ export function HostsSection(): VNode {
 function ApprovalNotice(): VNode {
   return (
     <p class="notice warning">
-      A waiting host keeps no shelved disks for others. If it is yours, run <code>quarry hosts approve HOST</code> on a
-      seeder.
+      A host that is awaiting approval does not store shelved snapshots for other hosts. If the host is yours, run{' '}
+      <code>quarry hosts approve HOST</code> on a seeder.
     </p>
   );
 }
@@ -112,8 +112,8 @@ function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; aga
     </button>
   );
   const ban = (): void => {
-    const why = prompt(`All hosts will refuse ${name}. Why?`)?.trim();
-    if (why) change.run('/v1/ban', { peer, reason: why, isClusterWide: true }, `All hosts refuse ${name}.`);
+    const why = prompt(`All hosts will refuse connections from ${name}. Reason for the ban:`)?.trim();
+    if (why) change.run('/v1/ban', { peer, reason: why, isClusterWide: true }, `${name} is now banned on all hosts.`);
   };
   return (
     <section class="card" aria-label="Selected host">
@@ -126,14 +126,19 @@ function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; aga
       {reason !== undefined && <p>Banned: {reason}</p>}
       <ReadOnly />
       <div class="tools">
-        {state === 'removed' && <p>This certificate has ended.</p>}
+        {state === 'removed' && <p>This certificate is no longer valid.</p>}
         {state === 'banned' &&
-          button('End the ban', '/v1/unban', { peer, isClusterWide: true }, `All hosts accept ${name} again.`)}
+          button('Unban', '/v1/unban', { peer, isClusterWide: true }, `${name} is no longer banned on any host.`)}
         {state !== 'banned' && state !== 'removed' && (
           <>
-            {button('Drain', '/v1/drain', node, 'This host takes no new images. Its copies move to other hosts.')}
-            {button('End drain', '/v1/undrain', node, 'This host takes new images again.')}
-            {role === 'seeder' && button('Pause', '/v1/pause', node, 'Paused: this host does not read from Glance.')}
+            {button(
+              'Drain',
+              '/v1/drain',
+              node,
+              'This host no longer accepts new images. Its replicas will move to other hosts.',
+            )}
+            {button('Undrain', '/v1/undrain', node, 'This host accepts new images again.')}
+            {role === 'seeder' && button('Pause', '/v1/pause', node, 'Paused: this host no longer reads from Glance.')}
             {role === 'seeder' && button('Resume', '/v1/resume', node, 'Resumed: this host reads from Glance again.')}
             {!isSelf && (
               <button type="button" disabled={change.isOff} onClick={ban}>

@@ -21,7 +21,7 @@ const COLUMNS: readonly Column<ImageListing>[] = [
   { title: 'Owner', show: ({ dedupScope }) => dedupScope, by: ({ dedupScope }) => dedupScope },
   {
     title: 'Notes',
-    show: ({ isPinned, isTrusted }) => [isPinned ? 'pinned' : '', isTrusted ? '' : 'not trusted'].join(' '),
+    show: ({ isPinned, isTrusted }) => [isPinned ? 'pinned' : '', isTrusted ? '' : 'untrusted'].join(' '),
   },
 ];
 
@@ -54,7 +54,7 @@ function Image({ image: { image, name }, again }: { image: ImageListing; again: 
   const { value: copies } = useQuery<number | null>(`${summaryPaths.copies}/${encodeURIComponent(image)}`, EVERY_MS);
   const purge = (isClusterWide: boolean): void => {
     const where = isClusterWide ? 'all hosts' : 'this host';
-    if (confirm(`Delete ${name} from ${where}? It stays in Glance.`))
+    if (confirm(`Delete ${name} from ${where}? The image will remain in Glance.`))
       change.run('/v1/purge', { what: image, isClusterWide }, `Deleted ${name} from ${where}.`);
   };
   return (
@@ -64,9 +64,7 @@ function Image({ image: { image, name }, again }: { image: ImageListing; again: 
         <code>{image}</code>
       </p>
       {typeof copies === 'number' && (
-        <p>
-          Number of other compute hosts that have each part of this image: {copies === 0 ? 'none' : `${copies} or more`}
-        </p>
+        <p>Replicas of each chunk on other compute hosts: {copies === 0 ? 'none' : `${copies} or more`}</p>
       )}
       <ReadOnly />
       <div class="tools">

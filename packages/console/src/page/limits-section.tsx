@@ -7,10 +7,10 @@ import { ReadOnly, useChange, usePage } from './page.tsx';
 type LimitName = keyof Limits;
 
 const LIMITS: readonly { readonly name: LimitName; readonly title: string; readonly isOfCluster: boolean }[] = [
-  { name: 'originBytesPerSecond', title: 'Reads from Glance, all hosts together', isOfCluster: true },
-  { name: 'originReads', title: 'Simultaneous reads from Glance, all hosts together', isOfCluster: true },
-  { name: 'uploadBytesPerSecond', title: 'Sent by this host to others', isOfCluster: false },
-  { name: 'downloadBytesPerSecond', title: 'Received by this host from others', isOfCluster: false },
+  { name: 'originBytesPerSecond', title: 'Read rate from Glance (cluster-wide)', isOfCluster: true },
+  { name: 'originReads', title: 'Concurrent reads from Glance (cluster-wide)', isOfCluster: true },
+  { name: 'uploadBytesPerSecond', title: 'Upload rate from this host to peers', isOfCluster: false },
+  { name: 'downloadBytesPerSecond', title: 'Download rate from peers to this host', isOfCluster: false },
 ];
 
 export function LimitsSection(): VNode {
@@ -20,8 +20,8 @@ export function LimitsSection(): VNode {
       <ReadOnly />
       {session && LIMITS.map((limit) => <Limit key={limit.name} {...limit} value={session.limits[limit.name]} />)}
       <p class="quiet">
-        Limits on Glance apply on all hosts that trust this one, also after a restart. The others last until this daemon
-        stops.
+        Glance limits apply to all hosts that trust this host, and persist across restarts. The other limits last until
+        this daemon stops.
       </p>
     </>
   );
@@ -72,7 +72,7 @@ function Limit(props: { name: LimitName; title: string; isOfCluster: boolean; va
         <button type="submit" disabled={change.isOff || amount === undefined}>
           Set
         </button>
-        {isWrong && <span class="failed">This is not a limit.</span>}
+        {isWrong && <span class="failed">Invalid limit.</span>}
       </div>
       {change.outcome}
     </form>

@@ -31,19 +31,19 @@ export function OriginChart({ store, ceiling, aloneBytes, timeText }: OriginChar
   const samples = Math.max(1, sentBytes.length, without.length);
   const endMs = samples * everyMs;
   const lines: Line[] = [{ name: 'with Quarry', tone: 'seeder', points: pointsOf(sentBytes, everyMs) }];
-  const name = aloneBytes ? 'Glance alone, measured' : 'needed without Quarry';
+  const name = aloneBytes ? 'measured without Quarry' : 'needed without Quarry';
   if (without.length > 0) lines.push({ name, tone: 'muted', points: pointsOf(without, everyMs) });
-  const peaks = lines.map((line) => `${line.name}: at most ${formatRate(peakOf([line]))}`);
+  const peaks = lines.map((line) => `${line.name}: peak ${formatRate(peakOf([line]))}`);
   if (ceiling) {
     const { name, bytesPerSecond: y } = ceiling;
     const points = [0, endMs].map((x) => ({ x, y }));
     lines.unshift({ name: `${name} ${formatRate(y)}`, tone: 'ink', isDashed: true, points });
   }
-  const label = `Data that leaves the store over time; ${peaks.join('; ')}`;
+  const label = `Glance store throughput over time; ${peaks.join('; ')}`;
   return (
     <section class="card wide">
       <div class="heading">
-        <h3>Leaves the store</h3>
+        <h3>Store throughput over time</h3>
         <Legend items={lines} />
       </div>
       <Canvas label={label} configure={() => configure(lines, endMs, timeText)} />

@@ -38,7 +38,8 @@ function Picture({ overview }: { overview: Overview }): VNode {
   const startMs = overview.atMs - store.sentBytes.length * store.everyMs;
   const use = ceiling ? [useText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
   const need = ceiling && delivered > 0 ? [useText(delivered, ceiling, 'the')] : [];
-  const saving = delivered > sent ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it` : 'what hosts receive';
+  const saving =
+    delivered > sent ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it` : 'data received by hosts';
   return (
     <div class="picture">
       <VerdictCard
@@ -49,9 +50,9 @@ function Picture({ overview }: { overview: Overview }): VNode {
         {overview.shelved && overview.shelved.snapshots > 0 && <ShelvedLine {...overview.shelved} />}
       </VerdictCard>
       <Tile
-        title={isWholeCluster ? 'Leaves the store now' : 'From the store to this host'}
+        title={isWholeCluster ? 'Store throughput' : 'Store throughput to this host'}
         value={formatRate(sent)}
-        notes={ceiling ? use : ['no limit, link speed not known']}
+        notes={ceiling ? use : ['no limit, link speed unknown']}
       />
       <Tile title="Needed without Quarry" value={formatRate(delivered)} notes={[...need, saving]} />
       <SavedTile title="Saved today" savings={overview.saved?.today} />
@@ -77,7 +78,7 @@ function Checks({ ofCluster }: { ofCluster: readonly Finding[] }): VNode {
   const ofHost = (health.value?.findings ?? []).filter(({ check }) => !ofCluster.some((one) => one.check === check));
   const findings = [...ofCluster, ...ofHost];
   const passed = findings.filter(({ level }) => level === 'ok');
-  const paused = 'This host is paused and does not read from Glance. A paused seeder also sends no data.';
+  const paused = 'This host is paused and is not reading from Glance. A paused seeder also sends no data.';
   const problems: Problem[] = [
     ...(session?.isPaused ? [{ level: 'warning', text: paused } as const] : []),
     ...findings.flatMap(({ level, ...finding }) =>

@@ -23,7 +23,7 @@ export const PageProvider: Provider<PageContext | undefined> = Context.Provider;
 
 export function usePage(): PageContext {
   const context = useContext(Context);
-  if (!context) throw new TypeError('there is no page around this');
+  if (!context) throw new TypeError('usePage must be called inside a PageProvider');
   return context;
 }
 
@@ -133,7 +133,7 @@ export function ReadOnly(): VNode | null {
   if (session === undefined || session.mayControl) return null;
   return (
     <p class="notice">
-      This session can only read. To make changes, run <code>quarry console --role control</code>.
+      This session is read-only. To make changes, run <code>quarry console --role control</code>.
     </p>
   );
 }
@@ -172,11 +172,11 @@ export function Table<Row>(props: {
     <>
       <div class="tools">
         <label>
-          Find <input type="search" value={find} onInput={(event) => setFind(event.currentTarget.value)} />
+          Search <input type="search" value={find} onInput={(event) => setFind(event.currentTarget.value)} />
         </label>
         <p class="quiet" role="status">
           {formatCount(found.length)} of {formatCount(rows.length)}
-          {found.length > MAX_ROWS && `, the first ${MAX_ROWS} are shown`}
+          {found.length > MAX_ROWS && `, showing the first ${MAX_ROWS}`}
         </p>
       </div>
       <div class="scroll card" tabIndex={0} role="group" aria-label={label}>

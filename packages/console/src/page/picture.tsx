@@ -20,8 +20,8 @@ export function VerdictCard(props: {
       </p>
       {slowest && (
         <p>
-          Slowest host{verdict.kind === 'idle' && !isRunning(slowest) && ' of the last downloads'}:{' '}
-          <b>{slowest.host}</b> ({stateText(slowest)}). Main reason: <b>{causeText(slowest)}</b>.
+          Slowest host{verdict.kind === 'idle' && !isRunning(slowest) && ' in the most recent downloads'}:{' '}
+          <b>{slowest.host}</b> ({stateText(slowest)}). Main cause: <b>{causeText(slowest)}</b>.
         </p>
       )}
       {props.children}
@@ -45,7 +45,7 @@ export function Tile({ title, value, notes }: { title: string; value: string; no
 }
 
 export function SavedTile({ title, savings }: { title: string; savings: Savings | null | undefined }): VNode {
-  if (!savings) return <Tile title={title} value="–" notes={['not counted']} />;
+  if (!savings) return <Tile title={title} value="–" notes={['not measured']} />;
   const baseline = baselineOf(savings);
   if (baseline === 0) return <Tile title={title} value="–" notes={['no downloads yet']} />;
   const { sharing, compression } = savedBytes(savings);
@@ -53,7 +53,7 @@ export function SavedTile({ title, savings }: { title: string; savings: Savings 
     <Tile
       title={`${title}: ${formatPercent((sharing + compression) / baseline)}`}
       value={formatBytes(sharing + compression)}
-      notes={[`${formatBytes(sharing)} by sharing`, `${formatBytes(compression)} by compression`]}
+      notes={[`${formatBytes(sharing)} from sharing`, `${formatBytes(compression)} from compression`]}
     />
   );
 }

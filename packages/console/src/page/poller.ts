@@ -50,7 +50,7 @@ export function createPoller<T>(clock: PageClock, options: PollOptions<T>): Poll
     const controller = new AbortController();
     requesting = controller;
     const giveUp = clock.after(Math.max(TIMEOUT_MS, options.everyMs), () =>
-      controller.abort(new ApiError('gone', 'the daemon does not answer')),
+      controller.abort(new ApiError('gone', 'the daemon is not responding')),
     );
     try {
       const value = await options.read(controller.signal);
@@ -90,7 +90,7 @@ export function createPoller<T>(clock: PageClock, options: PollOptions<T>): Poll
     stop() {
       isStopped = true;
       cancel();
-      requesting?.abort(new ApiError('gone', 'the page looks elsewhere'));
+      requesting?.abort(new ApiError('gone', 'polling was stopped'));
     },
   };
 }

@@ -16,7 +16,7 @@ function Report({ report }: { report: LoadTestReport }): VNode {
   const atEnd = slowestFirst(frames.at(-1)?.hosts ?? []);
   const compared = (text: (outcome: StormOutcome) => string, ratio = ''): { value: string; notes: string[] } => ({
     value: text(quarry),
-    notes: alone ? [`Glance alone: ${text(alone)}`, ratio] : ['Glance alone was not played'],
+    notes: alone ? [`Without Quarry: ${text(alone)}`, ratio] : ['Not run without Quarry'],
   });
   const without = alone ? stormVerdict({ ...store, sentBytes: alone.sentBytes }, []) : undefined;
   // Times and sizes are comparable only if both runs did the same work.
@@ -35,12 +35,12 @@ function Report({ report }: { report: LoadTestReport }): VNode {
           <VerdictCard
             verdict={stormVerdict(store, atEnd)}
             slowest={atEnd[0]}
-            note={without && `Glance alone: ${without.headline} (${without.reason}).`}
+            note={without && `Without Quarry: ${without.headline} (${without.reason}).`}
           />
           <Tile title="Time with Quarry" {...compared(({ durationMs }) => formatElapsed(durationMs), time)} />
-          <Tile title="Left the store" {...compared(({ storeBytes }) => formatBytes(storeBytes), bytes)} />
+          <Tile title="Read from the store" {...compared(({ storeBytes }) => formatBytes(storeBytes), bytes)} />
           <SavedTile title="Saved" savings={report.saved} />
-          <Tile title="Disks right" {...compared(rightText, 'compared byte by byte')} />
+          <Tile title="Correct disks" {...compared(rightText, 'verified byte by byte')} />
           <OriginChart
             store={store}
             ceiling={ceilingOf(store, 0)}
@@ -58,12 +58,12 @@ function Report({ report }: { report: LoadTestReport }): VNode {
                   value={chosen}
                   onInput={(event) => setChosen(event.currentTarget.valueAsNumber)}
                 />
-                <output>{chosen === frames.length - 1 ? 'the end' : formatElapsed(frames[chosen]?.atMs ?? 0)}</output>
+                <output>{chosen === frames.length - 1 ? 'end' : formatElapsed(frames[chosen]?.atMs ?? 0)}</output>
               </label>
             )}
           </HostsChart>
           <details class="card">
-            <summary>All figures</summary>
+            <summary>Full results</summary>
             <pre tabIndex={0}>{report.text}</pre>
           </details>
         </div>
@@ -73,14 +73,16 @@ function Report({ report }: { report: LoadTestReport }): VNode {
 }
 
 function rightText({ finished, unshelves, wrongBytes }: StormOutcome): string {
-  return wrongBytes > 0 ? `${formatBytes(wrongBytes)} wrong` : `${formatCount(finished)} of ${formatCount(unshelves)}`;
+  return wrongBytes > 0
+    ? `${formatBytes(wrongBytes)} incorrect`
+    : `${formatCount(finished)} of ${formatCount(unshelves)}`;
 }
 
 /** `ratio` is the result without Quarry divided by the result with Quarry. */
 function ratioText(ratio: number, better: string, worse: string): string {
   const factor = Math.max(ratio, 1 / ratio);
   if (!Number.isFinite(factor)) return '';
-  return factor < 1.05 ? 'about the same' : `Quarry: ${factor.toFixed(1)} times ${ratio > 1 ? better : worse}`;
+  return factor < 1.05 ? 'about the same' : `Quarry: ${factor.toFixed(1)}x ${ratio > 1 ? better : worse}`;
 }
 
 const page = document.getElementById('page');

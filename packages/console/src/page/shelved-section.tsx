@@ -17,7 +17,7 @@ const MAX_TICKS = 7;
 
 const READY = { name: 'recent, ready', tone: 'peer' };
 const UNREADY = { name: 'recent, not ready', tone: 'seeder' };
-const STORE = { name: 'from the store, with old snapshots', tone: 'ink', isDashed: true };
+const STORE = { name: 'store reads, including old snapshots', tone: 'ink', isDashed: true };
 
 export function ShelvedSection(): VNode {
   const query = useQuery<Overview>(summaryPaths.overview, EVERY_MS);
@@ -27,7 +27,7 @@ export function ShelvedSection(): VNode {
         shelved ? (
           <Picture shelved={shelved} atMs={atMs} />
         ) : (
-          <p class="empty">No count yet. Only a seeder of Glance counts the shelved snapshots.</p>
+          <p class="empty">No data yet. Snapshot readiness is computed only by a seeder that reads from Glance.</p>
         )
       }
     </QueryContent>
@@ -39,8 +39,9 @@ export function ShelvedLine({ snapshots, readySnapshots, storeBytes, caveat, rea
   const tone = reasons.some(({ isWarning }) => isWarning) ? 'warning' : undefined;
   return (
     <p>
-      <b class={tone}>{`${readySnapshots} of ${snapshots}`}</b> shelved instances can start now without the store.
-      {readySnapshots < snapshots && ` The others need ${formatBytes(storeBytes)} from it.`}
+      <b class={tone}>{`${readySnapshots} of ${snapshots}`}</b> shelved instances can be unshelved now without reading
+      from the Glance store.
+      {readySnapshots < snapshots && ` The others would read ${formatBytes(storeBytes)}.`}
       {caveat && ` ${caveat}.`}
     </p>
   );
@@ -50,7 +51,7 @@ function Picture({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number }): 
   const { value: history } = useQuery<ShelvedHistory>(summaryPaths.shelvedHistory, HISTORY_EVERY_MS);
   const { recentSnapshots, readyRecentSnapshots } = shelved;
   const samples = [...(history?.samples ?? []).filter((sample) => sample.atMs < atMs), { ...shelved, atMs }];
-  const label = `Recent shelved snapshots over time. Now ${readyRecentSnapshots} of ${recentSnapshots} are ready`;
+  const label = `Recent shelved snapshots over time. Currently ${readyRecentSnapshots} of ${recentSnapshots} are ready`;
   return (
     <div class="picture">
       <section class="card wide">
@@ -71,7 +72,7 @@ function Reasons({ reasons, backgroundReads }: ShelvedSummary): VNode {
     <section class="card side">
       <h3>Why snapshots are not ready</h3>
       {reasons.length === 0 ? (
-        <p class="empty">No snapshot needs the store.</p>
+        <p class="empty">No snapshot depends on the Glance store.</p>
       ) : (
         <ul>
           {reasons.map(({ reason, snapshots, storeBytes, isWarning, message, fix }) => (
@@ -87,7 +88,7 @@ function Reasons({ reasons, backgroundReads }: ShelvedSummary): VNode {
       )}
       {backgroundReads.bytes > 0 && (
         <p class="quiet">
-          Read unasked since the start: {formatBytes(backgroundReads.bytes)}, now{' '}
+          Background reads from Glance: {formatBytes(backgroundReads.bytes)} since startup, currently{' '}
           {formatRate(backgroundReads.bytesPerSecond)}
         </p>
       )}

@@ -52,14 +52,14 @@ export function ceilingOf(origin: OriginTraffic, rate: number): Ceiling | undefi
 /** Formats utilization, such as `40% of its link`. The value can exceed 100%. */
 export function useText(rate: number, { name, bytesPerSecond }: Ceiling, article: 'its' | 'the' = 'its'): string {
   const part = rate / bytesPerSecond;
-  return `${part > 1 ? `${formatCount(100 * part)}\u00a0%` : formatPercent(part)} of ${article} ${name}`;
+  return `${part > 1 ? `${formatCount(100 * part)}%` : formatPercent(part)} of ${article} ${name}`;
 }
 
 /** Returns the current verdict. A node sees only its own traffic, so it cannot rule out the store as the bottleneck. */
 export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgress[], isWholeCluster = true): Verdict {
   const running = hosts.filter(isRunning);
   if (!isWholeCluster) {
-    const reason = 'one host cannot show whether the store is the bottleneck';
+    const reason = 'a single host cannot tell whether the store is the bottleneck';
     return { kind: 'idle', headline: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
   }
   // Check the traffic too, because a seeder can read from Glance while no host is downloading.
@@ -69,14 +69,19 @@ export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgre
   const verdict = verdictOf(origin, sent, running, false);
   // A paused or broken store also has an idle link, so zero traffic does not rule it out as the bottleneck.
   if (verdict.kind === 'free' && sent + delivered === 0)
-    return { kind: 'unsure', headline: 'No data moves', reason: 'the store sends nothing, and hosts receive nothing' };
+    return {
+      kind: 'unsure',
+      headline: 'No data is flowing',
+      reason: 'the store is sending nothing, and hosts are receiving nothing',
+    };
   return verdict;
 }
 
 /** Returns the verdict for a finished load test. The samples in `origin` must cover exactly that test. */
 export function stormVerdict(origin: OriginTraffic, hosts: readonly HostProgress[]): Verdict {
   const { sentBytes, everyMs } = origin;
-  if (sentBytes.length === 0) return { kind: 'unsure', headline: 'No verdict', reason: 'the store was not measured' };
+  if (sentBytes.length === 0)
+    return { kind: 'unsure', headline: 'Inconclusive', reason: 'store throughput was not measured' };
   const rate = rateOf(sentBytes, everyMs);
   const verdict = verdictOf(origin, rate, hosts, true);
   const ceiling = ceilingOf(origin, rate);
@@ -89,7 +94,7 @@ export function stormVerdict(origin: OriginTraffic, hosts: readonly HostProgress
 }
 
 function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProgress[], isPast: boolean): Verdict {
-  const [is, sends, wait] = isPast ? ['was', 'on average it sent', 'waited'] : ['is', 'it sends', 'wait'];
+  const [is, sends, wait] = isPast ? ['was', 'on average it sent', 'waited'] : ['is', 'it is sending', 'wait'];
   const ceiling = ceilingOf(origin, rate);
   const sent = `${sends} ${formatRate(rate)}${ceiling ? `, ${useText(rate, ceiling)}` : ''}`;
   if (ceiling && rate >= FULL * ceiling.bytesPerSecond)
@@ -106,5 +111,9 @@ function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProg
     const reason = `${sent}, and most hosts ${isPast ? 'did' : 'do'} not wait for it`;
     return { kind: 'free', headline: `The store ${is} probably not the bottleneck`, reason };
   }
-  return { kind: 'unsure', headline: 'No verdict', reason: `the store has no limit and no known link speed; ${sent}` };
+  return {
+    kind: 'unsure',
+    headline: 'Inconclusive',
+    reason: `the store has no limit and no known link speed; ${sent}`,
+  };
 }

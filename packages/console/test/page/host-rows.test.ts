@@ -35,7 +35,7 @@ test('returns one row per certificate, with hosts awaiting approval first and re
   ];
   expect(show(members, list)).toEqual([
     'new: waiting; now',
-    'unused: waiting, absent; never',
+    'unused: waiting, offline; never',
     'good: ok; now',
     'old: removed; unknown',
   ]);

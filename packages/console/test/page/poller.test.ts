@@ -30,10 +30,10 @@ function start(answers: (count: number) => number | Error | Promise<number>, eve
       await virtual.advance(250);
     }
   };
-  return { poller, requested, told: notified, pass, last: () => notified.at(-1) };
+  return { poller, requested, notified, pass, last: () => notified.at(-1) };
 }
 
-const gone = new ApiError('gone', 'the daemon does not answer');
+const gone = new ApiError('gone', 'the daemon is not responding');
 
 describe('the poller', () => {
   test('polls at the configured interval while requests succeed', async () => {
@@ -84,7 +84,7 @@ describe('the poller', () => {
   });
 
   test('reports no changes after polling is stopped', async () => {
-    const { poller, told: notified, pass } = start((count) => count);
+    const { poller, notified, pass } = start((count) => count);
     await pass(1000);
     poller.stop();
     const count = notified.length;

@@ -19,18 +19,11 @@ describe('number formatting and parsing', () => {
       '2.5\u00a0h',
       '2\u00a0days',
     ]);
-    expect(formatCount(1234567)).toBe('1\u202f234\u202f567');
+    expect(formatCount(1234567)).toBe('1,234,567');
   });
 
   test('never rounds a percentage to 0% or 100%', () => {
-    expect([0, 1e-9, 0.5, 0.9999, 1, 1.2].map(formatPercent)).toEqual([
-      '0\u00a0%',
-      '0.1\u00a0%',
-      '50\u00a0%',
-      '99.9\u00a0%',
-      '100\u00a0%',
-      '100\u00a0%',
-    ]);
+    expect([0, 1e-9, 0.5, 0.9999, 1, 1.2].map(formatPercent)).toEqual(['0%', '0.1%', '50%', '99.9%', '100%', '100%']);
   });
 
   test.for([

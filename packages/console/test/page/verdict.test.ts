@@ -28,16 +28,16 @@ const store = (sentBytes: number[], limit: number | null, link: number | null = 
 
 describe('the bottleneck verdict', () => {
   test.for([
-    [95, 100, 1000, undefined, 'The store is the bottleneck', '95\u00a0% of its limit'],
-    [95, 1000, 100, undefined, 'The store is the bottleneck', '95\u00a0% of its link'],
-    [40, 100, null, 'other', 'The store is not the bottleneck', '40\u00a0% of its limit'],
-    [300, 100, 1000, undefined, 'The store is not the bottleneck', '30\u00a0% of its link'],
+    [95, 100, 1000, undefined, 'The store is the bottleneck', '95% of its limit'],
+    [95, 1000, 100, undefined, 'The store is the bottleneck', '95% of its link'],
+    [40, 100, null, 'other', 'The store is not the bottleneck', '40% of its limit'],
+    [300, 100, 1000, undefined, 'The store is not the bottleneck', '30% of its link'],
     [40, 100, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
     [0, 100, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
     [40, null, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
     [40, null, null, 'other', 'The store is probably not the bottleneck', 'do not wait'],
-    [0, 100, null, undefined, 'No data moves', 'sends nothing'],
-    [40, null, null, undefined, 'No verdict', 'no limit'],
+    [0, 100, null, undefined, 'No data is flowing', 'is sending nothing'],
+    [40, null, null, undefined, 'Inconclusive', 'no limit'],
   ] as const)(
     'evaluates a store at %s B/s with limit %s, link %s and reported bottleneck %s as: %s',
     ([rate, limit, link, bottleneck, ...message]) => {
@@ -62,7 +62,7 @@ describe('the bottleneck verdict', () => {
 
   test.for([
     [100, 'The store was the bottleneck'],
-    [40, 'The store was the bottleneck for 40\u00a0% of the time'],
+    [40, 'The store was the bottleneck for 40% of the time'],
     [10, 'The store was not the bottleneck'],
   ] as const)('evaluates a load test whose store link is saturated for %i of 100 s as: %s', ([seconds, headline]) => {
     const sent = [...steady(100, seconds), ...steady(0, 100 - seconds)];

@@ -198,7 +198,7 @@ export function madeFetches(count: number): readonly WithHost<DownloadSummary>[]
     'waiting for the seeder',
     'slow disk of this host',
     'slow link of this host',
-    `wrong data from ${madePeer(77)}`,
+    `corrupt data from ${madePeer(77)}`,
     'nothing was slow',
   ];
   return Array.from({ length: count }, (_, index): WithHost<DownloadSummary> => {
@@ -256,20 +256,20 @@ export function madeExplanation(fetch: DownloadSummary): DownloadExplanation {
 export const madeHealth: HealthSummary = {
   level: 'error',
   findings: [
-    { check: 'clock', level: 'ok', message: 'The clock is within 12 ms of that of the members.', advice: '' },
+    { check: 'clock', level: 'ok', message: "The clock is within 12 ms of the other members' clocks.", advice: '' },
     {
       check: 'disk-space',
       level: 'warning',
-      message: 'The cache takes 92 % of its file system.',
-      advice: 'Lower cache.maxBytes, or give it a file system of its own.',
+      message: 'The cache uses 92% of its file system.',
+      advice: 'Lower cache.maxBytes, or move the cache to a dedicated file system.',
     },
     {
       check: 'glance',
       level: 'error',
-      message: 'Glance at https://glance.example:9292 has not answered for 4 min.',
-      advice: 'See whether it runs, and whether this host may reach it.',
+      message: 'Glance at https://glance.example:9292 has not responded for 4 min.',
+      advice: 'Check that Glance is running and reachable from this host.',
     },
-    { check: 'members', level: 'ok', message: '1 000 members are known, 24 of them connected.', advice: '' },
+    { check: 'members', level: 'ok', message: '1,000 members are known, of which 24 are connected.', advice: '' },
   ],
 };
 
@@ -309,6 +309,6 @@ export const madeAudit: readonly AuditEntry[] = [
     action: 'purge',
     who: { via: 'socket', ownerUid: 0, claimedUser: 'root' },
     what: { what: 'base' },
-    error: { code: 'DAEMON_IMAGE_NOT_FOUND', message: 'this node knows nothing of an image "base"' },
+    error: { code: 'DAEMON_IMAGE_NOT_FOUND', message: 'the image "base" is unknown on this node' },
   },
 ];

@@ -209,11 +209,11 @@ export function awaitedUnshelves(workload: Workload): boolean[] {
 
 /** Display names for the parts of the bound. */
 const partNames: Readonly<Record<keyof Bound['parts'], string>> = {
-  originMs: 'the store’s link',
-  nodeMs: 'the slowest host’s link',
-  swarmMs: 'all uplinks together',
-  holderMs: 'the hottest holder',
-  zoneMs: 'the busiest zone’s link',
+  originMs: "the store's link",
+  nodeMs: "the slowest host's link",
+  swarmMs: 'the combined uplinks',
+  holderMs: 'the busiest source host',
+  zoneMs: "the busiest zone's link",
   arrivalMs: 'the last arrival',
 };
 

@@ -251,7 +251,7 @@ function closingLaws(
       await catalog.putRecord(sampleRecord({ ref: 'gone' }));
       await catalog.removeRecords(imageRef('gone'));
       const reopened = await reopen?.();
-      if (!reopened) throw new TypeError('a durable catalog can be reopened');
+      if (!reopened) throw new TypeError('the harness of a durable catalog must provide reopen');
       expect(await reopened.findManifest(manifest.id)).toEqual(manifest);
       expect(await collect(reopened.listRecords())).toEqual([record]);
     });

@@ -75,7 +75,7 @@ function readingLaws(
     expect(await origin.describe(image.ref)).toEqual(image);
   });
 
-  test(hasHashes ? 'knows the hash of an image' : 'knows no hash, and does not make one up', async () => {
+  test(hasHashes ? 'reports the hash of an image' : 'reports no hash instead of inventing one', async () => {
     const { image } = await withImage(1000);
     if (!hasHashes) return expect(image.hash).toBeUndefined();
     expect(image.hash?.algorithm).toMatch(/^(sha|blake)/);
@@ -181,7 +181,7 @@ function changingLaws(
 
   if (isReplaceable) {
     test.for([
-      ['of another size', 70_000],
+      ['of a different size', 70_000],
       ['of the same size', 100_000],
     ] as const)(
       'reports a new version and rejects reads of the old one after an image is replaced with content %s',

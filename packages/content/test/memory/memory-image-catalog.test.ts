@@ -5,4 +5,4 @@ const create = async () => {
   const catalog = createMemoryImageCatalog();
   return { catalog, close: () => catalog.close(), dispose: () => catalog.close() };
 };
-imageCatalogSuite('the memory image catalog', { create, capabilities: { isDurable: false } });
+imageCatalogSuite('in-memory image catalog', { create, capabilities: { isDurable: false } });

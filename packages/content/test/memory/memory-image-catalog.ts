@@ -17,7 +17,7 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
   let isClosed = false;
 
   const enter = (signal?: AbortSignal): void => {
-    if (isClosed) throw new MemoryCacheError('CACHE_CLOSED', 'the memory catalog is closed: open another');
+    if (isClosed) throw new MemoryCacheError('CACHE_CLOSED', 'the in-memory catalog is closed: create a new one');
     signal?.throwIfAborted();
   };
   const dropUnnamed = (id: ManifestId): void => {

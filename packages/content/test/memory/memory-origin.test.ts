@@ -4,7 +4,7 @@ import { createMemoryOrigin, type MemoryOriginOptions } from '@quarry/content/me
 
 for (const options of [{}, { hasRanges: false, hasHashes: false }] satisfies MemoryOriginOptions[]) {
   const { hasRanges = true, hasHashes = true }: MemoryOriginOptions = options;
-  originSuite(`an origin in memory ${JSON.stringify(options)}`, {
+  originSuite(`in-memory origin ${JSON.stringify(options)}`, {
     capabilities: { hasRanges, hasHashes, isReplaceable: true },
     async create() {
       const origin = createMemoryOrigin(options);

@@ -33,7 +33,7 @@ export function createMemoryOrigin(options: MemoryOriginOptions = {}): MemoryOri
   };
   const get = (ref: ImageRef): Entry => {
     const entry = entries.get(ref);
-    if (!entry) throw new MemoryOriginError('ORIGIN_NOT_FOUND', `no image is called ${ref}`, { details: { ref } });
+    if (!entry) throw new MemoryOriginError('ORIGIN_NOT_FOUND', `image ${ref} was not found`, { details: { ref } });
     return entry;
   };
   return {
@@ -58,16 +58,16 @@ export function createMemoryOrigin(options: MemoryOriginOptions = {}): MemoryOri
     },
     open(image, { offset = 0, length = image.imageBytes - offset, signal } = {}) {
       if (!(Number.isInteger(offset) && Number.isInteger(length) && offset >= 0 && length >= 0))
-        throw new TypeError(`not a range: ${length} bytes at ${offset}`);
+        throw new TypeError(`invalid range: ${length} bytes at offset ${offset}`);
       if (offset + length > image.imageBytes)
-        throw new TypeError(`${length} bytes at ${offset} lie outside of an image of ${image.imageBytes}`);
+        throw new TypeError(`${length} bytes at offset ${offset} exceed the image size of ${image.imageBytes} bytes`);
       return (async function* read() {
         enter(signal);
         for (let at = offset; at < offset + length; at += bufferBytes) {
           enter(signal);
           const { bytes, image: now } = get(image.ref);
           if (now.version !== image.version)
-            throw new MemoryOriginError('ORIGIN_CHANGED', `image ${image.ref} was replaced since it was described`, {
+            throw new MemoryOriginError('ORIGIN_CHANGED', `image ${image.ref} was replaced after it was described`, {
               details: { ref: image.ref },
             });
           yield bytes.slice(at, Math.min(at + bufferBytes, offset + length));

@@ -5,4 +5,4 @@ const create = async () => {
   const cache = createMemoryPackCache();
   return { cache, dispose: () => cache.close() };
 };
-packCacheSuite('the memory pack cache', { create, capabilities: { isDurable: false, isDamageable: false } });
+packCacheSuite('in-memory pack cache', { create, capabilities: { isDurable: false, isDamageable: false } });

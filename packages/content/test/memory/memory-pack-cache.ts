@@ -44,7 +44,7 @@ function findCalls(
     },
     async findChunks(digests, { scopes, allowAbsent = false, where = () => true, signal }) {
       state.enter(signal);
-      if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');
+      if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests must be 32 bytes each');
       return Array.from({ length: digests.length / limits.digestBytes }, (_, i) =>
         state.findChunk(
           digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes),
@@ -81,11 +81,11 @@ function readCalls(state: MemoryPacks): Pick<PackCache, 'readable' | 'readChunks
       const known = state.getAny(pack);
       const { descriptor } = known;
       if (!Number.isInteger(firstChunk) || firstChunk < 0 || count < 1 || firstChunk + count > descriptor.chunkCount) {
-        throw new TypeError(`pack ${pack} has no chunks ${firstChunk} to ${firstChunk + count - 1}`);
+        throw new TypeError(`chunks ${firstChunk} to ${firstChunk + count - 1} are not a valid range in pack ${pack}`);
       }
       const bytes = chunkOffset(descriptor, firstChunk + count) - chunkOffset(descriptor, firstChunk);
       if (into && into.length !== bytes)
-        throw new TypeError(`the chunks are ${bytes} bytes, the buffer ${into.length}`);
+        throw new TypeError(`the chunks need a buffer of ${bytes} bytes, not ${into.length}`);
       const chunks = Array.from({ length: count }, (_, i) => firstChunk + i);
       return state.read(known, chunks, into ?? new Uint8Array(bytes));
     },

@@ -22,7 +22,7 @@ export function createMemoryPackStage(deps: MemoryPackStageDeps): PackStage {
   /** Runs one operation on the stage. A failure drops the staged data, so all later operations fail too. */
   const attempt = (signal: AbortSignal | undefined, work: () => void): void => {
     if (failure !== undefined) throw failure;
-    if (isDone) throw new TypeError('this stage was finished or discarded: begin another');
+    if (isDone) throw new TypeError('this stage was already finished or discarded: start a new one');
     try {
       deps.enter(signal);
       work();
@@ -49,7 +49,7 @@ export function createMemoryPackStage(deps: MemoryPackStageDeps): PackStage {
         if (stagedBytes !== expectedBytes) {
           throw new MemoryCacheError(
             'CACHE_STAGE_MISMATCH',
-            `pack ${descriptor.id} has ${expectedBytes} bytes, and ${stagedBytes} were staged for it`,
+            `pack ${descriptor.id} has ${expectedBytes} bytes, but ${stagedBytes} bytes were staged`,
             { details: { pack: descriptor.id, expectedBytes, stagedBytes } },
           );
         }

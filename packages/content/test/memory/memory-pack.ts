@@ -33,9 +33,13 @@ export function createMemoryPack(descriptor: PackDescriptor, usedAt: number): Me
 
   const checkPresent = (chunk: number): void => {
     if (hasChunk(present, chunk)) return;
-    throw new MemoryCacheError('CACHE_CHUNK_ABSENT', `chunk ${chunk} of pack ${descriptor.id} is not here: fetch it`, {
-      details: { pack: descriptor.id, chunk },
-    });
+    throw new MemoryCacheError(
+      'CACHE_CHUNK_ABSENT',
+      `chunk ${chunk} of pack ${descriptor.id} is not cached: fetch it first`,
+      {
+        details: { pack: descriptor.id, chunk },
+      },
+    );
   };
   const dropChunk = (chunk: number): number => {
     removeChunk(present, chunk);

@@ -28,7 +28,7 @@ export class MemoryPacks {
   }
 
   enter(signal?: AbortSignal): void {
-    if (this.isClosed) throw new MemoryCacheError('CACHE_CLOSED', 'the memory cache is closed: open another');
+    if (this.isClosed) throw new MemoryCacheError('CACHE_CLOSED', 'the in-memory cache is closed: create a new one');
     signal?.throwIfAborted();
   }
 

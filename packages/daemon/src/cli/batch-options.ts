@@ -21,12 +21,12 @@ interface Host {
 
 export function addBatchOptions(command: Command): Command {
   return command
-    .argument('[image...]', 'Names, ids or first characters of the ids')
-    .option('--images <names>', 'The same, separated by commas', list)
-    .option('--shelved', 'Use all shelved snapshots, except old ones that no host has')
-    .option('--hosts <names|number>', 'Hosts, separated by commas, or a number of hosts', list)
-    .option('--zone <name>', 'Use the hosts of this zone. Repeat it for more', list)
-    .option('--all-zones', 'Use all hosts');
+    .argument('[image...]', 'Image names, IDs or ID prefixes')
+    .option('--images <names>', 'Comma-separated image names, IDs or ID prefixes', list)
+    .option('--shelved', 'Select all shelved snapshots, except old ones that no host holds')
+    .option('--hosts <names|number>', 'Comma-separated host names, or the number of hosts to select', list)
+    .option('--zone <name>', 'Select the hosts in this zone (repeatable)', list)
+    .option('--all-zones', 'Select all hosts');
 }
 
 /** Returns the images selected by the flags and by `args`, the command's positional arguments. */
@@ -49,12 +49,12 @@ export function chosenHosts(
     throw new CliError('CLI_BAD_ARGUMENT', why);
   };
   const unknown = zones.filter((name) => !nodes.some(({ zone }) => zone === name));
-  if (unknown.length > 0) refuse(`no host is in zone ${unknown.join(', ')}`);
-  if (allZones && nodes.length === 0) refuse('no host is connected');
+  if (unknown.length > 0) refuse(`no hosts found in zone ${unknown.join(', ')}`);
+  if (allZones && nodes.length === 0) refuse('no hosts are connected');
   const isAll = allZones || (count !== undefined && zones.length === 0);
   const ofZones = nodes.filter(({ zone }) => isAll || zones.includes(zone));
   if (count === undefined) return [...hosts, ...ofZones.map(({ peer }) => peer)];
-  if (count < 1 || count > ofZones.length) refuse(`--hosts is ${count}, but ${ofZones.length} hosts can be chosen`);
+  if (count < 1 || count > ofZones.length) refuse(`--hosts is ${count}, but ${ofZones.length} hosts are available`);
   return [...Map.groupBy(ofZones, ({ zone }) => zone).values()]
     .flatMap((ofZone) => ofZone.map(({ peer }, turn) => ({ peer, turn })))
     .sort((a, b) => a.turn - b.turn)

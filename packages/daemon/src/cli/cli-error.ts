@@ -24,7 +24,7 @@ export function badOption(flag: string, value: unknown, expected: string): CliEr
 export function countOption(flag: string, text: string, max = Infinity): number {
   const value = Number(text);
   if (Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
-  throw badOption(flag, text, max === Infinity ? 'a whole number from 1' : `1 to ${max}`);
+  throw badOption(flag, text, max === Infinity ? 'a positive integer' : `an integer from 1 to ${max}`);
 }
 
 /** Parses an option value as a rate in bytes per second. */
@@ -45,5 +45,5 @@ export function durationOption(flag: string, text: string): number {
 export function percentOption(flag: string, text: string): number {
   const value = Number(text.replace(/%\s*$/, ''));
   if (value > 0 && value <= 100) return value;
-  throw badOption(flag, text, 'a percentage above 0 and up to 100, such as 10%');
+  throw badOption(flag, text, 'a percentage greater than 0 and at most 100, such as 10%');
 }

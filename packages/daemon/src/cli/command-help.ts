@@ -2,10 +2,10 @@ import type { Command, HelpConfiguration } from 'commander';
 
 /** The commands listed by `quarry --help`, in display order. The two commands in each of `pairs` share one line. */
 const groups: Readonly<Record<string, readonly string[]>> = {
-  'Run:': ['seed', 'node', 'join', 'hosts', 'key'],
+  'Daemons and setup:': ['seed', 'node', 'join', 'hosts', 'key'],
   'Images:': ['images', 'fetch', 'prefetch', 'pin', 'purge', 'gc', 'watch', 'compact'],
-  'Understand:': ['status', 'doctor', 'explain', 'shelved', 'scan', 'console'],
-  'Operate:': [
+  'Diagnostics:': ['status', 'doctor', 'explain', 'shelved', 'scan', 'console'],
+  'Administration:': [
     'config',
     'limits',
     'pause',
@@ -22,7 +22,7 @@ const groups: Readonly<Record<string, readonly string[]>> = {
 const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain' };
 
 /** Help text for `--hide-disks`, shared by the node and the standby. */
-export const HIDE_DISKS_HELP = 'Give up the right to read the disks of instances, as the service does';
+export const HIDE_DISKS_HELP = 'Drop read access to instance disks, as the systemd service does';
 
 /** Lists commands by name only, so that each fits on one line, and capitalizes descriptions. */
 export const helpFormat: HelpConfiguration = {

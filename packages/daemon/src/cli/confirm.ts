@@ -14,7 +14,9 @@ export interface ConfirmFlags {
 
 /** Adds the `--dry-run` and `--yes` options used by `confirm`. */
 export function addConfirmFlags(command: Command): Command {
-  return command.option('--dry-run', 'Only show what would change').option('-y, --yes', 'Do not ask for confirmation');
+  return command
+    .option('--dry-run', 'Show what would change without changing anything')
+    .option('-y, --yes', 'Do not prompt for confirmation');
 }
 
 /**
@@ -44,7 +46,9 @@ export function isInteractive({ terminal }: Session, { yes }: ConfirmFlags): boo
 export async function promptToContinue({ terminal, signal }: Session, text: string): Promise<boolean> {
   terminal.note(...text.split('\n'));
   if (await promptYesNo('Continue? [y/N] ', { input: process.stdin, output: process.stderr, signal })) return true;
-  terminal.note(process.stdin.isTTY ? 'Nothing was changed.' : 'Nothing was changed. In a script, add --yes.');
+  terminal.note(
+    process.stdin.isTTY ? 'Nothing was changed.' : 'Nothing was changed. To confirm from a script, add --yes.',
+  );
   process.exitCode = exitCodes.interrupted.code;
   return false;
 }

@@ -2,19 +2,25 @@ import { codesOf } from '@quarry/runtime';
 
 /** The CLI's exit codes. docs/reference/errors.md is generated from this table. */
 export const exitCodes = {
-  ok: { code: 0, doc: 'done' },
-  internal: { code: 1, doc: 'a bug in Quarry: please report it with the log' },
-  usage: { code: 2, doc: 'a wrong argument, option or setting, or a name that fits several images' },
-  notFound: { code: 3, doc: 'the image, file or directory does not exist, or no host has it' },
-  unavailable: { code: 4, doc: 'no daemon, no peer or no origin answers; the same command may succeed later' },
+  ok: { code: 0, doc: 'success' },
+  internal: { code: 1, doc: 'a bug in Quarry; please report it and include the log' },
+  usage: { code: 2, doc: 'an invalid argument, option or setting, or a name that matches more than one image' },
+  notFound: { code: 3, doc: 'the image, file or directory does not exist, or no host holds it' },
+  unavailable: {
+    code: 4,
+    doc: 'the daemon, the peers or the origin are unavailable; the command may succeed if retried later',
+  },
   integrity: {
     code: 5,
-    doc: 'data, a signature or a hash is wrong, or the seeder is not trusted',
+    doc: 'data is corrupt, a signature or hash does not match, or the seeder is not trusted',
   },
-  conflict: { code: 6, doc: 'a conflict: Quarry or its cache is in use, the destination exists, or the port is taken' },
-  disk: { code: 7, doc: 'the local disk is full, or a file may not be read or written' },
-  unfit: { code: 8, doc: 'this host cannot mount lazy files. systemd does not start the service again' },
-  interrupted: { code: 130, doc: 'stopped by Ctrl-C or SIGTERM before the work was done' },
+  conflict: {
+    code: 6,
+    doc: 'a conflict: Quarry or its cache is in use, the destination already exists, or the port is in use',
+  },
+  disk: { code: 7, doc: 'the local disk is full, or permission to read or write a file was denied' },
+  unfit: { code: 8, doc: 'this host cannot mount lazy files; systemd does not restart the service' },
+  interrupted: { code: 130, doc: 'interrupted by Ctrl-C or SIGTERM before completion' },
 } as const;
 
 type ExitName = keyof typeof exitCodes;

@@ -17,11 +17,11 @@ export interface Passthrough {
 
 const LOG = '"journalctl -u quarry-node -n 20"';
 const TEXTS: Readonly<Record<PassthroughReason, readonly [why: string, advice: string]>> = {
-  absent: ['its node does not run', `Run "systemctl start quarry-node". If that fails, ${LOG} shows why.`],
-  starting: ['its node has not started yet', `If that lasts, ${LOG} shows why.`],
-  stopping: ['its node is stopping', 'The node first completes the transfers that have begun.'],
-  frozen: ['its node does not respond', 'systemd restarts the node within a minute.'],
-  unstable: ['its node has crashed repeatedly', `${LOG} shows why.`],
+  absent: ['the node daemon is not running', `Run "systemctl start quarry-node". If that fails, check ${LOG}.`],
+  starting: ['the node daemon is still starting', `If this persists, check ${LOG}.`],
+  stopping: ['the node daemon is stopping', 'The node finishes its active transfers before it exits.'],
+  frozen: ['the node daemon is not responding', 'systemd will restart the node within a minute.'],
+  unstable: ['the node daemon has crashed repeatedly', `Check ${LOG} for the cause.`],
 };
 
 /**
@@ -34,7 +34,10 @@ export async function findPassthrough({
   using connection = connectToStandby(clock);
   const { reason, settings, problem } = (await connection.send()) ?? {};
   if (!reason || !settings) return undefined;
-  const state = problem === undefined ? "only passes Nova's requests on to Glance" : `gets no images (${problem})`;
+  const state =
+    problem === undefined
+      ? "is in passthrough mode, forwarding Nova's requests to Glance"
+      : `cannot download images (${problem})`;
   const describe = (why: string, advice: string): Finding => ({
     check: 'gateway',
     level: 'error',
@@ -44,7 +47,7 @@ export async function findPassthrough({
   try {
     if (resolve(config().control.socket) !== settings.controlSocket) return undefined;
   } catch (error) {
-    const advice = 'Correct them, run "quarry config check", and restart quarry-node.';
+    const advice = 'Fix the settings, run "quarry config check", and restart quarry-node.';
     return { finding: describe(`its settings are invalid (${messageOf(error)})`, advice), mayAskNode: false };
   }
   return { finding: describe(...TEXTS[reason]), mayAskNode: reason !== 'frozen' };

@@ -10,7 +10,7 @@ export function lazyFileLines(files: readonly LazyFileSummary[]): string[] {
     ...(instances.length === 0
       ? []
       : [`the cluster is still needed by ${counted(instances.length, 'instance')}: ${instances.join(', ')}`]),
-    ...(problem === null ? [] : [`does not continue: ${problem}`]),
+    ...(problem === null ? [] : [`stalled: ${problem}`]),
   ]);
 }
 
@@ -20,5 +20,5 @@ export function lazyReaderLines({ open }: LazyReaders): string[] {
 }
 
 export function lazyHostLines(hosts: readonly string[]): string[] {
-  return hosts.length === 0 ? [] : [`lazy files on these hosts need this seeder: ${hosts.join(', ')}`];
+  return hosts.length === 0 ? [] : [`lazy files on these hosts depend on this seeder: ${hosts.join(', ')}`];
 }

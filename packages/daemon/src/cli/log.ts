@@ -42,11 +42,11 @@ export function createLog(options: Config['log']): DaemonLog {
     },
     stream,
   );
-  unblockOutput((lines) => log.warn({ lines }, 'log lines were dropped, because the reader of the log was too slow'));
+  unblockOutput((lines) => log.warn({ lines }, 'dropped log lines because the log reader was too slow'));
   process.on('uncaughtExceptionMonitor', (error) => {
     if (process.listenerCount('uncaughtException') > 0) return;
     // Log and exit here, because Node.js would otherwise print the error itself and block on a slow reader.
-    log.error(fieldsOf({ error }), 'this process ends because of an unexpected error');
+    log.error(fieldsOf({ error }), 'exiting because of an unexpected error');
     process.exit(1);
   });
   return { ...wrap(log, isOn), setLevel: (level) => void (least = LEVELS.indexOf(level)) };

@@ -52,7 +52,7 @@ export async function checkOutput(): Promise<void> {
   await waitForWrites(process.stdout);
   const cause: unknown = outputFailed.reason;
   if (!outputFailed.aborted || codesOf(cause).includes('EPIPE')) return;
-  throw new CliError('CLI_OUTPUT_LOST', `cannot write the output: ${messageOf(cause)}`, { cause });
+  throw new CliError('CLI_OUTPUT_LOST', `cannot write to standard output: ${messageOf(cause)}`, { cause });
 }
 
 /** Resolves when all earlier writes have completed or failed. */

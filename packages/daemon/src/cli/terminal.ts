@@ -138,7 +138,7 @@ export function progressBar(doneBytes: number, totalBytes: number | null | undef
   if (totalBytes === undefined || totalBytes === null) return formatBytes(doneBytes);
   const share = totalBytes === 0 ? 1 : Math.min(1, doneBytes / totalBytes);
   const bar = width < 5 ? '' : `[${'#'.repeat(Math.round(share * width)).padEnd(width, '-')}] `;
-  return `${bar}${String(Math.floor(share * 100)).padStart(width < 5 ? 0 : 3)} % of ${formatBytes(totalBytes)}`;
+  return `${bar}${String(Math.floor(share * 100)).padStart(width < 5 ? 0 : 3)}% of ${formatBytes(totalBytes)}`;
 }
 
 /** Formats a table with headings and padded columns. Numbers are right-aligned, and empty columns are omitted. */

@@ -92,7 +92,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
       if (isPaused() || (!finding && deps.hosts().length === 0)) continue;
       const isGood = await runRound().catch((error: unknown) => {
         signal.throwIfAborted();
-        logger.warn('cannot test whether data moves. Quarry tries again later', { error });
+        logger.warn('cannot probe data transfers to peers; will retry later', { error });
         return false;
       });
       endedAtMs = clock.now();

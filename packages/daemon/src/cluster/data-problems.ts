@@ -74,27 +74,34 @@ export function evaluateProbes(
   );
 }
 
-const MTU = 'Compare the MTU of the hosts and of the switches between them ("ping -M do -s 8972 HOST" tests 9000).';
-const PORT = 'Open TCP 4748 (network.bulkListen) between all hosts, in both directions.';
+const MTU =
+  'Check that the hosts and the switches between them use the same MTU ("ping -M do -s 8972 HOST" tests an MTU of 9000).';
+const PORT = 'Open TCP port 4748 (network.bulkListen) between all hosts, in both directions.';
 
 /** For each problem, the message (without its subject, the host) and the advice for the operator. */
 const dataProblemTexts: Readonly<Record<DataProblem, readonly [message: string, advice: string]>> = {
   'receives-nothing': [
-    'gets no data from other hosts: small packets arrive, but large packets are lost',
-    `${MTU} Until then, Nova gets new images from Glance.`,
+    'receives no data from other hosts: small packets arrive, but large packets are dropped',
+    `${MTU} Until this is fixed, Nova downloads new images from Glance.`,
   ],
-  'sends-nothing': ['cannot send data to other hosts: small packets arrive, but large packets are lost', MTU],
+  'sends-nothing': ['cannot send data to other hosts: small packets arrive, but large packets are dropped', MTU],
   'reaches-no-node': [
-    'gets no data from other nodes: it cannot connect to them',
-    'Open TCP 4747 and 4748 in the firewalls between all hosts, in both directions.',
+    'receives no data from other nodes because it cannot connect to them',
+    'Open TCP ports 4747 and 4748 in the firewalls between all hosts, in both directions.',
   ],
-  'reaches-no-port': ['cannot connect to the data port of other hosts, so data uses the slower control port', PORT],
-  'port-closed': ['has a data port that other hosts cannot connect to, so data uses the slower control port', PORT],
+  'reaches-no-port': [
+    'cannot connect to the data port of other hosts, so transfers fall back to the slower control port',
+    PORT,
+  ],
+  'port-closed': [
+    'has a data port that other hosts cannot connect to, so transfers fall back to the slower control port',
+    PORT,
+  ],
 };
 
 export function explainDataFinding({ problem, hosts }: DataFinding): { message: string; advice: string } {
   const [message, advice] = dataProblemTexts[problem];
-  const doubt = hosts.length === 1 ? ` The fault can also be on ${hosts[0]}.` : '';
+  const doubt = hosts.length === 1 ? ` The problem could also be on ${hosts[0]}.` : '';
   return { message: `this host ${message} (tested with ${hosts.join(', ')})`, advice: `${advice}${doubt}` };
 }
 

@@ -17,46 +17,42 @@ export function explainConnection(address: string, error: unknown): ConnectionPr
   const { host, port } = tcpOf(address) ?? { host: address, port: 4747 };
   const at = showTcp({ host, port });
   const newToken =
-    'Run "quarry join --show" on the seeder. Then run "quarry join --force" on this host, with the new token.';
+    'Run "quarry join --show" on the seeder, then run "quarry join --force" with the new token on this host.';
   if (errorCode(error) === 'SWARM_OTHER_CLUSTER')
     return { message: `the seeder at ${at} and this host belong to different clusters`, advice: newToken };
   if (errorCode(error) === 'SWARM_BAD_ADDRESS')
     return {
-      message: `a different host answers at ${at}, not the expected seeder`,
-      advice: `The address belongs to another host now. ${newToken}`,
+      message: `the host at ${at} is not the expected seeder`,
+      advice: `The address now belongs to a different host. ${newToken}`,
     };
   if (errorCode(error) === 'SWARM_REFUSED')
     return {
-      message: `the seeder at ${at} closes all connections of this host`,
-      advice: 'This host may be banned or removed. To find out, run "quarry hosts" on the seeder.',
+      message: `the seeder at ${at} closes all connections from this host`,
+      advice: 'This host may have been banned or removed. Run "quarry hosts" on the seeder to check.',
     };
   const message = messageOf(error);
   if (errorCode(error) !== 'SWARM_UNREACHABLE')
-    return { message: `this host did not try to connect to ${at}: ${message}`, advice: 'Solve this problem first.' };
+    return { message: `this host did not try to connect to ${at}: ${message}`, advice: 'Fix this problem first.' };
   const codes = isCodedError(error) ? error.details.systemCodes : undefined;
   const has = (...wanted: string[]): boolean => Array.isArray(codes) && wanted.some((code) => codes.includes(code));
   if (has('ECONNREFUSED'))
     return {
-      message: `${at} refuses the connection: the port is closed`,
-      advice: `Start the seeder on that host ("systemctl start quarry-seeder"). If it runs, ${
-        /^(127\.|::1$)/.test(host)
-          ? 'but on another host, it needs an IPv4 or IPv6 address in network.listen that is not loopback or link-local'
-          : `open TCP ${port} and ${port + 1} in its firewall`
-      }.`,
+      message: `${at} refused the connection: the port is closed`,
+      advice: `Start the seeder on that host ("systemctl start quarry-seeder"). If it is already running${/^(127\.|::1$)/.test(host) ? ' on another host, set its network.listen to an IPv4 or IPv6 address that is not loopback or link-local' : `, open TCP ports ${port} and ${port + 1} in its firewall`}.`,
     };
   if (has('ENOTFOUND', 'EAI_AGAIN'))
     return {
-      message: `the host name ${host} is unknown`,
-      advice: 'Correct the name, or use the IP address of the seeder.',
+      message: `cannot resolve the host name ${host}`,
+      advice: "Correct the host name, or use the seeder's IP address.",
     };
   if (has('EHOSTUNREACH', 'ENETUNREACH', 'EADDRNOTAVAIL', 'EAFNOSUPPORT'))
     return {
       message: `there is no route to ${at}`,
-      advice: `Check the address and the ${host.includes(':') ? 'IPv6 ' : ''}network of this host. A firewall can cause this, too: open TCP ${port} and ${port + 1}.`,
+      advice: `Check the address and this host's ${host.includes(':') ? 'IPv6 ' : ''}network. A firewall can also cause this: open TCP ports ${port} and ${port + 1}.`,
     };
   return {
-    message: `${at} does not answer`,
-    advice: `Is the address right, and the host up? Open TCP ${port} and ${port + 1} in the firewalls between the hosts.`,
+    message: `${at} is not responding`,
+    advice: `Check that the address is correct and the host is up. Open TCP ports ${port} and ${port + 1} in the firewalls between the hosts.`,
   };
 }
 
@@ -91,7 +87,7 @@ export async function probePort(
     return undefined;
   } catch (error) {
     signal.throwIfAborted();
-    return isTimeout(error) ? 'no answer' : (errorCode(error) ?? messageOf(error));
+    return isTimeout(error) ? 'no response' : (errorCode(error) ?? messageOf(error));
   } finally {
     socket.destroy();
   }

@@ -43,48 +43,52 @@ interface OutageText {
 }
 
 const RETIRE =
-  'If a host will not return, run "quarry hosts remove HOST" here. That frees its share of the limit on reads from Glance.';
+  'If a host is permanently gone, run "quarry hosts remove HOST" here to release its share of the Glance read limit.';
 const SHARED_NAME =
-  'If a host was installed anew, "quarry hosts approve HOST" ends its old certificate. To remove one of two hosts with the same name, use its peer id.';
-const SHOW_ALL = '"quarry status --verbose" names all of them.';
+  'If a host was reinstalled, "quarry hosts approve HOST" revokes its old certificate. To remove one of two hosts with the same name, use its peer ID.';
+const SHOW_ALL = '"quarry status --verbose" lists all of them.';
 
 const TEXTS: readonly OutageText[] = [
   {
     kind: 'absent-node',
     check: 'absent',
-    singular: 'host is absent, so its Nova gets no images from the cluster',
-    plural: 'hosts are absent, so their Nova gets no images from the cluster',
-    advice: `The node is stopped, has failed, or cannot reach this host. Run "quarry status" there. ${RETIRE}`,
+    singular: 'host is offline, so Nova on that host receives no images from the cluster',
+    plural: 'hosts are offline, so Nova on those hosts receives no images from the cluster',
+    advice: `The node is stopped, has failed, or cannot reach this host. Run "quarry status" on the affected host. ${RETIRE}`,
   },
   {
     kind: 'absent-seeder',
     check: 'absent',
-    singular: 'seeder is absent',
-    plural: 'seeders are absent',
-    advice: `Run "systemctl status quarry-seeder" there. ${RETIRE}`,
+    singular: 'seeder is offline',
+    plural: 'seeders are offline',
+    advice: `Run "systemctl status quarry-seeder" on the affected host. ${RETIRE}`,
   },
   {
     kind: 'waiting',
     check: 'approval',
-    singular: 'host waits for approval, so its snapshots get no second copy, and it keeps none for others',
-    plural: 'hosts wait for approval, so their snapshots get no second copy, and they keep none for others',
+    singular:
+      'host is awaiting approval, so its snapshots have no second replica and it stores no replicas for other hosts',
+    plural:
+      'hosts are awaiting approval, so their snapshots have no second replica and they store no replicas for other hosts',
     advice:
-      'Check that they are yours with "quarry hosts". Then run "quarry hosts approve HOST", or "quarry hosts remove HOST".',
+      'Use "quarry hosts" to verify that the hosts are yours, then run "quarry hosts approve HOST" or "quarry hosts remove HOST".',
   },
   {
     kind: 'gateway',
     check: 'passthrough-hosts',
-    singular: "host only passes Nova's requests on to Glance",
-    plural: "hosts only pass Nova's requests on to Glance",
+    singular: "host is in passthrough mode and only forwards Nova's requests to Glance",
+    plural: "hosts are in passthrough mode and only forward Nova's requests to Glance",
     advice:
-      'The node runs but does not serve Nova, for example after several crashes or with a wrong gateway.glance. Run "quarry status" there for the cause.',
+      'The node is running but not serving Nova, for example after repeated crashes or because gateway.glance is incorrect. Run "quarry status" on the affected host to see the cause.',
   },
   {
     kind: 'cache',
     check: 'passthrough-hosts',
-    singular: "host only passes Nova's requests on to Glance, because its cache disk fails",
-    plural: "hosts only pass Nova's requests on to Glance, because their cache disks fail",
-    advice: 'Run "quarry status" there for the error, and repair the disk.',
+    singular:
+      "host is in passthrough mode and only forwards Nova's requests to Glance, because its cache disk is failing",
+    plural:
+      "hosts are in passthrough mode and only forward Nova's requests to Glance, because their cache disks are failing",
+    advice: 'Run "quarry status" on the affected host to see the error, then repair the disk.',
   },
 ];
 

@@ -24,13 +24,13 @@ export async function openMemberFile(
   const saved = tryJson(savedList, await readFile(path, 'utf8').catch(() => ''));
   const cluster = Buffer.from(key).toString('hex');
   let writing = Promise.resolve();
-  lifecycle.onClose('the list of members', () => writing);
+  lifecycle.onClose('the member list', () => writing);
   return {
     savedMembers: saved?.cluster === cluster ? saved.members.flatMap(checked) : [],
     saveMembers(members) {
       writing = writing
         .then(() => replaceFile(path, `${JSON.stringify({ cluster, members })}\n`))
-        .catch((error: unknown) => logger.warn('cannot save the list of members', { path, error }));
+        .catch((error: unknown) => logger.warn('cannot save the member list', { path, error }));
     },
   };
 }

@@ -74,8 +74,8 @@ export function findMember<Member extends KnownMember>(text: string, members: re
   throw new DaemonError(
     'DAEMON_BAD_REQUEST',
     only
-      ? `${found.length} hosts fit ${JSON.stringify(text)}. Use the peer id of one`
-      : `no host of this cluster fits ${JSON.stringify(text)}. Use its name or its peer id`,
+      ? `${found.length} hosts match ${JSON.stringify(text)}. Specify one by its peer ID`
+      : `no host in this cluster matches ${JSON.stringify(text)}. Specify a host name or peer ID`,
     { details: { host: text, lines } },
   );
 }

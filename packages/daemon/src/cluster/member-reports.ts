@@ -48,7 +48,7 @@ export function createMemberReports(deps: { readonly clock: Clock; readonly trus
       read: ReadMemberReport,
       { isForAll = false }: { readonly isForAll?: boolean } = {},
     ): void {
-      if (reports.has(name)) throw new TypeError(`the report ${name} exists already`);
+      if (reports.has(name)) throw new TypeError(`the report ${name} is already registered`);
       reports.set(name, { read, isForAll });
     },
     /** Handles a peer's request for a report. Resolves to undefined if the request is refused. */

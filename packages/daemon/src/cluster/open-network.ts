@@ -63,7 +63,7 @@ export async function openNetwork(
       { bootstrap: [...own.slice(0, 1), ...namesakes].map((address) => address.replace(/\/p2p\/.*/, '')) },
     );
     const cancel = clock.after(GUEST_MS, () => void guest.close());
-    lifecycle.onClose('the search for a clone', () => {
+    lifecycle.onClose('clone detection', () => {
       cancel();
       return guest.close();
     });
@@ -105,7 +105,7 @@ export async function fetchAdmission(
   const { cluster, clusterKey } = answer;
   if (cluster && clusterKey !== undefined) return { cluster, clusterKey };
   const certificate = cluster && answer.certificate && openCertificate(answer.certificate, cluster);
-  if (!certificate) throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder has sent no valid certificate');
+  if (!certificate) throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder did not send a valid certificate');
   return { identity: host.identity, certificate, cluster, isWaiting: answer.isWaiting === true };
 }
 

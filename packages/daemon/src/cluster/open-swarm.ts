@@ -100,7 +100,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
   const parts = await openParts(deps, handlers, () => probes?.finding()?.problem, lifecycle);
   const { client, quota, transfer, fetcher, images, calls } = parts;
   const closing = new AbortController();
-  lifecycle.onClose('calls to the tracker', () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')));
+  lifecycle.onClose('tracker calls', () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')));
   const untilClosed = ({ signal }: AbortOptions) => ({
     signal: signal ? AbortSignal.any([signal, closing.signal]) : closing.signal,
   });
@@ -199,7 +199,7 @@ async function explainUnsigned(warnings: Warnings, signing: Promise<void>): Prom
     await signing;
     warnings.set(UNSIGNED_TOPIC, undefined);
   } catch (error) {
-    const message = `${messageOf(error)}, so this host read it from Glance and shares nothing of it. Run "quarry doctor" on the seeder`;
+    const message = `${messageOf(error)}, so this host read it from Glance and does not share it with peers. Run "quarry doctor" on the seeder`;
     const isUnsigned = isCodedError(error) && error.code === 'SWARM_NOT_SIGNED';
     if (isUnsigned && !OBSTACLES_OF_USERS.includes(error.details.obstacle))
       warnings.set(UNSIGNED_TOPIC, message, { forMs: UNSIGNED_WARNING_MS });
@@ -252,7 +252,7 @@ async function openParts(
   const { tracker, client } = opened;
 
   const quota = createQuotaClient(client, base, { role: self.role, limit: limitOf() });
-  lifecycle.onClose('the limit on reads from Glance', () => quota.close());
+  lifecycle.onClose('the Glance read limit', () => quota.close());
   const isOtherZone = (peer: PeerId): boolean => (client.members().get(peer)?.zone || self.zone) !== self.zone;
   const keys = { identity: deps.identity, certificate: deps.certificate, cluster: deps.cluster };
   const transfer = await createTransfer(
@@ -267,7 +267,7 @@ async function openParts(
     },
     { ...transferOptions(config.network), rates, linkBytesPerSecond: deps.linkBytesPerSecond },
   );
-  lifecycle.onClose('the transfer', () => transfer.close());
+  lifecycle.onClose('the transfer service', () => transfer.close());
   setHosts(savedMembers);
   const ban = (peer: PeerId, reason: string): void => {
     handlers.onBanned(peer, reason);
@@ -283,7 +283,7 @@ async function openParts(
   lifecycle.onClose('running downloads', () => fetcher.close());
   const imageDeps = { network, tracker: client, fetcher, cache, catalog, signer, ban };
   const images = createClusterImages({ ...base, ...imageDeps, trust: deps.trust });
-  lifecycle.onClose('the images of the cluster', () => images.close());
+  lifecycle.onClose('the cluster image service', () => images.close());
   const issuer = deps.clusterKey && { publicKey: signer.publicKey, authority: deps.clusterKey };
   const settingDeps = { cluster: deps.cluster, issuer, ownLimit: limitOf, saved: deps.savedSettings };
   const onSetting: OwnHandlers['onSetting'] = (setting) => handlers.onSetting(setting);
@@ -323,7 +323,7 @@ function startProbes(
       deps.warnings.set(DATA_TOPIC, text && `${text.message}. ${text.advice}`);
     },
   });
-  lifecycle.onClose('the probes', () => probes.close());
+  lifecycle.onClose('the data probes', () => probes.close());
   probes.start();
   return probes;
 }

@@ -44,7 +44,7 @@ const CONTROL_LIMIT = { burst: 32, perSecond: 4 };
 
 const noHandlers: PeerHandlers = {
   onReport: async () => undefined,
-  onMemberRequest: () => Promise.reject(new SwarmError('SWARM_REFUSED', 'this host takes no commands')),
+  onMemberRequest: () => Promise.reject(new SwarmError('SWARM_REFUSED', 'this host does not accept commands')),
 };
 
 export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
@@ -58,7 +58,7 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
   network.handle('report', { maxRequestBytes: 2 * MAX_QUERY_BYTES }, async ({ peer, bytes, signal }) => {
     const { report, query } = reportRequest.decode(bytes);
     const value = await handlers.onReport(report, decodeJson(query), { peer, signal });
-    if (value === undefined) throw new SwarmError('SWARM_REFUSED', `no report ${report} for ${peer}`);
+    if (value === undefined) throw new SwarmError('SWARM_REFUSED', `the report ${report} is not available to ${peer}`);
     return encodeJson(value, MAX_REPORT_BYTES, `the report ${report}`);
   });
   const admits = createRequestLimit(deps.clock, CONTROL_LIMIT);
@@ -70,7 +70,7 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
     handle: (chosen) => void Object.assign(handlers, chosen),
     async requestReport(peer, report, query, { signal } = {}) {
       if (report === '' || Buffer.byteLength(report) > MAX_REPORT_NAME_BYTES)
-        throw new TypeError(`the name of a report must have 1 to ${MAX_REPORT_NAME_BYTES} bytes`);
+        throw new TypeError(`a report name must be 1 to ${MAX_REPORT_NAME_BYTES} bytes long`);
       const request = reportRequest.encode({ report, query: encodeJson(query, MAX_QUERY_BYTES, 'the query') });
       return decodeJson(await call(peer, 'report', request, { signal, maxBytes: MAX_REPORT_BYTES }));
     },
@@ -80,9 +80,10 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
 
 function encodeJson(value: unknown, maxBytes: number, what: string): Uint8Array {
   const text: unknown = JSON.stringify(value);
-  if (typeof text !== 'string') throw new TypeError(`${what} is not JSON`);
+  if (typeof text !== 'string') throw new TypeError(`${what} cannot be serialized as JSON`);
   const bytes = Buffer.from(text);
-  if (bytes.length > maxBytes) throw new RangeError(`${what} has ${bytes.length} bytes, more than ${maxBytes}`);
+  if (bytes.length > maxBytes)
+    throw new RangeError(`${what} is ${bytes.length} bytes long, which exceeds the limit of ${maxBytes}`);
   return bytes;
 }
 
@@ -90,6 +91,6 @@ function decodeJson(bytes: Uint8Array): unknown {
   try {
     return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes));
   } catch (cause) {
-    throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer has sent invalid JSON', { cause });
+    throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent invalid JSON', { cause });
   }
 }

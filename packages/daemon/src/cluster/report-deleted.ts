@@ -10,6 +10,6 @@ export function reportDeleted(
   { swarm, logger }: { readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>; readonly logger: Logger },
   key: ImageKey,
 ): void {
-  const logMiss = (error: unknown): void => logger.debug('a seeder missed a deletion', { error });
+  const logMiss = (error: unknown): void => logger.debug('cannot notify a seeder of a deleted image', { error });
   for (const seeder of swarm.seedersFor(key.ref)) swarm.askSeeder(seeder, { kind: 'deleted', key }, {}).catch(logMiss);
 }

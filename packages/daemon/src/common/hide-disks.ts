@@ -29,15 +29,14 @@ export async function hideDisks(
   { clock, signal }: Abortable & { readonly clock: Clock },
 ): Promise<void> {
   const instancesPath = resolve(paths.instancesPath);
-  if (RESTARTED in process.env)
-    return logger.info('this process cannot read the disks of instances', { instancesPath });
+  if (RESTARTED in process.env) return logger.info('instance disks are hidden from this process', { instancesPath });
   const base = join(instancesPath, '_base');
   const environment = { ...process.env, [RESTARTED]: (await exists(base)) ? '' : base };
   try {
     await denyReading(instancesPath, [base, ...(await ifOwned(paths.dataDirectory))]);
   } catch (error) {
-    const advice = 'Use Linux 5.19 or later with Landlock, and allow the system calls landlock_*';
-    return logger.warn('cannot hide the disks of instances from this process', { instancesPath, error, advice });
+    const advice = 'Use Linux 5.19 or later with Landlock enabled, and allow the landlock_* system calls';
+    return logger.warn('cannot hide instance disks from this process', { instancesPath, error, advice });
   }
   await clock.sleep(SIGNAL_PAUSE_MS, { signal });
   // Node.js sets O_CLOEXEC on the sockets inherited from systemd. Clear it so that they survive the exec.

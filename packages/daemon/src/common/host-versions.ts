@@ -50,7 +50,7 @@ export function versionLines(groups: readonly VersionGroup[]): string[] {
     if (groups.length === 1) return `${name} on ${hosts.length === 1 ? 'this host' : `all ${hosts.length} hosts`}`;
     const more = hosts.length - MAX_NAMED_HOSTS;
     const names = `${hosts.slice(0, MAX_NAMED_HOSTS).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
-    return `${name} on ${counted(hosts.length, 'host')}${isBehind ? `, behind: ${names}` : ''}`;
+    return `${name} on ${counted(hosts.length, 'host')}${isBehind ? `, outdated: ${names}` : ''}`;
   });
   const more = lines.length - MAX_LINES;
   return [...lines.slice(0, MAX_LINES), ...(more > 0 ? [`and ${counted(more, 'older version')}`] : [])];

@@ -10,25 +10,29 @@ export function lazyFindings(files: readonly LazyFileSummary[], { failed, unserv
   if (failed.length > 0)
     add(
       'error',
-      `I/O errors on a lazy file have hit ${failed.join(', ')}`,
-      '"journalctl -u quarry-fuse" has the cause. Repair it, then hard-reboot each of these instances.',
+      `I/O errors on a lazy file have affected ${failed.join(', ')}`,
+      'Run "journalctl -u quarry-fuse" to find the cause. Fix it, then hard-reboot each of these instances.',
     );
   if (unserved.length > 0)
     add(
       'error',
-      `no process serves the lazy files of ${unserved.join(', ')}`,
-      'Run "systemctl start quarry-fuse". Until then, reads wait or fail.',
+      `no process is serving the lazy files of ${unserved.join(', ')}`,
+      'Run "systemctl start quarry-fuse". Until then, reads block or fail.',
     );
   for (const { name, instances, problem, isForged } of files) {
     const users = instances.length > 0 ? ` (instances: ${instances.join(', ')})` : '';
     if (isForged)
       add(
         'error',
-        `the lazy file of ${name}${users} differs from the signed image`,
+        `the lazy file of ${name}${users} does not match the signed image`,
         'Rebuild or delete these instances.',
       );
     else if (problem !== null)
-      add('warning', `the lazy file of ${name}${users} is not being filled: ${problem}`, 'Check that a seeder runs.');
+      add(
+        'warning',
+        `the lazy file of ${name}${users} is not being filled: ${problem}`,
+        'Check that a seeder is running.',
+      );
   }
   return findings;
 }

@@ -11,12 +11,12 @@ const UUID = '[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}';
 
 const NAMES = [
   // Glance's file store, cache and staging directory. An import adds a suffix such as ".raw".
-  { what: 'an image of Glance', pattern: `${UUID}([.][^/]*)?` },
+  { what: 'a Glance image', pattern: `${UUID}([.][^/]*)?` },
   // The SHA-1 of the image ID, optionally with a suffix such as ".part".
-  { what: 'an image in the cache of Nova', pattern: '[0-9a-f]{40}([._][^/]*)?' },
-  { what: 'a disk of an instance', pattern: `${UUID}(_[a-z]+)?/(disk|kernel|ramdisk)([.][^/]*)?` },
+  { what: "an image in Nova's image cache", pattern: '[0-9a-f]{40}([._][^/]*)?' },
+  { what: 'an instance disk', pattern: `${UUID}(_[a-z]+)?/(disk|kernel|ramdisk)([.][^/]*)?` },
   { what: 'a snapshot that Nova is writing', pattern: 'tmp[^/]*/[0-9a-f]{32}([.]delta)?' },
-  { what: 'a volume of Cinder', pattern: `volume-${UUID}([.][^/]*)?` },
+  { what: 'a Cinder volume', pattern: `volume-${UUID}([.][^/]*)?` },
 ].map(({ what, pattern }) => ({ what, pattern: new RegExp(`(^|/)${pattern}$`, 'i') }));
 
 /**
@@ -41,7 +41,7 @@ export async function refuseOpenStackFile(name: string, path: string | undefined
     if (what === undefined) continue;
     throw new DaemonError(
       'DAEMON_OPENSTACK_FILE',
-      `${file} has the name of ${what} and may be private, so Quarry does not offer it as public. To seed the images of Glance, set origin.kind = "glance", origin.url and origin.credentialsFile in /etc/quarry/seeder.toml, and start the service quarry-seeder (docs/install.md, step 2). If every host may read this file, seed a copy with another name`,
+      `${file} is named like ${what} and may be private, so Quarry will not publish it as a public image. To seed Glance images, set origin.kind = "glance", origin.url and origin.credentialsFile in /etc/quarry/seeder.toml, and start the quarry-seeder service (docs/install.md, step 2). If every host is allowed to read this file, seed a copy of it under a different name`,
       { details: { file } },
     );
   }

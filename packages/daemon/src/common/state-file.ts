@@ -59,7 +59,7 @@ async function read<T>(path: string, { absent, schema, loss, warnings }: StateFi
   } catch (error) {
     const aside = `${path}.damaged`;
     await rename(path, aside).catch(() => {}); // if this fails, the next write replaces the file
-    warnings.set(path, `${path} was damaged, and was renamed to ${aside}: ${loss}. The damage: ${messageOf(error)}`);
+    warnings.set(path, `${path} was corrupt and has been renamed to ${aside}: ${loss}. Error: ${messageOf(error)}`);
     return absent;
   }
 }
@@ -95,7 +95,7 @@ export function createSaver(
     cancelSave = undefined;
     saving = saving
       .then(() => replaceFile(path, `${JSON.stringify(content())}\n`))
-      .catch((error: unknown) => logger.warn('cannot save a file that keeps the state of this host', { path, error }));
+      .catch((error: unknown) => logger.warn('cannot save a state file', { path, error }));
   };
   lifecycle.onClose(what, async () => {
     if (cancelSave) save();
@@ -109,7 +109,7 @@ export function createSaver(
 function unusable(path: string, what: string, cause: unknown): DaemonError {
   return new DaemonError(
     'DAEMON_DIRECTORY_UNUSABLE',
-    `${path} ${what}. The user of Quarry must own the file and its directory`,
+    `${path} ${what}. The Quarry user must own the file and its directory`,
     { cause, details: { path } },
   );
 }

@@ -33,7 +33,7 @@ export function createServiceManager(deps: ServiceManagerDeps) {
   const notify = async (...words: readonly string[]): Promise<void> => {
     if (!hasSystemd) return;
     await sendState(words).catch((error: unknown) => {
-      logger.warn('cannot report the state of this daemon to systemd', { words: words.join(' '), error });
+      logger.warn("cannot report the daemon's state to systemd", { words: words.join(' '), error });
     });
   };
   const everyMs = Number(environment.WATCHDOG_USEC ?? '0') / 2000;
@@ -42,7 +42,7 @@ export function createServiceManager(deps: ServiceManagerDeps) {
       await within(clock, everyMs, undefined, (options) => unlessAborted(isAlive(), options));
       if (!isStopping) await notify('WATCHDOG=1');
     } catch (error) {
-      logger.error('this daemon does not respond. If this continues, systemd restarts the daemon', {
+      logger.error('the daemon is unresponsive; systemd will restart it if this continues', {
         error,
       });
     }

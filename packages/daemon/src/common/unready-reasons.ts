@@ -23,53 +23,54 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
   return {
     replicating: {
       isWarning: false,
-      message: 'A copy runs, or waits for its turn.',
-      fix: 'Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads from the store.',
+      message: 'Replication is in progress or queued.',
+      fix: 'Wait for it to finish. "quarry pin" shows the progress. Reads from the Glance store are limited by watch.hours and watch.bytesPerSecond.',
     },
     'no-capacity': {
       isWarning: true,
-      message: 'No host that may get a copy has room for it.',
-      fix: `Add ${cache}: raise cache.maxBytes on the compute hosts, and check their free disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.`,
+      message: 'No eligible host has enough capacity for a replica.',
+      fix: `Add ${cache}: increase cache.maxBytes on the compute hosts, and check their free disk space and pins.maxBytes. Alternatively, lower pins.recentMs on the seeders.`,
     },
     'no-host': {
       isWarning: true,
-      message: 'No approved host can take a copy.',
-      fix: 'Check the hosts and their groups with "quarry hosts". Then run "quarry hosts approve HOST".',
+      message: 'No approved host can accept a replica.',
+      fix: 'Check the hosts and their groups with "quarry hosts", then run "quarry hosts approve HOST".',
     },
     'no-group': {
       isWarning: true,
-      message: 'The cluster has several groups, and Quarry does not know which of them may keep a copy.',
+      message:
+        'The cluster has multiple host groups, and Quarry cannot tell which group is allowed to store a replica.',
       fix: 'Choose a host with "quarry prefetch IMAGE --hosts HOST --for 30d".',
     },
     'replication-off': {
       isWarning: false,
-      message: 'pins.shelvedReplicas allows no copy on another host.',
-      fix: 'To get copies, set pins.shelvedReplicas = 2 on the seeders.',
+      message: 'pins.shelvedReplicas does not allow a replica on another host.',
+      fix: 'To enable replication, set pins.shelvedReplicas = 2 on the seeders.',
     },
     'hosts-offline': {
       isWarning: false,
-      message: 'The hosts with a copy are not connected, or the seeder has just started.',
-      fix: 'Wait for them, or start Quarry there. "quarry hosts" lists them.',
+      message: 'The hosts that hold a replica are offline, or the seeder has just started.',
+      fix: 'Wait for the hosts to reconnect, or start Quarry on them. "quarry hosts" lists them.',
     },
     'already-read': {
       isWarning: true,
-      message: 'All copies are lost, and a seeder reads a snapshot unasked only once.',
-      fix: 'To read it again, run "quarry prefetch IMAGE --hosts HOST --for 30d".',
+      message: 'All replicas were lost, and a seeder reads a snapshot in the background only once.',
+      fix: 'To read the snapshot again, run "quarry prefetch IMAGE --hosts HOST --for 30d".',
     },
     'seeder-refused': {
       isWarning: true,
-      message: 'The seeder does not read the snapshot.',
-      fix: 'Repair the cause, then run "quarry watch now". Check cache.maxBytes and watch.policyFile on the seeder.',
+      message: 'The seeder refused to read the snapshot.',
+      fix: 'Fix the cause, then run "quarry watch now". Check cache.maxBytes and watch.policyFile on the seeder.',
     },
     'replication-failed': {
       isWarning: true,
-      message: 'A host cannot complete its copy.',
-      fix: 'Find the host with "quarry pin", and run "quarry doctor" there.',
+      message: 'A host cannot complete its replica.',
+      fix: 'Find the host with "quarry pin", then run "quarry doctor" on it.',
     },
     old: {
       isWarning: false,
-      message: 'A snapshot that is older than pins.recentMs gets no new copy.',
-      fix: 'If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".',
+      message: 'No new replicas are created for snapshots older than pins.recentMs.',
+      fix: 'If you expect the instance to be unshelved, run "quarry prefetch IMAGE --hosts HOST".',
     },
   };
 }
@@ -147,7 +148,7 @@ export function shelvedFindings(reasons: readonly UnreadySummary[]): Finding[] {
       check: SHELVED_CHECK,
       level: 'warning',
       message: `${counted(count, 'recent shelved snapshot')} cannot become ready: ${byReason}`,
-      advice: '"quarry shelved" lists the snapshots, and the remedy for each reason.',
+      advice: '"quarry shelved" lists the snapshots and the fix for each reason.',
     },
   ];
 }

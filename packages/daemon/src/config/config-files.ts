@@ -39,7 +39,7 @@ function listDropIns(path: string): string[] {
   try {
     return readdirSync(path);
   } catch (cause) {
-    const message = `cannot read the settings in ${path}: ${messageOf(cause)}. The user of Quarry must be able to list this directory`;
+    const message = `cannot read the settings in ${path}: ${messageOf(cause)}. The Quarry user must be able to list this directory`;
     throw new ConfigError('CONFIG_UNREADABLE', message, { cause, details: { path } });
   }
 }
@@ -63,7 +63,7 @@ export function readToml(path: string, what: string): Record<string, unknown> {
     text = readFileSync(path, 'utf8');
     return parse(text);
   } catch (cause) {
-    const problem = text === undefined ? `cannot read ${what} ${path}` : `${path} is not TOML`;
+    const problem = text === undefined ? `cannot read ${what} ${path}` : `${path} is not valid TOML`;
     const [reason, ...lines] = messageOf(cause).split(/\n+/).filter(Boolean); // the parser quotes the bad line
     throw new ConfigError('CONFIG_UNREADABLE', `${problem}: ${reason}`, { cause, details: { path, lines } });
   }

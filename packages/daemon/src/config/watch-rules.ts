@@ -16,7 +16,7 @@ function spanOf(text: string): HourSpan {
   if (span) return span;
   throw new ConfigError(
     'CONFIG_BAD_VALUE',
-    `watch.hours has ${JSON.stringify(text)}, but must have times such as "22:00-06:00"`,
+    `watch.hours contains ${JSON.stringify(text)}, but each entry must be a time range such as "22:00-06:00"`,
     { details: { key: 'watch.hours', value: text } },
   );
 }

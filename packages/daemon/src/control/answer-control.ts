@@ -55,7 +55,7 @@ function parsedUrl(url: string | undefined): URL {
 function noRoute(method: string | undefined, pathname: string): ControlError {
   return new ControlError(
     'CONTROL_NO_ROUTE',
-    `this daemon does not support the request ${method} ${pathname}. It may run another version of Quarry than this command`,
+    `this daemon does not support ${method} ${pathname}. The daemon and this command may be different versions of Quarry`,
   );
 }
 
@@ -122,7 +122,7 @@ async function readBody(request: IncomingMessage): Promise<Body> {
   for await (const part of request as AsyncIterable<Buffer>) {
     bytes += part.length;
     if (bytes > MAX_REQUEST_BYTES)
-      throw new ControlError('CONTROL_TOO_LARGE', `a request may have at most ${MAX_REQUEST_BYTES} bytes`);
+      throw new ControlError('CONTROL_TOO_LARGE', `the request exceeds the limit of ${MAX_REQUEST_BYTES} bytes`);
     parts.push(part);
   }
   return bytes === 0 ? {} : parseBody(Buffer.concat(parts));
@@ -168,7 +168,7 @@ export function createRouteTable(routes: readonly ControlRoute[]) {
   const below: { readonly prefix: string; readonly route: ControlRoute }[] = [];
   for (const route of routes) {
     const key = `${route.method} ${route.path}`;
-    if (exact.has(key)) throw new TypeError(`two control routes are ${key}`);
+    if (exact.has(key)) throw new TypeError(`duplicate control route ${key}`);
     exact.set(key, route);
     if (route.path.endsWith('/*')) below.push({ prefix: route.path.slice(0, -1), route });
   }

@@ -81,7 +81,7 @@ export function createAuditLog(
     try {
       await append(entry);
     } catch (error) {
-      deps.logger.error('a change was made, but its result could not be written to the audit log', {
+      deps.logger.error('a change was applied, but its result could not be written to the audit log', {
         ...entry,
         error,
       });
@@ -96,7 +96,7 @@ export function createAuditLog(
       } catch (cause) {
         throw new ControlError(
           'CONTROL_AUDIT_FAILED',
-          `nothing was changed, because the audit log ${path} cannot be written (${errorCode(cause) ?? String(cause)}). Check its disk, its free space and its permissions`,
+          `no change was made, because the audit log ${path} cannot be written (${errorCode(cause) ?? String(cause)}). Check the disk, its free space and the file permissions`,
           { cause, details: { path }, canRetry: true },
         );
       }
@@ -129,7 +129,7 @@ export function createAuditLog(
       const attempt = JSON.stringify([action, who]);
       if (refusedAtMs.has(attempt) || refusedAtMs.size >= MAX_REFUSED) return;
       refusedAtMs.set(attempt, nowMs);
-      deps.logger.warn('refused a control request without permission', { action, who, code: error.code });
+      deps.logger.warn('refused an unauthorized control request', { action, who, code: error.code });
       const { code, message } = error;
       // A failed write can be ignored: the `failures` metric counts it, and the warning above records the attempt.
       append({ change: nextChange(), action, who, what: {}, phase: 'failed', error: { code, message } }).catch(
@@ -167,7 +167,9 @@ export function audited(route: ControlRoute, log: AuditLog): ControlRoute {
       const answer = await route.handle(request);
       if (route.isRecordedFor?.(what) === false) return answer;
       if (answer.kind !== 'work')
-        throw new TypeError(`the route ${route.path} changes something and is no work: it would not be recorded`);
+        throw new TypeError(
+          `the route ${route.path} changes state but does not respond with kind "work", so it cannot be audited`,
+        );
       return {
         kind: 'work',
         run: (options) => log.record({ action, who, what }, (note) => answer.run({ ...options, note })),

@@ -38,7 +38,7 @@ export function createConsoleSessions({ clock, random }: { clock: Clock; random:
       if (!NAME.test(user.name))
         throw new ControlError(
           'CONTROL_BAD_REQUEST',
-          `a name must have 1 to 64 letters, digits or _ . @ -, not ${JSON.stringify(user.name)}`,
+          `a name must consist of 1 to 64 letters, digits or the characters _ . @ -, not ${JSON.stringify(user.name)}`,
         );
       const token = `quarry_${Buffer.from(random.bytes(TOKEN_BYTES)).toString('base64url')}`;
       setRecent(sessions, hashOf(token), { user, endsAtMs: clock.now() + SESSION_MS }, MAX_SESSIONS);

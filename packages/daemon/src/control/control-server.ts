@@ -68,7 +68,7 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
         // This user may not have write access to /run. Rethrow the disk error, so that the gateway waits for the disk.
         throw codesOf(failure).includes('EACCES') ? error : failure;
       });
-    deps.logger.warn('cannot create the control socket. Commands find the daemon at another path', { spare, error });
+    deps.logger.warn('cannot create the control socket; commands will use the fallback socket', { spare, error });
   }
 }
 
@@ -131,7 +131,7 @@ export async function serveMetrics(
       const { status, headers, body } = checkHealth();
       return void response.writeHead(status ?? 200, headers).end(body);
     }
-    response.writeHead(404, { 'content-type': 'text/plain' }).end('only /metrics and /healthz are here\n');
+    response.writeHead(404, { 'content-type': 'text/plain' }).end('only /metrics and /healthz are available\n');
   };
   const clients = createClientConnections(systemClock, { maxConnections: 256, fileShare: 1 / 8, requestMs: 250 });
   const server = http.createServer((request, response) => clients.answer(response, () => answer(request, response)));

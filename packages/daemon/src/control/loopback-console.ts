@@ -86,7 +86,7 @@ export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): 
     return (server.address() as AddressInfo).port;
   };
   const listenOnFreePort = (error: unknown): Promise<number> => {
-    deps.logger.info('the usual port of the console is taken, so it uses another one', { error });
+    deps.logger.info("the console's default port is in use; using a different port", { error });
     return listen(ANY_PORT);
   };
 
@@ -103,9 +103,9 @@ export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): 
 /** @throws ControlError CONTROL_UNAUTHORIZED */
 function userOf({ headers }: IncomingMessage, sessions: ConsoleSessions): ConsoleUser {
   const token = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '')?.[1];
-  if (token === undefined) throw new ControlError('CONTROL_UNAUTHORIZED', 'the console needs a token');
+  if (token === undefined) throw new ControlError('CONTROL_UNAUTHORIZED', 'the console requires a token');
   const user = sessions.find(token);
-  if (!user) throw new ControlError('CONTROL_UNAUTHORIZED', 'the token is wrong, or has expired');
+  if (!user) throw new ControlError('CONTROL_UNAUTHORIZED', 'the token is invalid or has expired');
   return user;
 }
 
@@ -113,7 +113,7 @@ function userOf({ headers }: IncomingMessage, sessions: ConsoleSessions): Consol
 function refusal(who: Caller, route: ControlRoute, audit: ConsoleDeps['audit']): ControlError {
   const error = new ControlError(
     'CONTROL_ROLE_FORBIDDEN',
-    'this token can only read. For changes, run "quarry console --role control"',
+    'this token is read-only. To make changes, run "quarry console --role control"',
   );
   audit.refused({ action: actionOf(route.path), who, error });
   return error;

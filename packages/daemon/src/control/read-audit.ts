@@ -51,7 +51,7 @@ const querySchema = v.object({
 
 /** @throws ControlError CONTROL_BAD_REQUEST */
 export function parseAuditQuery(args: unknown): AuditQuery {
-  const message = `"limit" must be a number from 1 to ${MAX_AUDIT_ENTRIES}, and "sinceMs" a time in milliseconds`;
+  const message = `"limit" must be a number from 1 to ${MAX_AUDIT_ENTRIES}, and "sinceMs" must be a time in milliseconds`;
   return parseWith(querySchema, args, () => new ControlError('CONTROL_BAD_REQUEST', message));
 }
 

@@ -31,13 +31,13 @@ export async function removeStaleSocket(path: string): Promise<void> {
   if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) {
     throw new ControlError(
       'CONTROL_BAD_SOCKET',
-      `the path of the control socket is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Set control.socket to a shorter one`,
+      `the control socket path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Set control.socket to a shorter path`,
     );
   }
   if (await isAnswered(path))
     throw new ControlError(
       'CONTROL_BAD_SOCKET',
-      `another daemon uses ${path}. Stop it, or set control.socket to another path`,
+      `another daemon is using ${path}. Stop it, or set control.socket to a different path`,
     );
   await rm(path, { force: true });
 }
@@ -113,6 +113,6 @@ export function refuseForeignPage({ headers }: IncomingMessage, { mayLink = fals
   if (OWN_HOST.test(host) && (isOwnSite || mayLink)) return;
   throw new ControlError(
     'CONTROL_FORBIDDEN',
-    'refused a request that may come from a web page of another site. Programs must use the host name localhost',
+    'refused a possible cross-site request from a web page. Programs must use the host name localhost',
   );
 }

@@ -64,7 +64,7 @@ export function createDownloadSpace(deps: DownloadSpaceDeps): DownloadSpace {
   const prune = (): void => claims.forEach((claim) => claim.endMs <= clock.now() && claims.delete(claim));
   const findLack = (capacityBytes: number): Error | undefined => {
     if (claims.values().reduce((sum, claim) => sum + bytesOf(claim), 0) <= capacityBytes) return undefined;
-    const message = `the disk has ${formatBytes(Math.max(0, capacityBytes))} for downloads, and Nova needs them itself`;
+    const message = `the disk has only ${formatBytes(Math.max(0, capacityBytes))} available for downloads, and Nova needs that space for its own files`;
     return new CodedError('CACHE_DISK_FULL', message, { canRetry: true });
   };
   const makeSpace = async (): Promise<void> => {

@@ -153,8 +153,7 @@ function failingOpen(reads: ImageReads, logger: Logger): ImageReads {
     openOriginRead: (abortOptions) =>
       reads.openOriginRead(abortOptions).catch((error: unknown) => {
         abortOptions?.signal?.throwIfAborted();
-        const message =
-          'cannot apply the limit on reads from Glance. Reading the image without it, because Nova cannot wait';
+        const message = 'cannot apply the Glance read limit; reading the image without it, because Nova cannot wait';
         logger.error(message, { code: errorCode(error), message: messageOf(error) });
         return { take: async () => {}, release() {} };
       }),

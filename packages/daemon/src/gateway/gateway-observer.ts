@@ -10,7 +10,7 @@ const MAX_REASONS = 40;
 const NO_HASH_WARNING_MS = 3_600_000;
 
 const describeNoHash = (image: string): string =>
-  `Glance has no hash of image ${image} that Quarry can check, so each host reads it from the store. Upload the image again`;
+  `Glance has no hash for image ${image} that Quarry can verify, so every host reads the image from the Glance store. Upload the image again`;
 
 /** Records the gateway's metrics, and logs each read with `"audit": true`, because Glance does not see these reads. */
 export function createGatewayObserver({

@@ -32,8 +32,12 @@ export async function grantBytes(
       grantedBytes += bytes;
       wantsGrants = (await connection.send({ grantedBytes: bytes }))?.wantsGrants === true;
     }
-    logger.info("the standby's downloads have used this node's turn at Glance", { grantedBytes });
+    logger.info("finished granting Glance read budget to the standby's downloads", { grantedBytes });
   } catch (error) {
-    if (!signal.aborted) logger.warn("the standby's downloads keep to the equal share of this host", { error });
+    if (!signal.aborted)
+      logger.warn(
+        "cannot grant Glance read budget to the standby; its downloads stay limited to this host's equal share",
+        { error },
+      );
   }
 }

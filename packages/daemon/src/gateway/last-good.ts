@@ -25,10 +25,11 @@ export interface LastGood {
 export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promise<LastGood> {
   const path = standbyPaths().saved;
   const authorities = join(dirname(path), 'authorities.pem');
-  const onDamaged = (details: object): void => logger.error('the last good settings are damaged', { ...details });
+  const onDamaged = (details: object): void =>
+    logger.error('the last known good settings file is corrupt', { ...details });
   let saved = (await readSaved(path, fromJson(savedSchema), onDamaged)) ?? {};
   let writing = Promise.resolve();
-  lifecycle.onClose('the last good settings', () => writing);
+  lifecycle.onClose('the last known good settings', () => writing);
   return {
     current: () => saved,
     findCaCertificates() {
@@ -46,7 +47,7 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
           await replaceFile(path, `${text}\n`);
           if (settings.caFile !== '') await replaceFile(authorities, readCaCertificates(settings.caFile));
         })
-        .catch((error: unknown) => logger.error('cannot save the last good settings', { path, error }));
+        .catch((error: unknown) => logger.error('cannot save the last known good settings', { path, error }));
     },
   };
 }

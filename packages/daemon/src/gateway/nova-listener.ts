@@ -24,11 +24,11 @@ export function createNovaListener(
     if (inherited !== undefined) {
       const at = await gateway.listen({ fd: inherited });
       inherited = undefined;
-      logger.info('the gateway listens', { ...at, isInherited: true });
+      logger.info('the gateway is listening', { ...at, isInherited: true });
       if (at.host === configured?.host && at.port === configured.port) configured = undefined;
     }
     if (!configured) return;
-    logger.info('the gateway listens', { ...(await gateway.listen(configured)), isInherited: false });
+    logger.info('the gateway is listening', { ...(await gateway.listen(configured)), isInherited: false });
     configured = undefined;
   };
 }

@@ -64,7 +64,7 @@ export async function openGateway(
   if (fd !== undefined && glance === '')
     warnings.set(
       PASSTHROUGH_TOPIC,
-      'this node does not serve Nova, because gateway.glance is not set. Set it, and restart the node',
+      'this node is not serving Nova, because gateway.glance is not set. Set it and restart the node',
     );
   if (glance === '' || (listen === '' && fd === undefined)) return undefined;
 

@@ -22,9 +22,9 @@ export function createPassthroughGateway(
 ): PassthroughGateway {
   const observer: GatewayObserver = {
     answered() {},
-    served: ({ image, requestId, sentBytes }) => logger.info('passed a download on', { image, requestId, sentBytes }),
+    served: ({ image, requestId, sentBytes }) => logger.info('forwarded a download', { image, requestId, sentBytes }),
     uploaded: ({ image, status, receivedBytes }) =>
-      logger.info('passed an upload on', { image, status, receivedBytes }),
+      logger.info('forwarded an upload', { image, status, receivedBytes }),
   };
   const gateway = createGateway(
     { clock, logger, observer, ...createPassthroughParts(clock, settings, limit) },

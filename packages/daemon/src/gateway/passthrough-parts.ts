@@ -14,7 +14,7 @@ export function createPassthroughParts(
   settings: PassthroughSettings,
   limit: ImageService['limit'],
 ): PassthroughParts {
-  const refuse = (): Promise<never> => Promise.reject(new Error('the node does not run'));
+  const refuse = (): Promise<never> => Promise.reject(new Error('the node is not running'));
   return {
     preparedDisks: createDiskGuard(clock, settings),
     images: {

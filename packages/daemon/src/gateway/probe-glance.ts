@@ -14,7 +14,7 @@ export async function probeGlance(
   { glance, caFile }: Pick<PassthroughSettings, 'glance' | 'caFile'>,
   { signal }: AbortOptions,
 ): Promise<string | undefined> {
-  const describe = (why: string): string => `no Glance answers at ${glance} (${why})`;
+  const describe = (why: string): string => `cannot find Glance at ${glance} (${why})`;
   try {
     const tls = caFile === '' ? undefined : { secureContext: secureContextOf({ caFile }) };
     const get = (path: string) =>

@@ -27,10 +27,11 @@ export interface StandbyClient extends Disposable {
   leave(): void;
 }
 
-const PASSING = "this host only passes Nova's requests on to Glance";
+const PASSING = "this host is in passthrough mode and only forwards Nova's requests to Glance";
 const UNSTABLE =
-  'its node has crashed repeatedly, and must first run for a minute. Look at "journalctl -u quarry-node"';
-const NO_STANDBY = 'the standby does not answer, so Nova needs this node. Run "systemctl restart quarry-standby"';
+  'the node has crashed repeatedly and must stay up for a minute before it serves Nova. Check "journalctl -u quarry-node"';
+const NO_STANDBY =
+  'the standby is not responding, so Nova depends on this node. Run "systemctl restart quarry-standby"';
 
 export function startStandbyClient(deps: StandbyClientDeps, settings: PassthroughSettings): StandbyClient {
   const { clock, warnings } = deps;
@@ -67,7 +68,7 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
     const isNew = last !== undefined && (last.glance !== settings.glance || last.caFile !== settings.caFile);
     const problem = isNew ? await probeGlance(clock, settings, left) : undefined;
     if (problem !== undefined)
-      throw new Error(`${problem}, so ${last?.glance} stays in use. Correct gateway.glance or origin.caFile`);
+      throw new Error(`${problem}, so ${last?.glance} remains in use. Correct gateway.glance or origin.caFile`);
     areGood = true;
   };
   /** Advances the handover by one step. Rejects with the reason why the node is not serving Nova. */

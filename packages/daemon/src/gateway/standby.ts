@@ -88,7 +88,7 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   const { socket } = standbyPaths();
   await removeStaleSocket(socket);
   await once(server.listen(socket), 'listening');
-  lifecycle.onClose('the socket of the standby', () => {
+  lifecycle.onClose('the standby socket', () => {
     server.close();
     for (const client of clients) client.destroy();
   });
@@ -115,11 +115,14 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLim
   const takeOver = async (reason: PassthroughReason): Promise<void> => {
     if (!current) {
       const { settings, bytesPerSecond } = lastGood.current();
-      if (!settings) throw new Error('no node has started with gateway.glance on this host yet');
+      if (!settings) throw new Error('no node has been started with gateway.glance set on this host yet');
       const { createPassthroughGateway } = await import('./passthrough-gateway.ts');
       limit.setShare(bytesPerSecond ?? Infinity);
       current = createPassthroughGateway(deps, { ...settings, caFile: lastGood.findCaCertificates() }, limit.limit);
-      logger.warn("the standby passes Nova's requests on in place of the node", { reason, glance: settings.glance });
+      logger.warn("the standby has taken over from the node and is forwarding Nova's requests to Glance", {
+        reason,
+        glance: settings.glance,
+      });
     }
     current.setShared(reason === 'stopping' || reason === 'frozen' || leaving.size > 0);
     await current.listen();
@@ -128,7 +131,7 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLim
     const gateway = current;
     if (!gateway) return;
     current = undefined;
-    if (hasSuccessor) logger.info("the node takes Nova's requests again");
+    if (hasSuccessor) logger.info("the node is serving Nova's requests again");
     const closed = gateway.close({ graceMs: Infinity, hasSuccessor }).then(() => leaving.delete(gateway));
     leaving.set(gateway, closed);
   };

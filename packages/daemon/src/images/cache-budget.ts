@@ -91,12 +91,12 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
       const { evictedBytes, keptBytes, protectedBytes } = await evict(allowed, freeBytes >= reserveOf(space, raised));
       metrics.count('quarry_cache_evicted_bytes_total', evictedBytes);
       if (evictedBytes > 0 && allowed < limits.maxBytes)
-        logger.warn('other programs need disk space, so images that were not used recently were deleted', {
+        logger.warn('evicted least recently used images because other programs need disk space', {
           evictedBytes,
           ...space,
         });
       if (keptBytes > limits.maxBytes && clock.now() >= decidedAtMs)
-        logger.warn('the cache is larger than cache.maxBytes, but no more images can be evicted', {
+        logger.warn('the cache exceeds cache.maxBytes, but no more images can be evicted', {
           keptBytes,
           protectedBytes,
           ...limits,
@@ -104,11 +104,11 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
       freeBytes += evictedBytes;
     }
     const isShort = freeBytes < minFreeBytes;
-    const sizes = `${formatBytes(freeBytes)} are free, but ${formatBytes(minFreeBytes)} are reserved for other programs`;
-    const fix = 'Free some space, or lower cache.minFree';
+    const sizes = `${formatBytes(freeBytes)} is free, but ${formatBytes(minFreeBytes)} is reserved for other programs`;
+    const fix = 'Free up disk space or lower cache.minFree';
     warnings.set(
       'disk',
-      isShort ? `the disk of the cache is nearly full: ${sizes}. Quarry caches no new images. ${fix}` : undefined,
+      isShort ? `the cache disk is nearly full: ${sizes}. Quarry is not caching new images. ${fix}` : undefined,
     );
   };
   /** Checks the free space, evicts if necessary, and resolves to the delay until the next check. */

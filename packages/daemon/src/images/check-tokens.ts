@@ -14,7 +14,7 @@ export function createTokenCheck(
 ): ImageHandlers['mayDownload'] {
   const { url, caFile } = config.origin;
   const upstream = createUpstream({ clock }, { url, caFile: caFile || undefined });
-  lifecycle.onClose('the check of tokens', () => upstream.close());
+  lifecycle.onClose('the token check', () => upstream.close());
   const deps = { upstream, clock, tuning: gatewayDefaults };
   return async ({ key, tokens: { authToken, serviceToken } }, options) => {
     if (!isGlanceId(key.ref)) return false;

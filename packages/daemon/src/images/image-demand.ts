@@ -40,12 +40,12 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
   const { clock, logger, swarm } = deps;
   const path = join(deps.config.node.dataDirectory, 'demand.json');
   const saved = await readSaved(path, fromJson(fileSchema), (details) =>
-    logger.warn('the saved counts of image requests were damaged. Counting begins at zero', details),
+    logger.warn('the saved image request counts were corrupt; counting restarts from zero', details),
   );
   const counts = createRequestCounts(clock.wallMs(), saved?.images);
   const save = createSaver(deps, lifecycle, {
     path,
-    what: 'the counts of image requests',
+    what: 'the image request counts',
     content: () => ({ version: 1, images: counts.state(clock.wallMs()) }),
   });
   deps.memberReports.provide('demand', () => ({ images: counts.top(MAX_REPORTED, clock.wallMs()) }));
@@ -76,7 +76,7 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
         },
         ({ peer }, error) => {
           unreachable.push(peer);
-          logger.debug('a host did not report its requests', { peer, code: errorCode(error) });
+          logger.debug('a host did not report its image request counts', { peer, code: errorCode(error) });
         },
       );
       const sums = new Map<string, number>();

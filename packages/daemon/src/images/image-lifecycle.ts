@@ -89,7 +89,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
       bytes += removed.bytes;
     }
     metrics.count('quarry_images_deleted_total', 1, { reason: why });
-    logger.info('image forgotten', { image: ref, why, packs, bytes });
+    logger.info('image deleted from the cache', { image: ref, why, packs, bytes });
     return { packs, bytes };
   };
   const publishTombstone: ImageLifecycle['publishTombstone'] = async (image, options) => {
@@ -106,7 +106,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
       const here = usableRecords(await catalog.findRecords(ref, { signal }), deps.trust, { ref });
       // A private image can only be looked up by its size and hash, so ask Glance for them.
       const logMiss = (error: unknown): undefined => {
-        logger.debug('Glance does not describe an image', { image, error });
+        logger.debug('cannot read the image metadata from Glance', { image, error });
       };
       const described = here.length > 0 ? undefined : await deps.glance?.describe(ref, { signal }).catch(logMiss);
       const records =
@@ -119,13 +119,13 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
       }
       throw new DaemonError(
         'DAEMON_IMAGE_NOT_FOUND',
-        `no host has an image ${JSON.stringify(image)}. If it is new, wait until a seeder has read it: "quarry watch" shows that. For a private image, run the command on a host that has it`,
+        `no host has the image ${JSON.stringify(image)}. If the image is new, wait until "quarry watch" shows that a seeder has read it. If it is private, run the command on a host that has it`,
         { details: { image } },
       );
     },
     start: () => sweeps.start(),
     async close() {
-      closing.abort(new Error('the daemon stops'));
+      closing.abort(new Error('the daemon is stopping'));
       await sweeps.close();
     },
   };
@@ -149,9 +149,9 @@ function createSweeps(deps: ImageLifecycleDeps, { signal }: Abortable) {
       if (awaitsLostRecords()) return;
       const findObsolete = async (packs: readonly PackId[]) => (await deps.findObsolete?.(packs, { signal })) ?? [];
       const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { findObsolete, signal });
-      if (packs > 0) logger.info('deleted chunks that belong to no image', { packs, bytes });
+      if (packs > 0) logger.info('deleted orphaned chunks', { packs, bytes });
     } catch (error) {
-      if (!signal.aborted) logger.error('the regular check of images failed', { error });
+      if (!signal.aborted) logger.error('the periodic sweep for orphaned chunks failed', { error });
     } finally {
       sweepLater();
     }

@@ -69,12 +69,12 @@ export async function openImageLabels(
 ): Promise<ImageLabels> {
   const path = join(config.node.dataDirectory, 'image-names.json');
   const onDamage = (details: Readonly<Record<string, unknown>>): void =>
-    logger.warn('the saved names of images were damaged. They are learnt again', details);
+    logger.warn('the saved image names were corrupt and will be collected again', details);
   const earlier = await readSaved(path, fromJson(labelsSchema), onDamage);
   const labels = createImageLabels(earlier, () => save());
   const save = createSaver({ clock, logger }, lifecycle, {
     path,
-    what: 'the names of images',
+    what: 'the image names',
     content: () => labels.all(),
   });
   return labels;
@@ -157,7 +157,7 @@ export function createImageNames(deps: {
         for await (const { images } of pages)
           for (const [ref, name, isOfUser] of namesIn(images)) labels.note(ref, { name, isOfUser });
       },
-      ({ peer }, error) => logger.debug('a seeder did not send names of images', { peer, code: errorCode(error) }),
+      ({ peer }, error) => logger.debug('cannot fetch image names from a seeder', { peer, code: errorCode(error) }),
     );
   };
 
@@ -184,7 +184,7 @@ export function createImageNames(deps: {
       // Never select a user-owned image by name, even if it is the only match: the operator's image of that name may
       // just be missing here.
       const namesakes = found.length > 0 ? [] : images.filter(({ name }) => isSameName(name, text));
-      if (namesakes.length > 0) throw ambiguous(text, namesakes, 'only images that are not public are called');
+      if (namesakes.length > 0) throw ambiguous(text, namesakes, 'only non-public images are named');
       return found[0]?.image ?? text;
     },
   };
@@ -222,9 +222,9 @@ export async function nameInOrigin(
   return found[0]?.image ?? text;
 }
 
-function ambiguous(text: string, images: readonly NamedImage[], what = `${images.length} images fit`): DaemonError {
+function ambiguous(text: string, images: readonly NamedImage[], what = `${images.length} images match`): DaemonError {
   const lines = images.map(({ image, name, imageBytes }) => `${image}  ${name}  ${formatBytes(imageBytes)}`);
-  return new DaemonError('DAEMON_IMAGE_AMBIGUOUS', `${what} ${JSON.stringify(text)}. Use the id of one`, {
+  return new DaemonError('DAEMON_IMAGE_AMBIGUOUS', `${what} ${JSON.stringify(text)}. Specify one by its ID`, {
     details: { images, lines },
   });
 }
@@ -260,7 +260,7 @@ export function parseImageHash(text: string): ImageHash {
   }
   throw new DaemonError(
     'DAEMON_BAD_REQUEST',
-    `not a hash: ${JSON.stringify(text.slice(0, 160))}. Write it as sha512:<128 hex digits> (or with sha256, sha384 or blake2b512)`,
+    `invalid hash: ${JSON.stringify(text.slice(0, 160))}. Use the format sha512:<128 hex digits> (sha256, sha384 and blake2b512 are also supported)`,
   );
 }
 

@@ -41,7 +41,7 @@ export async function* requestLeases(
   if (peer !== network.peerId)
     await within(clock, DIAL_MS, signal, (options) => network.dial(peer, addresses, options));
   if (network.certificateOf(peer)?.role !== 'seeder')
-    throw new SwarmError('SWARM_REFUSED', 'the peer has no certificate of a seeder');
+    throw new SwarmError('SWARM_REFUSED', 'the peer does not have a seeder certificate');
   for (let first = 0; first < images.length; first += MAX_LEASES_PER_CALL) {
     const part = images.slice(first, first + MAX_LEASES_PER_CALL);
     const leases = part.map(({ key, secret }) => ({

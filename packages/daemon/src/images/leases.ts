@@ -141,7 +141,7 @@ export class Leases {
     this.#options.signal.throwIfAborted();
     await images
       .forget(image.ref, why, isOfImage(image))
-      .catch((error: unknown) => logger.error('could not delete an image', { image: image.ref, error }));
+      .catch((error: unknown) => logger.error('cannot delete an image', { image: image.ref, error }));
   }
 }
 

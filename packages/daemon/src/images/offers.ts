@@ -56,7 +56,7 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
 
   const follow = (ref: string, record: ImageRecord | undefined): void => {
     if (record && isSameRecord(record, running.get(ref)?.record)) return;
-    running.get(ref)?.ending.abort(new Error('the offer has ended'));
+    running.get(ref)?.ending.abort(new Error('the offer was withdrawn or replaced'));
     running.delete(ref);
     const key = record && imageKeyOf(record);
     // Glance does not serve empty images, so no seeder would sign one.
@@ -67,7 +67,7 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     const inTurn: Offer['inTurn'] = (round) => (isOwnRecord(signer, record) ? round() : rounds.run(round, { signal }));
     const task = runOffer(deps, { key, record, inTurn }, { signal })
       .catch((error: unknown) => {
-        if (!signal.aborted) logger.error('an offer failed', { image: ref, error });
+        if (!signal.aborted) logger.error('cannot offer an image to the seeders', { image: ref, error });
       })
       .finally(() => tasks.delete(task));
     tasks.add(task);
@@ -95,7 +95,7 @@ async function runOffer(deps: OffersDeps, offer: Offer, { signal }: Abortable): 
     which: (other) => isSameRecord(record, other),
     keepsPublic: true,
   });
-  deps.logger.debug('offer ended', { image: record.ref, packs: packs.length });
+  deps.logger.debug('offer finished', { image: record.ref, packs: packs.length });
 }
 
 /**
@@ -163,11 +163,11 @@ async function askSeeders(
     try {
       const { state, reason, obstacle } = await swarm.askSeeder(seeder, request, { signal });
       if (state === 'signed' || state === 'working') return state;
-      logger.info('a seeder does not take an offer', { image: key.ref, peer: seeder, reason });
+      logger.info('a seeder declined an offer', { image: key.ref, peer: seeder, reason });
       states.add(obstacle === 'origin' ? 'notAsked' : state);
     } catch (error) {
       signal.throwIfAborted();
-      logger.debug('a seeder did not answer an offer', { image: key.ref, peer: seeder, code: errorCode(error) });
+      logger.debug('a seeder did not respond to an offer', { image: key.ref, peer: seeder, code: errorCode(error) });
       return 'unanswered'; // it may have accepted the offer, so do not try the next seeder yet
     }
   }
@@ -209,7 +209,7 @@ async function takeSigned(
     return true;
   } catch (error) {
     signal.throwIfAborted();
-    logger.warn('cannot cache the signed manifest of an image. Quarry tries again later', { image: key.ref, error });
+    logger.warn("cannot cache an image's signed manifest; will retry later", { image: key.ref, error });
     return false;
   }
 }

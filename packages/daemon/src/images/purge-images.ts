@@ -74,7 +74,7 @@ async function findRecords(catalog: ImageCatalog, what: string, { signal }: Abor
       records.push(...(await catalog.findRecords(each, { signal })).map(asImage).filter((one) => one.ref === ref));
   }
   if (records.length > 0 || what === 'all') return records;
-  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', `this host has no image ${JSON.stringify(what)}`, {
+  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', `this host does not have the image ${JSON.stringify(what)}`, {
     details: { what },
   });
 }

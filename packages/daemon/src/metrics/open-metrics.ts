@@ -21,9 +21,9 @@ export function openMetrics(
   }: { readonly directory: string; readonly metricSpecs: MetricTable; readonly logger: Logger },
   lifecycle: Lifecycle,
 ): { readonly metrics: Metrics; readonly observe: (stream: StreamEvent) => void } {
-  const metrics = createMetrics(metricSpecs, (error) => logger.warn('a metric could not be read', { error }));
+  const metrics = createMetrics(metricSpecs, (error) => logger.warn('cannot read a metric', { error }));
   const loop = createLoopWatch({ clock: systemClock });
-  lifecycle.onClose('the watch of the event loop', () => loop.close());
+  lifecycle.onClose('the event loop monitor', () => loop.close());
   metrics.onScrape(async () => {
     await setProcessMetrics(metrics);
     metrics.set('quarry_event_loop_lag_seconds', loop.worstLagMs() / 1000);

@@ -41,10 +41,10 @@ export async function openTraceExport(
       if (clock.now() - warnedMs < WARN_EVERY_MS) return;
       warnedMs = clock.now();
       const collector = URL.parse(tracing.endpoint)?.host;
-      logger.warn('the trace collector does not accept data', { collector, error: error?.message });
+      logger.warn('the trace collector is not accepting data', { collector, error: error?.message });
     },
   });
-  const logLoss = (error: unknown): void => logger.debug('cannot send the last traces', { error });
+  const logLoss = (error: unknown): void => logger.debug('cannot flush the remaining traces', { error });
   lifecycle.onClose('traces', () => Promise.race([traces.close().catch(logLoss), clock.sleep(CLOSE_WITHIN_MS)]));
   return traces;
 }

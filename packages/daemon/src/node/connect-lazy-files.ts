@@ -40,7 +40,9 @@ async function findDirectories({ config, logger }: Core['base']): Promise<string
   const nova = novaSectionOf(config);
   const mark = join(dataDirectory, 'writes-base-files');
   if (writesNovaFiles(nova))
-    await writeFile(mark, '').catch((error: unknown) => logger.debug('cannot mark the data directory', { error }));
+    await writeFile(mark, '').catch((error: unknown) =>
+      logger.debug('cannot write the marker file in the data directory', { error }),
+    );
   else if (!(await exists(mark))) return [];
   return [novaLazyDirectory(resolve(nova.instancesPath))];
 }
@@ -86,6 +88,9 @@ function observerOf({ base, cluster }: Parts): LazyObserver {
   return {
     readWaited: (durationMs) => metrics.count('quarry_lazy_read_wait_seconds_total', durationMs / 1000),
     resumeFailed: (error) =>
-      warnings.set('lazy', `a lazy file cannot be read, so its instances get I/O errors: ${messageOf(error)}`),
+      warnings.set(
+        'lazy',
+        `a lazy file cannot be read, so the instances that use it will see I/O errors: ${messageOf(error)}`,
+      ),
   };
 }

@@ -26,7 +26,7 @@ export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Pr
   const { swarm, downloads } = cluster;
   const path = join(config.node.dataDirectory, 'leases.json');
   const saved = await readSaved(path, fromJson(leaseStateSchema), (details) =>
-    logger.warn('the saved leases of private images were damaged. They begin again', details),
+    logger.warn('the saved private image leases were corrupt; all leases start over', details),
   );
   const deps: LeasesDeps = {
     ...base,
@@ -42,11 +42,11 @@ export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Pr
     isInUse: (ref) => downloads.running().some(({ image, via }) => image === ref && !BACKGROUND_VIAS.includes(via)),
     save: (state) =>
       replaceFile(path, `${JSON.stringify(state)}\n`).catch((error: unknown) =>
-        logger.warn('cannot save a file that keeps the state of this host', { path, error }),
+        logger.warn('cannot save a state file', { path, error }),
       ),
   };
   const leases = new Leases(deps, saved, lifecycle);
-  lifecycle.onClose('the leases of private images', () => leases.settled());
+  lifecycle.onClose('the private image leases', () => leases.settled());
   swarm.handle({ onTrustedTracker: () => leases.renewNow() });
   return leases;
 }

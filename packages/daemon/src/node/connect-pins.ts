@@ -121,5 +121,5 @@ export function describeOutlived(
   };
   const images = list(pins.map(({ image }) => imageOfRawImage(image)));
   const hosts = list(pins.map(({ requester }) => names.get(requester) ?? requester));
-  return `this seeder still caches data of deleted images (${images}), because lazy base files on ${hosts} are incomplete. Run "quarry status" there`;
+  return `this seeder still caches data from deleted images (${images}), because lazy base files on ${hosts} are incomplete. Run "quarry status" on those hosts`;
 }

@@ -67,7 +67,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
   const nodes = () => swarm.members().filter(({ role }) => role === 'node');
   const nodeIds = (): PeerId[] => nodes().map(({ peer }) => peer);
   const otherSeeders = (): PeerId[] => swarm.members().flatMap(({ role, peer }) => (role === 'seeder' ? peer : []));
-  const logFailure = (error: unknown): void => base.logger.debug('a seeder did not take a report', { error });
+  const logFailure = (error: unknown): void => base.logger.debug('cannot deliver a report to a seeder', { error });
   const report = (seeder: PeerId, name: string, content: object): void =>
     void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
   const placementSecret = glance && Buffer.from(await deriveImageSecret(disk.signer, PLACEMENT_SEED)).toString('hex');
@@ -145,7 +145,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
       const reportMoves = (host: PeerId) => copies && { ...copies.movesFrom(host), ...copies.hostStates() };
       cluster.memberReports.provide('moves', (_, { peer }) => reportMoves(peer), { isForAll: true });
       const running = copies.run(lifecycle);
-      lifecycle.onClose('the copies of shelved snapshots', () => running);
+      lifecycle.onClose('shelved snapshot replication', () => running);
     },
     pinOffered: async (host, key, options) => await copies?.pinOffered(host, key, options),
     findObstacle(record, chosen) {

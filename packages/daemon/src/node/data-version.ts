@@ -33,8 +33,9 @@ export async function explainNewerData(directory: string, newerCache: NewerForma
   const last = printable((await readOrEmpty(join(directory, VERSION_FILE))).trim().slice(0, 64));
   const writer = last === '' || last === version ? 'a newer version of Quarry' : `Quarry ${last}`;
   return (
-    `${writer} wrote ${newer.path} in format ${newer.found}, but Quarry ${version} only reads format ${newer.known}. ` +
-    'Nothing was changed. Install the newer version again, or use an empty data directory with the same *.key files'
+    `${writer} wrote ${newer.path} in format ${newer.found}, but Quarry ${version} can only read format ` +
+    `${newer.known}. Nothing was changed. Reinstall the newer version, or use an empty data directory with the ` +
+    'same *.key files'
   );
 }
 

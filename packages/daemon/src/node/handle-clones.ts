@@ -18,10 +18,10 @@ export function handleClones(
   const advice = `On the clone, delete ${config.node.dataDirectory}/identity.key and restart Quarry`;
   return ({ isThisHost }) => {
     if (self.role === 'seeder') return warnings.set(TOPIC, `${problem}. ${advice}`, { forMs: WARNING_MS });
-    if (!isThisHost) return logger.info('another running host has the same identity. It leaves the cluster');
+    if (!isThisHost) return logger.info('another running host has the same identity; that host is leaving the cluster');
     warnings.set(
       TOPIC,
-      `${problem}. This host reads all images from Glance until its restart. On the clone, run "quarry join --force"`,
+      `${problem}. This host will read all images from Glance until it is restarted. On the clone, run "quarry join --force"`,
     );
     leaveCluster();
   };

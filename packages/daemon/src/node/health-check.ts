@@ -10,9 +10,10 @@ export function createHealthCheck({ base, operator, cluster, images }: Core): He
   const { swarm } = cluster;
   const findProblem = (): string | undefined => {
     if (operator.summary().isDraining) return 'this host is being drained';
-    if (passthroughReasonOf(base.warnings)) return "this host only passes Nova's requests on to Glance";
-    if (images.expectsPeers && swarm.members().length === 0) return 'no other host of the cluster is connected';
-    if (swarm.dataFinding()?.problem === 'receives-nothing') return 'this host gets no data from other hosts';
+    if (passthroughReasonOf(base.warnings))
+      return "this host is in passthrough mode and only forwards Nova's requests to Glance";
+    if (images.expectsPeers && swarm.members().length === 0) return 'no other host in the cluster is connected';
+    if (swarm.dataFinding()?.problem === 'receives-nothing') return 'this host receives no data from other hosts';
     return undefined;
   };
   return () => {

@@ -233,7 +233,7 @@ function checkCaCertificates({ caFile }: Config['origin']): void {
   } catch (cause) {
     throw new ConfigError(
       'CONFIG_UNREADABLE',
-      `cannot read ${caFile} (origin.caFile, or OS_CACERT of the credentials): ${messageOf(cause)}`,
+      `cannot read ${caFile} (origin.caFile, or OS_CACERT in the credentials): ${messageOf(cause)}`,
       { cause },
     );
   }

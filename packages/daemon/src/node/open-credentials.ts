@@ -47,7 +47,7 @@ export async function openCredentials(
   if (joined && joined.certificate.zone !== config.node.zone)
     deps.warnings.set(
       'zone',
-      `node.zone is "${config.node.zone}", but this host stays in "${joined.certificate.zone}", as its certificate says. To move it, run "quarry join" again`,
+      `node.zone is "${config.node.zone}", but this host remains in "${joined.certificate.zone}", the zone in its certificate. To move it, run "quarry join" again`,
     );
   if (joined) return { ...joined, clusterKey: undefined };
 
@@ -72,9 +72,9 @@ function notJoined(config: Config, role: Role): SwarmError {
   const path = role === 'node' ? hostKeyFileOf(config) : config.network.clusterKeyFile;
   const fix =
     role === 'node'
-      ? 'Run "quarry join --show" on a seeder, and "quarry join" on this host'
-      : 'Restore it from your backup. Or run "quarry join --show --seeder" on another seeder, and "quarry join" here';
-  const message = `this host has not joined a cluster: there is no ${path}. ${fix}`;
+      ? 'Run "quarry join --show" on a seeder, then "quarry join" on this host'
+      : 'Restore it from your backup, or run "quarry join --show --seeder" on another seeder and then "quarry join" on this host';
+  const message = `this host has not joined a cluster: ${path} does not exist. ${fix}`;
   return new SwarmError('SWARM_BAD_IDENTITY', message, { details: { path } });
 }
 
@@ -87,10 +87,10 @@ async function openIdentity({ config, random, warnings }: Base): Promise<Identit
   const identity = await load().catch(async (error: unknown) => {
     if (!(error instanceof SwarmError) || error.details.isDamaged !== true) throw error;
     await rename(path, `${path}.damaged`);
-    lost = `${path} was damaged, and was renamed to ${path}.damaged`;
+    lost = `${path} was corrupt and has been renamed to ${path}.damaged`;
     return await load();
   });
-  if (lost) warnings.set(path, `${lost}. This host has the new peer id ${identity.peerId}`);
+  if (lost) warnings.set(path, `${lost}. This host's new peer ID is ${identity.peerId}`);
   return identity;
 }
 
@@ -102,7 +102,9 @@ async function createUnsavedIdentity(deps: Base, lifecycle: Lifecycle): Promise<
     // Retry silently, so that the warning below is logged once rather than on every attempt.
     if (!lifecycle.signal.aborted) saveIdentity(path, identity).catch(() => deps.clock.after(SAVE_AGAIN_MS, save));
   };
-  deps.logger.warn('cannot save the identity of this host yet. If the daemon stops now, it gets a new one', { path });
+  deps.logger.warn("cannot save this host's identity yet; if the daemon stops now, it will start with a new one", {
+    path,
+  });
   deps.clock.after(SAVE_AGAIN_MS, save);
   return identity;
 }

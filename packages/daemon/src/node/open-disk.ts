@@ -55,7 +55,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const onFault = (fault: string | undefined): void =>
     warnings.set(
       CACHE_TOPIC,
-      fault && `the cache does not work, so Nova gets its images from Glance until it does: ${fault}`,
+      fault && `the cache is unavailable, so Nova downloads its images from Glance until it recovers: ${fault}`,
     );
   const nova = novaSectionOf(config);
   const writer: DiskWriter = createWriterClient({ socketPath: nova.writer });
@@ -77,7 +77,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const compute = createCompute({ clock });
   lifecycle.onClose('compute threads', () => compute.close());
   const baseDigests = createBaseDigests({ clock, compute, comparisons }, cacheDirectory);
-  lifecycle.onClose('the clones of base files', () => baseDigests.close());
+  lifecycle.onClose('the base file clones', () => baseDigests.close());
   return {
     credentials,
     self: { peer: identity.peerId, zone: certificate.zone, role, host: certificate.name },
@@ -117,11 +117,11 @@ async function refuseNewerData(clock: Clock, directory: string, hangMs: number):
 
 function damageText(damage: NonNullable<DiskCache['indexDamage']>, directory: string): string {
   const what = {
-    repaired: 'was damaged, and was repaired',
-    replaced: `was damaged, and was renamed to ${directory}/index.damaged`,
+    repaired: 'was corrupt and has been repaired',
+    replaced: `was corrupt and has been renamed to ${directory}/index.damaged`,
     lost: 'was lost',
   }[damage];
-  return `the index of the cache ${directory} ${what}. Quarry checks the cached data, and downloads missing images again`;
+  return `the cache index in ${directory} ${what}. Quarry will verify the cached data and download missing images again`;
 }
 
 async function openDirectory(path: string): Promise<void> {
@@ -133,7 +133,7 @@ async function openDirectory(path: string): Promise<void> {
     const reason = errorCode(cause) === 'EROFS' ? 'the file system is read-only' : message;
     throw new DaemonError(
       'DAEMON_DIRECTORY_UNUSABLE',
-      `cannot use the data directory ${path}: ${reason}. Choose another with --data`,
+      `cannot use the data directory ${path}: ${reason}. Choose a different directory with --data`,
       { cause, details: { path } },
     );
   }

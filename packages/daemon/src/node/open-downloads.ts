@@ -25,10 +25,12 @@ export async function openDownloads(
   const downloads = createDownloadTable({ ...host, clock, place }, await readRecords(recordPath, logger));
   const records = () => downloads.records();
   const writer = createRecordWriter(recordPath, records, logger);
-  lifecycle.onClose('the list of downloads', () => writer.close());
+  lifecycle.onClose('the download history', () => writer.close());
 
   const path = join(config.node.dataDirectory, 'totals.json');
-  const saved = await readSaved(path, parseSavedTotals, (details) => logger.warn('the daily totals are lost', details));
+  const saved = await readSaved(path, parseSavedTotals, (details) =>
+    logger.warn('the daily totals were lost', details),
+  );
   const content = (): unknown => dailyTotals.saved();
   const save = createSaver(deps, lifecycle, { path, what: 'the daily totals', content, withinMs: SAVE_TOTALS_MS });
   const dailyTotals = createDailyTotals({ clock, records, onChange: save }, saved);

@@ -88,7 +88,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     glance: isSeeder ? glance : undefined,
     findObsolete,
   });
-  lifecycle.onClose('the regular check of images', () => imageLifecycle.close());
+  lifecycle.onClose('the sweep for orphaned chunks', () => imageLifecycle.close());
   const leases = await connectLeases({ base, disk, cluster, imageLifecycle }, lifecycle);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck({ base, disk, cluster });
@@ -110,7 +110,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
           isPurge ? 'purged' : 'deleted',
           (record) => isOfImage(key)(record) && isFromOneOf(publishers, record),
         )
-        .catch((error: unknown) => logger.error('could not delete an image', { image: ref, error }));
+        .catch((error: unknown) => logger.error('cannot delete an image', { image: ref, error }));
     },
   });
 
@@ -166,7 +166,7 @@ function openSources({ config, logger }: Base, { swarm }: Cluster, lifecycle: Li
   const guard = (source: Origin): Origin => withoutRawImageNames(glance ? source : withoutOpenStackFiles(source));
   const origin = opened && limitedOrigin(guard(opened), swarm);
   const skipped = createSkippedItems((item, place) =>
-    logger.warn('skipped a file or image that cannot be used', { ...item, place }),
+    logger.warn('skipped an unusable file or image', { ...item, place }),
   );
   return {
     origin,

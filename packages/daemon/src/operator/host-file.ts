@@ -25,7 +25,7 @@ const SAVE_AFTER_MS = 500;
 /** Changes take effect in memory immediately, even if the disk is full. */
 export async function openHostFile(directory: string, deps: HostFileDeps, lifecycle: Lifecycle): Promise<HostFile> {
   const { cluster, clock, logger, warnings } = deps;
-  const loss = 'the other hosts send the list of hosts again';
+  const loss = 'the other hosts will resend the host list';
   const file = await openSignedFile(join(directory, 'hosts.json'), { cluster, loss, warnings });
   const table = createHostTable();
   for (const setting of file.saved) table.keep(setting);
@@ -35,10 +35,10 @@ export async function openHostFile(directory: string, deps: HostFileDeps, lifecy
     cancelSave?.();
     cancelSave = undefined;
     const writing = file.write(table.settings);
-    saving = writing.catch((error: unknown) => logger.warn('cannot save the list of hosts', { error }));
+    saving = writing.catch((error: unknown) => logger.warn('cannot save the host list', { error }));
     return writing;
   };
-  lifecycle.onClose('the list of hosts', async () => {
+  lifecycle.onClose('the host list', async () => {
     if (cancelSave) void save();
     await saving;
   });

@@ -65,13 +65,13 @@ export async function callMember(
     if (isTimeout(cause))
       throw new ControlError(
         'CONTROL_LOST',
-        `${node} did not answer within ${ANSWER_MS / 1000} s. It may still make the change`,
+        `${node} did not respond within ${ANSWER_MS / 1000} s. It may still apply the change`,
       );
     const isOld = codesOf(cause).includes('SWARM_REFUSED');
     throw new ControlError(
       'CONTROL_LOST',
       isOld
-        ? `${node} refused the request: it has an older version, or received too many requests`
+        ? `${node} refused the request: it runs an older version or has received too many requests`
         : `cannot reach ${node}: ${messageOf(cause)}`,
       { cause, details: { node }, canRetry: true },
     );
@@ -97,7 +97,7 @@ export function createMemberAnswerer(deps: {
     if (!deps.trusts(peer)) {
       const error = new ControlError(
         'CONTROL_UNAUTHORIZED',
-        'this host accepts commands only from seeders. Run the command on a seeder, or on this host',
+        'this host accepts remote commands only from seeders. Run the command on a seeder or directly on this host',
       );
       // The peer is untrusted, so the caller name that it reports is not logged.
       if (found) deps.audit.refused({ action: actionOf(found.route.path), who: { via: 'swarm', peer }, error });
@@ -114,7 +114,7 @@ export function createMemberAnswerer(deps: {
     try {
       return encoded({ result: (await answer(peer, bytes, signal)) ?? null });
     } catch (error) {
-      if (!isCodedError(error)) deps.logger.error('a request of another host failed', { peer, error });
+      if (!isCodedError(error)) deps.logger.error('a request from another host failed', { peer, error });
       const { codes, message } = failureOf(error);
       return encoded({ error: { codes, message } });
     }
@@ -130,7 +130,7 @@ function parsed(bytes: Uint8Array): { readonly path: string; readonly body: Body
   if (typeof path !== 'string' || !v.is(anyTable, body) || 'node' in body)
     throw new ControlError(
       'CONTROL_BAD_REQUEST',
-      'a request of another host needs a path and a body, and must not name a node',
+      'a request from another host must have a path and a body, and must not specify a node',
     );
   const name = typeof onBehalfOf === 'string' ? onBehalfOf.slice(0, MAX_FOR_LENGTH) : '';
   return { path, body, onBehalfOf: name };

@@ -37,7 +37,7 @@ export async function openOperatorState(
   const state = await openStateFile<SavedState>(join(dataDirectory, 'operator.json'), {
     absent: { isPaused: false, isDraining: false },
     schema: v.looseObject({ isPaused: v.boolean(), isDraining: v.boolean(), removedPeer: v.optional(v.string()) }),
-    loss: 'this host is now neither paused nor drained',
+    loss: 'this host is now neither paused nor draining',
     warnings,
   });
   const settings = await openSettingFile(dataDirectory, deps.cluster, warnings);
@@ -48,7 +48,7 @@ export async function openOperatorState(
   const { budget } = settings;
   let configured = config.limits;
   if (state.value.isPaused || state.value.isDraining || budget)
-    logger.warn('earlier changes by an operator (pause, drain or limits) are still in effect', {
+    logger.warn('earlier operator changes (pause, drain or limits) are still in effect', {
       ...state.value,
       clusterBudget: budget,
     });
@@ -100,7 +100,7 @@ async function loadBannedPeers(
     absent: [],
     // An operator may have added a peer by hand, without a timestamp.
     schema: v.array(v.looseObject({ peer: v.string(), reason: v.string(), sinceMs: v.fallback(v.number(), 0) })),
-    loss: 'no host is banned now. Quarry bans hosts that send wrong data again by itself. For the others, run "quarry ban" again',
+    loss: 'no hosts are banned now. Quarry automatically bans hosts again if they send corrupt data. To restore other bans, run "quarry ban" again',
     warnings: deps.warnings,
   });
   const all = [...file.value];
@@ -136,7 +136,7 @@ export type SettingFile = Awaited<ReturnType<typeof openSettingFile>>;
  * from a different cluster are ignored.
  */
 async function openSettingFile(directory: string, cluster: Uint8Array, warnings: Warnings) {
-  const loss = 'this host uses its configuration until the tracker sends it the settings of the cluster again';
+  const loss = 'this host uses its local configuration until the tracker resends the cluster settings';
   const file = await openSignedFile(join(directory, 'orders.json'), { cluster, loss, warnings });
   const all = new Map(file.saved.map((one) => [subjectOf(one), one]));
   return {

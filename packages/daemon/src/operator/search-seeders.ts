@@ -31,7 +31,10 @@ export async function searchSeeders(
 ): Promise<AuditReport> {
   const isHistory = query.image !== undefined || query.host !== undefined;
   if (isHistory && self.role !== 'seeder')
-    throw new ControlError('CONTROL_BAD_REQUEST', 'only seeders log hosts and images: run this command on a seeder');
+    throw new ControlError(
+      'CONTROL_BAD_REQUEST',
+      'only seeders log host and image events: run this command on a seeder',
+    );
   const entries = [...(await operator.audit.read(query))];
   const missingSeeders: string[] = [];
   let isTruncated = false;
@@ -43,7 +46,7 @@ export async function searchSeeders(
       isTruncated ||= found.length === remoteQuery.limit;
     } catch (error) {
       signal.throwIfAborted();
-      logger.debug('a seeder did not send its audit log', { peer, error });
+      logger.debug("cannot fetch a seeder's audit log", { peer, error });
       missingSeeders.push(`${name} (${peer})`);
     }
   };

@@ -33,7 +33,7 @@ export function createCleanStop(clock: Clock, end: () => void): CleanStop {
     stop(name) {
       if (controller.signal.aborted) return end();
       endLater();
-      controller.abort(new Interrupted(`stopped by ${name} before the work was done`));
+      controller.abort(new Interrupted(`interrupted by ${name} before the command finished`));
     },
     allow(ms) {
       allowedMs = ms;

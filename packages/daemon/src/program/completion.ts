@@ -32,7 +32,7 @@ function caseLists(program: Command): { readonly names: string; readonly words: 
 
 function bashScript(program: Command): string {
   const { names, words } = caseLists(program);
-  return `# Completes quarry in bash.
+  return `# Bash completion for quarry.
 _quarry() {
   local word words command=quarry
   for word in "\${COMP_WORDS[@]:1:COMP_CWORD-1}"; do
@@ -52,7 +52,7 @@ complete -o default -F _quarry quarry
 function zshScript(program: Command): string {
   const { names, words } = caseLists(program);
   return `#compdef quarry
-# Completes quarry in zsh.
+# Zsh completion for quarry.
 _quarry() {
   local word typed=("\${(@)words[2,CURRENT-1]}") command=quarry
   local words
@@ -90,5 +90,5 @@ function fishScript(program: Command): string {
         `-n ${quoted(condition(command))} -l ${long.slice(2)}${required ? ' -r' : ''} -d ${quoted(description)}`,
     ),
   ]);
-  return `# Completes quarry in fish.\n${lines.map((line) => `complete -c quarry ${line}`).join('\n')}\n`;
+  return `# Fish completion for quarry.\n${lines.map((line) => `complete -c quarry ${line}`).join('\n')}\n`;
 }

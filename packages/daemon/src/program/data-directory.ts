@@ -19,7 +19,7 @@ export async function whileLocked<T>(
       return await attempt();
     } catch (error) {
       if (!codesOf(error).includes('CACHE_LOCKED') || clock.now() >= giveUpAtMs) throw error;
-      if (!isWaiting) terminal().note(`Waiting for ${lockHolderOf(error)}, which uses the same data directory ...`);
+      if (!isWaiting) terminal().note(`Waiting for ${lockHolderOf(error)}, which is using the same data directory ...`);
       isWaiting = true;
       await clock.sleep(200, { signal });
     }
@@ -48,12 +48,12 @@ export async function refusePlantedLinks(directory: string): Promise<void> {
   const entries = await readdir(directory, { recursive: true, withFileTypes: true }).catch((cause: unknown) => {
     if (isDiskFault(cause)) return [];
     // The owner can make the scan fail deliberately, for example with a very long path.
-    throw refuse('root cannot search it for links', cause);
+    throw refuse('root cannot scan it for symbolic links', cause);
   });
   for (const entry of entries) {
     const path = join(entry.parentPath, entry.name);
     if (entry.isSymbolicLink() && (await lstat(path)).uid !== 0)
-      throw refuse(`root would write through the link ${path}`);
+      throw refuse(`root would write through the symbolic link ${path}`);
   }
 }
 

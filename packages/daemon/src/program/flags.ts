@@ -21,12 +21,12 @@ export const clientKeys: readonly ConfigKey[] = ['node.dataDirectory', 'control.
 export function addConfigFlags(command: Command, keys: readonly ConfigKey[], displayed: readonly ConfigKey[]): void {
   command.option(
     '-c, --config <file>',
-    'Configuration file; default: /etc/quarry/quarry.toml, for `quarry seed` seeder.toml',
+    'Configuration file; default: /etc/quarry/quarry.toml, or seeder.toml for `quarry seed`',
   );
   for (const key of new Set([...displayed, ...keys]))
     command.addOption(new SettingOption(key, settingOf(key)).hideHelp(!displayed.includes(key)));
   if (keys === configKeys)
-    command.option('--set <key=value>', 'Any setting of "quarry config docs". Repeat it for more', collect);
+    command.option('--set <key=value>', 'Set any setting listed by "quarry config docs"; can be repeated', collect);
 }
 
 /**

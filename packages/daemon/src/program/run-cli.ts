@@ -45,7 +45,7 @@ export function createProgram(context: CliContext): Command {
   const program = new Command('quarry');
   program
     .description(
-      'Moves disk images into compute hosts: each chunk from this host’s disk, else from a peer, and from Glance last.',
+      'A peer-to-peer image cache that reads each chunk from the local disk, then from a peer, and from Glance last.',
     )
     .version(version, '-V, --version', 'Print the version')
     .helpOption('-h, --help', 'Show this help')

@@ -56,7 +56,7 @@ async function createMissingKey({ network }: Config, logger: Logger): Promise<vo
   if (network.bootstrap.length > 0 || existsSync(network.clusterKeyFile)) return;
   const { writeClusterKey } = await import('../cluster/open-network.ts');
   await writeClusterKey(network.clusterKeyFile);
-  logger.info('created the key of a new cluster. Keep a backup of it', { path: network.clusterKeyFile });
+  logger.info('generated the key for a new cluster; keep a backup of it', { path: network.clusterKeyFile });
 }
 
 /**
@@ -77,8 +77,8 @@ async function startService(
   skipOutputCheck();
   process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
     if (!isDiskFault(error))
-      warnings.set('bug', 'a task of this daemon failed unexpectedly. Look at its log, and restart it');
-    logger.error('a task failed unexpectedly. The daemon continues', { error });
+      warnings.set('bug', 'a task in this daemon failed unexpectedly. Check the log and restart the daemon');
+    logger.error('a task failed unexpectedly; the daemon will keep running', { error });
   });
   daemon = await startWithGateway(context, config, { ...options, signal, service, warnings });
   return { daemon, service };
@@ -99,17 +99,17 @@ async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, c
         if (now.mayLeave || now.waitedMs - loggedMs < LOG_LEAVING_MS) return;
         if (loggedMs === -Infinity)
           terminal.note(
-            `stopping: ${leavingLine(now.unsafeSegments, now.needers.length)}; press Ctrl-C again to leave now`,
+            `stopping: ${leavingLine(now.unsafeSegments, now.needers.length)}; press Ctrl-C again to stop immediately`,
           );
         loggedMs = now.waitedMs;
-        logger.info('this seeder waits before it stops, until three nodes have each segment that is still needed', {
+        logger.info('delaying shutdown until every segment that is still needed is held by three nodes', {
           ...now,
         });
       },
     });
     if (!leaving.mayLeave)
       logger.warn(
-        'this seeder stops, but fewer than three nodes have some segments that are still needed. If downloads fail, start it again',
+        'stopping although some segments that are still needed are held by fewer than three nodes; restart this seeder if downloads fail',
         { ...leaving },
       );
   } catch (error) {
@@ -138,13 +138,13 @@ function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger:
     const config = readConfig();
     const { applied, needRestart } = await daemon.reload(config);
     logger.setLevel(config.log.level);
-    logger.info('configuration loaded again', { applied });
+    logger.info('configuration reloaded', { applied });
     if (needRestart.length > 0)
-      logger.warn('these settings have changed and need a restart of the daemon', { settings: needRestart });
+      logger.warn('some changed settings require a restart of the daemon', { settings: needRestart });
   };
   process.on('SIGHUP', () => {
     reload().catch((error: unknown) => {
-      logger.error('the configuration is wrong: the daemon keeps its settings', { error });
+      logger.error('the configuration is invalid; keeping the current settings', { error });
     });
   });
 }

@@ -21,7 +21,7 @@ export interface GatewayStartOptions extends Omit<StartOptions, 'gateway'> {
 /** If startup takes longer than this, the daemon reports that it is waiting for the disk. */
 const SLOW_START_MS = 30_000;
 const MAX_PAUSE_MS = 5000;
-const WAITING = 'Quarry waits for its disk, so Nova gets its images from Glance';
+const WAITING = 'Quarry is waiting for its disk, so Nova downloads its images from Glance';
 
 /**
  * Opens the gateway before loading the rest of the daemon, because a node without a standby must start listening
@@ -52,9 +52,9 @@ export async function startWithGateway(
     void service.ready('waiting for the disk'); // otherwise systemd would kill the daemon
     explainToCommands(config, () => problem ?? '', waiting).catch(() => {}); // the reason is also logged
   };
-  const slow = `the start has taken more than ${SLOW_START_MS / 1000} s. Check ${config.node.dataDirectory}`;
+  const slow = `startup has taken more than ${SLOW_START_MS / 1000} s. Check ${config.node.dataDirectory}`;
   const cancelSlow = context.clock.after(SLOW_START_MS, () => report(slow));
-  waiting.onClose('the timer of the start', cancelSlow);
+  waiting.onClose('the startup timer', cancelSlow);
   try {
     const { startDaemon } = await import('../compose.ts');
     for (let pauseMs = 100; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {

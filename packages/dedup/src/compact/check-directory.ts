@@ -27,17 +27,17 @@ export function findObstacle(type: number, hasReflinks: () => boolean): string |
   switch (type) {
     case fileSystems.xfs:
       if (hasReflinks()) return undefined;
-      return 'its XFS was made without reflinks. Move the images to one from "mkfs.xfs -m reflink=1"';
+      return 'its XFS file system was created without reflink support. Move the images to one created with "mkfs.xfs -m reflink=1"';
     case fileSystems.ext4:
       return 'it is on ext4, where files cannot share blocks. Move the images to XFS';
     case fileSystems.nfs:
-      return 'it is an NFS mount. Run this command on the NFS server, if that has the images on XFS';
+      return 'it is an NFS mount. Run this command on the NFS server, if the server stores the images on XFS';
     case fileSystems.zfs:
-      return 'it is on ZFS, which cannot share the blocks of existing files. Use its own compression or deduplication';
+      return 'it is on ZFS, which cannot share blocks between existing files. Use its own compression or deduplication instead';
     case fileSystems.btrfs:
-      return 'it is on btrfs, which keeps a whole extent while a part of it is in use, and so frees little. Use its compression';
+      return 'it is on btrfs, which retains an entire extent while any part of it is in use, so little space would be freed. Use btrfs compression instead';
     default:
-      return 'it is not on XFS, and this command frees space only there';
+      return 'it is not on XFS, the only file system on which this command can free space';
   }
 }
 
@@ -53,13 +53,19 @@ export function refusal(directory: string, reason: string): CompactError {
 export async function lockForWriting(directory: string, fd: number): Promise<void> {
   await access(directory, constants.W_OK).catch((error: unknown) => {
     if (errorCode(error) === 'EROFS') throw refusal(directory, 'it is mounted read-only');
-    throw refusal(directory, `user ${process.getuid?.()} owns the images, but may not write the index there`);
+    throw refusal(
+      directory,
+      `user ${process.getuid?.()} owns the images, but does not have permission to write the index there`,
+    );
   });
   try {
     callLibc('int flock(int, int)', fd, LOCK_EX | LOCK_NB);
   } catch (error) {
     if (errorCode(error) !== 'EAGAIN') throw error;
-    throw new CompactError('COMPACT_LOCKED', `another "quarry compact" works on ${directory}. Wait until it has ended`);
+    throw new CompactError(
+      'COMPACT_LOCKED',
+      `another "quarry compact" is running on ${directory}. Wait for it to finish`,
+    );
   }
 }
 
@@ -77,6 +83,6 @@ export async function becomeOwner(directory: string, uid: number, gids: readonly
   process.setuid?.(uid);
   for (const path of [directory, process.execPath, import.meta.filename])
     await access(path, constants.R_OK).catch(() => {
-      throw refusal(directory, `user ${uid} owns the images, but may not read ${path}`);
+      throw refusal(directory, `user ${uid} owns the images, but does not have permission to read ${path}`);
     });
 }

@@ -50,7 +50,10 @@ export async function compactDirectory(
   const { isDryRun, bytesPerSecond, signal } = options;
   await using handle = await open(directory, constants.O_DIRECTORY).catch((error: unknown) => {
     if (errorCode(error) !== 'EACCES') throw error;
-    throw refusal(directory, 'you may not read it. Run this command as the owner of the images, or as root');
+    throw refusal(
+      directory,
+      'you do not have permission to read it. Run this command as the owner of the images, or as root',
+    );
   });
   const obstacle = findObstacle((await statfs(directory)).type, () => hasReflinks(handle.fd));
   if (obstacle) throw refusal(directory, obstacle);
@@ -73,11 +76,11 @@ export async function compactDirectory(
     : { limit, disk, save: () => saveState(statePath, state) };
   const counts = await compactFiles(deps, state, options).catch((error: unknown) => {
     if (!isDiskFull(error)) throw error;
-    const message = `${directory} is too full to record shared blocks. No image is damaged. Free 500 MiB, and try again`;
+    const message = `${directory} is too full to record shared blocks. No images were damaged. Free 500 MiB and try again`;
     throw new CompactError('COMPACT_DISK_FULL', message, { cause: error });
   });
   for (const { name, stats } of foreign.flat())
-    counts.failures.push({ name, message: `it belongs to user ${stats.uid}, and most images to user ${uid}` });
+    counts.failures.push({ name, message: `it belongs to user ${stats.uid}, but most images belong to user ${uid}` });
 
   const { blocks, bfree, bsize } = await statfs(directory);
   return {

@@ -43,7 +43,7 @@ async function read(from: BlockPosition, count: number): Promise<readonly Block[
 
   // Disable kernel read-ahead, which would exceed the rate limit.
   callLibc('int posix_fadvise(int, long, long, int)', fd, 0, 0, POSIX_FADV_RANDOM);
-  if (readSync(fd, buffer, 0, length, position) < length) throw new CodedError('EIO', 'EIO: a read has ended early');
+  if (readSync(fd, buffer, 0, length, position) < length) throw new CodedError('EIO', 'EIO: short read');
   const chunks = Array.from({ length: count }, (_, at) => buffer.subarray(at * BLOCK_BYTES, (at + 1) * BLOCK_BYTES));
   const digests = await compute.digests(chunks);
   return chunks.map((_, at) => {

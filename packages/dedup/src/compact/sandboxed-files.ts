@@ -108,10 +108,10 @@ function explainEnd(exitCode: unknown, detail: string): CompactError {
   if (exitCode === NO_SANDBOX_EXIT_CODE)
     return new CompactError(
       'COMPACT_UNUSABLE',
-      `cannot start the sandbox that reads the images (${detail}). It needs Linux 5.13 or later, with Landlock`,
+      `cannot start the sandbox that reads the images (${detail}). It requires Linux 5.13 or later with Landlock`,
     );
   return new CompactError(
     'COMPACT_WORKER_LOST',
-    `the process that reads the images has ended (${detail}). No image is damaged. Run the command again to go on`,
+    `the process that reads the images exited (${detail}). No images were damaged. Run the command again to resume`,
   );
 }

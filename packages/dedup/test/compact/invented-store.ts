@@ -32,7 +32,7 @@ export function inventStore({ blocksPerFile, bases }: StoreShape) {
     return { digest, address: (file * blocksPerFile + block) * BLOCK_BYTES, exclusiveBytes: BLOCK_BYTES };
   };
   const numberOf = (name: string): number => {
-    if (deleted.has(name)) throw new CodedError('ENOENT', `${name} is deleted`);
+    if (deleted.has(name)) throw new CodedError('ENOENT', `${name} has been deleted`);
     return Number(name);
   };
   const disk: BlockFiles = {

@@ -95,7 +95,7 @@ describe('scanImages', () => {
   });
 
   test('excludes and reports an image that changes during the scan', async () => {
-    const store = join(dir, 'cut');
+    const store = join(dir, 'truncated');
     await mkdir(store);
     for (const name of ['a', 'b']) await copyFile(join(dir, 'store', 'base.qcow2'), join(store, name));
     const sources = await sourcesOf(store);

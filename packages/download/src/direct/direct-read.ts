@@ -61,7 +61,7 @@ export class DirectRead {
   }
 
   close(): void {
-    this.#closing.abort(new Error('the download needs no more bytes from Glance'));
+    this.#closing.abort(new Error('the download no longer needs data from Glance'));
     this.#blocks.return().catch(() => {}); // a running generator handles this call after its current step
   }
 

@@ -92,7 +92,7 @@ export class OriginCursor {
   #send(range: ImageRange, neededTo: number): OriginRequest {
     const { ref, imageBytes } = this.#deps.image;
     if (this.#brokenAnswers >= MAX_BROKEN_ANSWERS) {
-      const message = `Glance has broken off image ${ref} ${MAX_BROKEN_ANSWERS} times in a row. Check Glance's log`;
+      const message = `the download of image ${ref} from Glance was interrupted ${MAX_BROKEN_ANSWERS} times in a row. Check the Glance log`;
       throw new ImageError('IMAGE_STALLED', message, { details: { offset: range.from } });
     }
     this.close();

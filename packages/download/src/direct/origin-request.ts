@@ -89,7 +89,7 @@ export class OriginRequest {
     else this.#releaseSlot();
   }
 
-  close(reason: unknown = new Error('no more bytes are needed from Glance')): void {
+  close(reason: unknown = new Error('no more data is needed from Glance')): void {
     this.#closing.abort(reason);
     this.#cancelStall();
     this.#onReader();
@@ -159,7 +159,7 @@ export class OriginRequest {
     if (this.isQueued || this.isClosed) return;
     const stallMs = this.answerMs === undefined ? tuning.idleTimeoutMs : tuning.originStallMs;
     this.#cancelStall = clock.after(stallMs, () => {
-      const message = `Glance has sent nothing of image ${image.ref} for ${formatDuration(stallMs)}`;
+      const message = `Glance has sent no data for image ${image.ref} for ${formatDuration(stallMs)}`;
       this.close(new CodedError('ORIGIN_STALLED', message, { canRetry: true }));
     });
   }

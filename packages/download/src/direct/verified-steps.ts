@@ -67,6 +67,7 @@ function isZero(bytes: Uint8Array): boolean {
 }
 
 export function differs(details: Readonly<Record<string, unknown>>, cause?: unknown): ImageError {
-  const message = 'the image in Glance does not match its manifest: the image changed, or the manifest is wrong';
+  const message =
+    'the image in Glance does not match its manifest: either the image has changed or the manifest is incorrect';
   return new ImageError('IMAGE_ORIGIN_MISMATCH', message, { details, cause });
 }

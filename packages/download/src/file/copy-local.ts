@@ -41,7 +41,7 @@ export async function copyLocal(
       if (!isIn(verified, chunk - piece * descriptor.chunksPerPiece)) failedChunks.push(chunk);
     if (!verified) continue;
     await deps.cache.writePiece(verified, { signal }).catch((error: unknown) => {
-      throw cacheFailure('chunks were copied between packs', error, signal);
+      throw cacheFailure('copying chunks between packs', error, signal);
     });
     options.onCopied?.(verified.plainBytes);
   }
@@ -70,7 +70,7 @@ async function readRun(
   } catch (error) {
     const code = errorCode(error);
     if (code !== 'CACHE_CHUNK_ABSENT' && code !== 'CACHE_PACK_UNKNOWN') {
-      throw cacheFailure('chunks were copied between packs', error, signal);
+      throw cacheFailure('copying chunks between packs', error, signal);
     }
     if (run.length === 1) return [];
     return (await Promise.all(run.map((copy) => readRun(deps, descriptor, [copy], signal)))).flat();
@@ -114,13 +114,13 @@ async function dropIfDamaged(
   // If the chunk was evicted, there is nothing to check.
   const bytes = await cache.readChunks(pack, chunk, 1, { signal }).catch(() => undefined);
   if (!bytes || digestEquals(digestOf(bytes), digest)) return;
-  logger.warn('a chunk in the cache is damaged', { pack, chunk });
+  logger.warn('found a corrupt chunk in the cache', { pack, chunk });
   const present = cache.present(pack);
   if (!present) return;
   const bad = createChunkSet(present.chunkCount);
   addChunk(bad, chunk);
   await cache.dropChunks(pack, bad, { signal }).catch((error: unknown) => {
-    throw cacheFailure('a damaged chunk was deleted', error, signal);
+    throw cacheFailure('deleting a corrupt chunk', error, signal);
   });
 }
 

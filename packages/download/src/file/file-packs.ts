@@ -53,14 +53,14 @@ export function createFilePacks(
     const others = descriptors.filter(({ id }) => !isDiscarded(cache, id));
     if (!wasListed || others.length === descriptors.length) return descriptors;
     const records = await catalog.findRecords(record.ref, options).catch((error: unknown) => {
-      throw cacheFailure(`the record of image ${record.ref} was read`, error, options.signal);
+      throw cacheFailure(`reading the record of image ${record.ref}`, error, options.signal);
     });
     return records.some((listed) => listed.manifest === manifest.id) ? descriptors : others;
   };
   const describe: FilePacks['describe'] = async (ranges, { signal }) => {
     const packs = packsIn(manifest, ranges).filter((pack) => !described.has(pack) || !cache.present(pack));
     if (described.size + packs.filter((pack) => !described.has(pack)).length > maxDescriptors) {
-      const message = `image ${record.ref} is too large for this daemon's memory. Raise MemoryHigh and MemoryMax of its unit`;
+      const message = `image ${record.ref} is too large for this daemon's memory limit. Raise MemoryHigh and MemoryMax in its systemd unit`;
       throw new ImageError('IMAGE_TOO_LARGE', message, { details: { packs: manifest.packs.length, maxDescriptors } });
     }
     const fresh = await getDescriptors(deps, { ...manifest, packs }, { searchMs, signal });

@@ -31,7 +31,7 @@ export async function fillFromCopy(
   { signal }: Abortable,
 ): Promise<void> {
   const { chunkFiles } = cache;
-  if (!chunkFiles) throw new TypeError('this cache has no files');
+  if (!chunkFiles) throw new TypeError('this cache is not file-backed');
   const descriptorOf = await file.describe(ranges, { signal });
   const copier = createRangeCopier();
   const readStamp = async (): Promise<string> => stampOf(await promisify(fstat)(fd, { bigint: true }));
@@ -57,7 +57,7 @@ export async function fillFromCopy(
       if (differing === undefined)
         await cacheChunks({ chunkFiles, copier, isStillRight }, descriptor, sources, { signal });
       if (differing === undefined) continue;
-      const message = `the copy on this host differs from the image at byte ${sources.get(differing)?.position}`;
+      const message = `the local file differs from the image at byte ${sources.get(differing)?.position}`;
       throw new ImageError('IMAGE_ORIGIN_MISMATCH', message);
     }
 }

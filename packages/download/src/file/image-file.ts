@@ -92,7 +92,10 @@ class OpenFile implements ImageFile {
       await using batch = opened;
       yield batch;
       if (!batch.isIntact())
-        throw new ImageError('IMAGE_CHUNK_BAD', 'the cache has lost chunks while they were copied. Check its disk');
+        throw new ImageError(
+          'IMAGE_CHUNK_BAD',
+          'the cache lost chunks while they were being copied. Check the cache disk',
+        );
     }
   }
 
@@ -103,7 +106,7 @@ class OpenFile implements ImageFile {
 
   async link(options: AbortOptions = {}): Promise<string> {
     const { cacheFile } = this.#options;
-    if (!cacheFile) throw new TypeError('only a file with the option cacheFile has a name');
+    if (!cacheFile) throw new TypeError('linking an image file requires the cacheFile option');
     const linking = { ...cacheFile, digestRanges: this.#deps.compute?.digestRanges, ...this.#untilClosed(options) };
     for (let attempt = 1; ; attempt += 1) {
       await this.fill(this.#all(), options);
@@ -182,7 +185,7 @@ class OpenFile implements ImageFile {
         // all cases, because an unnecessary retry is better than an I/O error in the guest.
         if (signal.aborted || errorCode(error) === 'IMAGE_CHUNKS_ABSENT') throw error;
         if (from === range.to) continue;
-        this.#deps.logger.debug('a read bypasses the cache', { image: this.record.ref, error });
+        this.#deps.logger.debug('bypassing the cache for an urgent read', { image: this.record.ref, error });
         const known = { manifest: this.manifest, described: this.#packs.described };
         const onNoSource = (): void => this.#deps.swarm.reportNoSource(this.record);
         using counted = this.#progress.begin();
@@ -200,7 +203,7 @@ class OpenFile implements ImageFile {
     if (!wanted || this.has(wanted) || this.#readsAhead >= MAX_READS_AHEAD) return;
     this.#readsAhead += 1;
     this.#track(this.#fetches.fetch([wanted], 'readAhead', { signal: this.#closing.signal }))
-      .catch((error: unknown) => this.#deps.logger.debug('cannot read ahead', { image: this.record.ref, error }))
+      .catch((error: unknown) => this.#deps.logger.debug('readahead failed', { image: this.record.ref, error }))
       .finally(() => (this.#readsAhead -= 1));
   }
 

@@ -33,7 +33,7 @@ interface Assignment extends PromiseWithResolvers<void> {
 const IDLE_MS = 3000;
 /** Maximum number of pending disk writes. Beyond this, chunks from a direct read are not cached. */
 const MAX_WRITES = 16;
-const REPLANNED = new Error('other chunks are needed from Glance');
+const REPLANNED = new Error('the set of chunks needed from Glance has changed');
 
 export class OriginPass {
   readonly cursor: OriginCursor;
@@ -158,7 +158,8 @@ export class OriginPass {
       const bytes = await cursor.read(run, () => endOfNeighbours(cache, assigned, run.to), { signal });
       signal.throwIfAborted();
       await this.write(piecesOf({ ...run, at: 0, length: bytes.length }, bytes));
-      if (firstMissing(cache, [[run]], 0)) throw new CodedError('SWARM_NO_SOURCE', 'the cache takes no more chunks');
+      if (firstMissing(cache, [[run]], 0))
+        throw new CodedError('SWARM_NO_SOURCE', 'the cache is not accepting more chunks');
     }
     // Pause repeatedly, because an aborted read can still acquire its limiter slot later.
     while (cursor.rest) {
@@ -186,7 +187,7 @@ export class OriginPass {
     for (const { runs, resolve, reject } of this.#assignments) {
       if (!firstMissing(cache, [runs], 0)) resolve();
       else if (!this.#isDirect && !firstMissing(cache, [runs], this.deliveredTo))
-        reject(new CodedError('SWARM_NO_SOURCE', 'the download has passed these chunks', { canRetry: true }));
+        reject(new CodedError('SWARM_NO_SOURCE', 'the download is already past these chunks', { canRetry: true }));
     }
   }
 

@@ -23,7 +23,7 @@ export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal
   const { cache, manifest, descriptorOf, pass } = deps;
   const to = Math.min(range.to, pass.cursor.endFor(range.from));
   const { value: step } = await imageSteps(manifest, descriptorOf, { from: range.from, to }).next();
-  if (!step) throw new TypeError(`byte ${range.from} is not in the range that is read`);
+  if (!step) throw new TypeError(`byte ${range.from} is outside the requested range`);
   const { offset, length, parts } = step;
   if (parts.length === 0) return { offset, length, bytes: undefined };
   const findEnd = (): Promise<number> => endOfMissing(cache, imageSteps(manifest, descriptorOf, range));

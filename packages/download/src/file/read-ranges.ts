@@ -100,7 +100,7 @@ function* rangesFrom(ranges: readonly ImageRange[], first: number): Generator<Im
 }
 
 /** Shared abort reason. The default reason would capture a stack trace for every read. */
-const ENDED = new Error('the read has ended');
+const ENDED = new Error('the read has finished');
 
 /** Reads a block, refetching corrupt chunks once. If they are corrupt again, the problem is on this host. */
 async function readOrRepair<Block>(
@@ -116,7 +116,7 @@ async function readOrRepair<Block>(
     const block = { from: range.from, to: Math.min(range.to, range.from + imageDefaults.stepBytes) };
     await fetch([block], { signal }).catch((cause: unknown) => {
       signal.throwIfAborted();
-      const message = `the cache has damaged data, and its download has failed: ${messageOf(cause)}`;
+      const message = `the cache contains corrupt data, and downloading it again failed: ${messageOf(cause)}`;
       throw new ImageError('IMAGE_CHUNK_BAD', message, { details: { offset: range.from }, cause, canRetry: true });
     });
     return await readBlock(block, []);
@@ -124,6 +124,6 @@ async function readOrRepair<Block>(
 }
 
 function keepsLosing(offset: number): ImageError {
-  const message = `the cache loses byte ${offset} of the image after each download. Check its disk`;
+  const message = `the cache loses byte ${offset} of the image after every download. Check the cache disk`;
   return new ImageError('IMAGE_CHUNK_BAD', message, { details: { offset }, canRetry: true });
 }

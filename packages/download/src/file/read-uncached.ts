@@ -38,7 +38,8 @@ export async function readUncached(
       let offset = step.offset + at;
       for (let chunk = firstChunk; chunk < firstChunk + count; chunk += 1) {
         const bytes = arrived.get(`${descriptor.id} ${chunk}`);
-        if (!bytes) throw new TypeError(`the fetch has ended without chunk ${chunk} of pack ${descriptor.id}`);
+        if (!bytes)
+          throw new TypeError(`the fetch finished without delivering chunk ${chunk} of pack ${descriptor.id}`);
         const inRange = bytes.subarray(Math.max(0, range.from - offset), range.to - offset);
         result.set(inRange, Math.max(0, offset - range.from));
         offset += bytes.length;

@@ -72,7 +72,7 @@ export async function runFetch(
   fetched = await deps.swarm.fetch(wants, { ...options, onProgress }).catch((cause: unknown) => {
     if (errorCode(cause) !== 'SWARM_NO_SOURCE') throw cause;
     const details = { packs: wants.map(({ pack }) => pack) };
-    const message = `no peer or origin has the missing parts of the image: ${messageOf(cause)}`;
+    const message = `the missing chunks of the image are not available from any peer or origin: ${messageOf(cause)}`;
     throw new ImageError('IMAGE_CHUNKS_ABSENT', message, { details, cause, canRetry: true });
   });
   return report();

@@ -77,7 +77,7 @@ async function awaitSeeder(
   let hasWaited = false;
   try {
     for (let pauseMs = FIRST_PAUSE_MS; !ending; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
-      let reason = `it has made no progress for ${formatDuration(stallMs)}`;
+      let reason = `no progress for ${formatDuration(stallMs)}`;
       try {
         const answer = await askSeeder(seeder, { kind, key, ...(isPrefetch && { isPrefetch }) }, { signal });
         if (answer.state === 'signed' && awaitsRawImage && kind !== 'follow') {
@@ -98,7 +98,7 @@ async function awaitSeeder(
       } catch (error) {
         // Keep polling: a single failed call to a busy seeder must not make all hosts fall back to the origin.
         signal?.throwIfAborted();
-        reason = `it does not answer: ${messageOf(error)}`;
+        reason = `not responding: ${messageOf(error)}`;
         if (!seedersFor(key.ref).includes(seeder)) return { reason, obstacle: 'silent' };
       }
       if (clock.now() - progress.movedAtMs >= stallMs && !isStoreSilent(progress))
@@ -107,7 +107,7 @@ async function awaitSeeder(
     }
     return ending;
   } finally {
-    ended.abort(new Error('the wait for the seeder has ended'));
+    ended.abort(new Error('stopped waiting for the seeder'));
     // Do not send `leave` once the image is signed, because this host still needs the chunks that the seeder retains
     // for it.
     const isLeaving = kind !== 'follow' && (ending !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
@@ -122,7 +122,11 @@ function compareWithOrigin(
 ): Ending | undefined {
   if (!client || decideWait({ ...answer, imageBytes, seederBytesPerSecond, limitBytesPerSecond }) === 'wait') return;
   const waitMs = (1000 * (answer?.aheadBytes ?? 0)) / seederBytesPerSecond;
-  return { reason: `it needs about ${formatDuration(waitMs)}, and Glance is quicker`, obstacle: 'busy', isFinal: true };
+  return {
+    reason: `the estimated wait is ${formatDuration(waitMs)}, so Glance is faster`,
+    obstacle: 'busy',
+    isFinal: true,
+  };
 }
 
 /**

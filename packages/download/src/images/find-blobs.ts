@@ -114,7 +114,7 @@ export function manifestBlob(record: ImageRecord, topic: string, requester: Peer
     open(bytes) {
       const manifest = decodeManifest(bytes, record.manifest);
       if (manifest.dedupScope === record.dedupScope) return manifest;
-      throw new Error('it is another manifest');
+      throw new Error("the manifest's dedup scope does not match the image record");
     },
   };
 }

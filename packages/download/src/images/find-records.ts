@@ -118,7 +118,7 @@ async function collect(
 function openRecords(bytes: Uint8Array, belongs: (topic: string) => boolean): readonly ImageRecord[] {
   const { records } = recordsAnswer.decode(bytes);
   if (records.every((record) => topicsOf(record).some(belongs))) return records;
-  throw new Error('it has a record that was not requested');
+  throw new Error('the response contains a record that was not requested');
 }
 
 /** See `ClusterImages.listRecords`. */

@@ -31,12 +31,12 @@ export function createRequestFromPeer(
     const answer = await unlessAborted(dialled, { signal })
       .then(() => network.call(peer, `images/${name}`, bytes, { maxBytes, signal }))
       .catch((error: unknown) => {
-        if (!signal.aborted) logger.debug('a host did not answer', { peer, name, error });
+        if (!signal.aborted) logger.debug('peer did not respond to an image request', { peer, name, error });
       });
     try {
       return answer?.length ? open(answer) : undefined;
     } catch (error) {
-      ban(peer, `it answered a request for ${name} with wrong data: ${messageOf(error)}`);
+      ban(peer, `it responded to a ${name} request with invalid data: ${messageOf(error)}`);
       return undefined;
     }
   };

@@ -93,10 +93,17 @@ export function createSecrets(
         const answer = await requestSecret(seeder, request, { signal });
         if (answer.length === limits.digestBytes) return void known.set(imageLocator(key), answer);
         if (answer.length !== STILL_CHECKING.length)
-          return logger.info('a seeder refuses the secret of a private image', { image: key.ref, peer: seeder });
+          return logger.info('seeder refused to release the secret of a private image', {
+            image: key.ref,
+            peer: seeder,
+          });
         heardAtMs = clock.now();
       } catch (error) {
-        logger.debug('a seeder did not answer a request for a secret', { image: key.ref, peer: seeder, error });
+        logger.debug('seeder did not respond to a request for an image secret', {
+          image: key.ref,
+          peer: seeder,
+          error,
+        });
       }
       await clock.sleep(RETRY_MS, { signal }).catch(() => {}); // the loop checks the signal
     }

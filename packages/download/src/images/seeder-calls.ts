@@ -62,7 +62,7 @@ export function createSeederCalls(
     // Let a slow dial continue after this request is aborted, so that the next request can use the connection.
     const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
     await unlessAborted(dialled, { signal });
-    if (!tracker.isSeeder(peer)) throw new SwarmError('SWARM_REFUSED', 'the peer has no certificate of a seeder');
+    if (!tracker.isSeeder(peer)) throw new SwarmError('SWARM_REFUSED', 'the peer does not have a seeder certificate');
     return await network.call(peer, CALL_NAME, seederRequest.encode(request), {
       maxBytes: MAX_SIGN_MESSAGE_BYTES,
       signal,
@@ -102,7 +102,7 @@ export function createSeederCalls(
     return rest;
   };
 
-  const logFailure = (error: unknown): void => logger.debug('a seeder did not take a report', { error });
+  const logFailure = (error: unknown): void => logger.debug('failed to send a report to a seeder', { error });
   const report = (ref: ImageRef, request: SeederRequest): void => {
     for (const seeder of seedersFor(ref).filter((peer) => peer !== network.peerId))
       call(seeder, request, { signal: closing }).catch(logFailure);
@@ -162,7 +162,8 @@ export function serveSeederCalls(
     const running = checks.get(name);
     if (running) return running;
     const waiting = pendingChecks.get(peer) ?? 0;
-    if (waiting >= MAX_PENDING_CHECKS) throw new SwarmError('SWARM_REFUSED', 'too many tokens. Try again later');
+    if (waiting >= MAX_PENDING_CHECKS)
+      throw new SwarmError('SWARM_REFUSED', 'too many pending token checks. Try again later');
     pendingChecks.set(peer, waiting + 1);
     const check = context
       .limited(CHECKS.keepMs, {}, (signal) => ofPeer(peer, () => handlers.mayDownload(request, { signal }), { signal }))
@@ -179,7 +180,11 @@ export function serveSeederCalls(
     const checked = await context.limited(REPORT_CHECK_MS, options, async (signal) => ({
       isAllowed: await unlessAborted(checking, { signal }).catch((error: unknown) => {
         signal.throwIfAborted();
-        logger.warn('refused a private image, because Glance could not be asked', { image: key.ref, peer, error });
+        logger.warn('denied access to a private image because the permission check with Glance failed', {
+          image: key.ref,
+          peer,
+          error,
+        });
       }),
     }));
     if (!checked) return STILL_CHECKING;

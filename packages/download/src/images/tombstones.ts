@@ -52,7 +52,7 @@ export function createTombstones(
       if ((table.get(locator)?.deletedAtMs ?? -1) >= tombstone.deletedAtMs) return;
       const live = local.recordsOf(locator).filter((record) => !covers(record));
       setRecent(table, locator, { ...tombstone, locator }, MAX_TOMBSTONES);
-      if (live.some(covers)) logger.info('an image was withdrawn from the cluster', { image: key.ref });
+      if (live.some(covers)) logger.info('image was withdrawn from the cluster', { image: key.ref });
       apply(local.recordsOf(locator)); // also retries records that an earlier tombstone failed to delete
     },
     all: () => [...table.values()].filter(isValid),

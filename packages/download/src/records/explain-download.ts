@@ -55,9 +55,10 @@ function changesOf({ isCloned, bytesBySource }: DownloadRecord): DownloadSummary
 }
 
 const CHANGES_TEXTS = {
-  cloned: 'The changes were cloned from the copy on this host.',
-  copied: 'The changes were copied from the cache of this host. "quarry doctor" says how to have them cloned.',
-  fetched: "The changes were fetched, because this host had no whole copy. Quarry's weigher prefers a host with one.",
+  cloned: 'The changed blocks were cloned from the replica on this host.',
+  copied: 'The changed blocks were copied from this host\'s cache. Run "quarry doctor" to see how to enable cloning.',
+  fetched:
+    "The changed blocks were downloaded because this host had no complete replica. Quarry's weigher prefers hosts that have one.",
 };
 
 /**
@@ -74,10 +75,10 @@ function causeOf(record: DownloadRecord): MainCause {
     return obstacle === undefined ? mainCause(record) : { cause: obstacle, bottleneck: 'other' };
   }
   const [reason = ''] = failureText(record).split('. ');
-  return { cause: isFailure(record) ? reason : `cancelled: ${reason}`, bottleneck: 'other' };
+  return { cause: isFailure(record) ? reason : `canceled: ${reason}`, bottleneck: 'other' };
 }
 
-const LOST_PACKETS = 'this host got no data from other hosts: large packets were lost';
+const LOST_PACKETS = 'this host received no data from other hosts: large packets were dropped';
 const UNSIGNED = 'no seeder had signed the image';
 const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
   ['unknown-image', UNSIGNED],
@@ -86,8 +87,8 @@ const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
   ['receives-nothing', LOST_PACKETS],
   ['SWARM_PARTITIONED', LOST_PACKETS],
   ['reaches-no-node', 'this host could not connect to other nodes'],
-  ['IMAGE_STALLED', 'other hosts sent the image too slowly, or not at all'],
-  ['no-hash', 'Glance has no hash of the image'],
+  ['IMAGE_STALLED', 'other hosts sent the image too slowly or not at all'],
+  ['no-hash', 'Glance has no hash for the image'],
 ]);
 
 /** Explains why all data came from the origin or a seeder. Returns undefined if it did not. */
@@ -99,7 +100,7 @@ export function whyNotShared(record: DownloadRecord): string | undefined {
   // waits.
   if (trouble !== undefined && (trouble !== 'unknown-image' || origin > 0))
     return TROUBLE_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
-  if (peers.some(({ bytes }) => bytes === 0)) return 'the other hosts that were asked sent nothing';
+  if (peers.some(({ bytes }) => bytes === 0)) return 'the hosts that were contacted sent no data';
   return origin > 0 ? 'no other host had the image' : 'no other node had the image';
 }
 
@@ -148,7 +149,7 @@ function bytesOf({ bytesBySource }: DownloadRecord): number {
 
 /** Returns the reason why a download failed, as reported by the command. */
 function failureText({ error, message, via }: DownloadRecord): string {
-  if (error === 'CONTROL_LOST' && via === 'file') return 'the command was stopped';
+  if (error === 'CONTROL_LOST' && via === 'file') return 'the command was interrupted';
   if (error === 'GATEWAY_CLIENT_GONE') return 'Nova closed the connection';
   return message ?? `error ${error ?? 'unknown'}`;
 }
@@ -168,7 +169,7 @@ function mainCause(record: DownloadRecord): MainCause {
   const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
   // On a fast link, even a fast download can be CPU-bound, which is worth reporting.
   const isQuick = rate >= QUICK_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
-  if (!most || record.durationMs < QUICK_MS || isQuick) return { cause: 'nothing was slow', bottleneck: 'other' };
+  if (!most || record.durationMs < QUICK_MS || isQuick) return { cause: 'no bottleneck', bottleneck: 'other' };
   const cause = most[0] as Cause;
   return { cause: causeText(record, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
 }
@@ -195,33 +196,33 @@ function causeText(record: DownloadRecord, cause: Cause): string {
   const seconds = (record.waits.assembling ?? 0) / 1000;
   switch (cause) {
     case 'connecting':
-      return isSuccess(record) || record.streams > 0 ? 'connecting and finding the image' : 'no data arrived';
+      return isSuccess(record) || record.streams > 0 ? 'connecting and locating the image' : 'no data received';
     case 'seeder':
       return 'waiting for the seeder';
     case 'budget':
-      return 'limit on reads from Glance';
+      return 'Glance read limit';
     case 'origin':
       return 'reading from Glance';
     case 'link':
-      return 'slow link of this host';
+      return 'slow network link on this host';
     case 'peer': {
       const slow = slowPeerOf(record);
-      return slow ? `slow host ${slow.peer}` : 'slow other hosts';
+      return slow ? `slow host ${slow.peer}` : 'slow peers';
     }
     case 'disk':
-      return 'slow disk of this host';
+      return 'slow disk on this host';
     case 'bad':
-      return `wrong data from ${liarOf(record)?.peer ?? 'another host'}`;
+      return `corrupt data from ${liarOf(record)?.peer ?? 'another host'}`;
     case 'nobody':
       return 'waiting for a host that can send the data';
     case 'reader':
-      return record.via === 'file' ? 'slow destination disk' : 'Nova read slowly (it checks and writes the image)';
+      return record.via === 'file' ? 'slow destination disk' : 'Nova read slowly (it verifies and writes the image)';
     case 'cpu':
-      return 'busy processors of this host';
+      return 'busy CPUs on this host';
     case 'assembling':
-      if (!isSuccess(record)) return 'no data arrived';
+      if (!isSuccess(record)) return 'no data received';
       return seconds > 1 && bytesOf(record) / seconds < SLOW_DISK_BYTES_PER_SECOND
-        ? 'slow disk of this host while writing the image file'
+        ? 'slow disk on this host while writing the image file'
         : 'writing the image file';
   }
 }
@@ -230,27 +231,31 @@ function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
   const { durationMs, streams, beside, waits, slowUnshelve: slow } = record;
   const { local, peer, seeder, origin } = record.bytesBySource;
   const words = [headline(record, place)];
-  if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Remedy: ${slow.fix}`);
+  if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Fix: ${slow.fix}`);
   const changes = changesOf(record);
   if (changes) words.push(CHANGES_TEXTS[changes]);
   if (isSuccess(record) || bytesOf(record) > 0)
     words.push(
-      `Sources: ${formatBytes(local)} from its own disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,
+      `Sources: ${formatBytes(local)} from the local disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,
     );
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
     .filter(([, ms]) => ms >= MIN_LISTED_PART * durationMs)
-    .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))} % ${causeText(record, name as Cause)}`);
+    .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${causeText(record, name as Cause)}`);
   if (longest.length > 0) words.push(`Time: ${longest.join('; ')}.`);
   const liar = liarOf(record);
   if (liar)
-    words.push(`${liar.peer} sent wrong data. Other hosts sent it again. Check the disk and the memory of that host.`);
+    words.push(
+      `${liar.peer} sent corrupt data, which was downloaded again from other hosts. Check that host's disk and memory.`,
+    );
   if (isSuccess(record) && streams === 0 && peer + seeder === 0)
-    words.push(origin > 0 ? 'The whole image was read from Glance.' : 'This host already had the whole image.');
+    words.push(origin > 0 ? 'The entire image was read from Glance.' : 'This host already had the entire image.');
   const why = whyNotShared(record);
-  if (why) words.push(`Nothing was saved, because ${why}.`);
+  if (why) words.push(`No data came from the local cache or other nodes, because ${why}.`);
   if (beside > 0)
-    words.push(`${counted(beside, 'other download')} ended on this host in this time. The reasons include theirs.`);
+    words.push(
+      `${counted(beside, 'other download')} finished on this host during this download. The time breakdown includes their activity.`,
+    );
   return words;
 }
 
@@ -258,12 +263,12 @@ function headline(record: DownloadRecord, { node }: DownloadPlace): string {
   const { image } = record;
   const time = timeText(record.durationMs);
   if (!isSuccess(record)) {
-    const ended = isFailure(record) ? 'failed' : 'was cancelled';
+    const ended = isFailure(record) ? 'failed' : 'was canceled';
     return `The download of ${image} to ${node} ${ended} after ${time}: ${failureText(record).replace(/\.$/, '')}.`;
   }
   const size = formatBytes(bytesOf(record));
   const downloaded = `${image} (${size}) was downloaded to ${node} in ${time}.`;
-  return obstacleOf(record) ? downloaded : `${downloaded} Main reason for the time: ${mainCause(record).cause}.`;
+  return obstacleOf(record) ? downloaded : `${downloaded} Main cause of the duration: ${mainCause(record).cause}.`;
 }
 
 function timeText(ms: number): string {

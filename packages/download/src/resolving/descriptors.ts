@@ -58,7 +58,7 @@ export async function addPacks(
   const adding = createSemaphore(MAX_CONCURRENT);
   const add = (descriptor: PackDescriptor) => adding.run(() => cache.addPack(descriptor, { signal }), { signal });
   for (const result of await Promise.allSettled(Array.from(descriptors, add)))
-    if (result.status === 'rejected') throw cacheFailure('the packs of an image were saved', result.reason, signal);
+    if (result.status === 'rejected') throw cacheFailure('saving the packs of an image', result.reason, signal);
 }
 
 /**
@@ -77,7 +77,7 @@ export async function addPublicPacks(
     await addPacks(deps, descriptors.values(), { signal });
   } catch (error) {
     signal?.throwIfAborted();
-    deps.logger.debug('cannot cache the digests of a base image', { error });
+    deps.logger.debug('cannot cache the pack descriptors of a base image', { error });
   }
 }
 
@@ -97,6 +97,6 @@ export async function listImage(
     await catalog.putManifest(manifest, { signal, isDurable: false });
     await catalog.putRecord(record, { signal, isDurable });
   } catch (error) {
-    throw cacheFailure(`the record of image ${record.ref} was saved`, error, signal);
+    throw cacheFailure(`saving the record of image ${record.ref}`, error, signal);
   }
 }

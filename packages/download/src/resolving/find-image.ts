@@ -87,7 +87,7 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
 function noteRivals({ logger }: FindImageDeps, image: ImageRef, records: readonly ImageRecord[]): number {
   const publishers = rivalsOf(records).map(({ publisher }) => hexOf(publisher));
   if (publishers.length > 0)
-    logger.warn('several seeders publish an image with this name. The latest one is used', { image, publishers });
+    logger.warn('several seeders publish an image with this name; using the newest one', { image, publishers });
   return publishers.length;
 }
 
@@ -129,7 +129,7 @@ async function describe(
     return { described: await origin.describe(ref, { signal }), error: undefined };
   } catch (error) {
     if (signal?.aborted) throw error;
-    logger.info('cannot get the metadata of an image from the origin', {
+    logger.info('cannot read image metadata from the origin', {
       image: ref,
       origin: origin.kind,
       code: errorCode(error),
@@ -158,7 +158,7 @@ function reasonFor(
   const stale = seen.filter((record) => !isCurrent(record, { ...expected, publishedAfterMs: undefined })).length;
   const known =
     stale > 0 ? `only an earlier version of image ${ref} exists` : `no host in the cluster has image ${ref}`;
-  const origin = cause === undefined ? '' : `. The origin answered: ${messageOf(cause)}`;
+  const origin = cause === undefined ? '' : `. The origin responded: ${messageOf(cause)}`;
   return new ImageError('IMAGE_NOT_FOUND', `${known}${origin}`, {
     details: { ref, staleRecords: stale },
     cause,

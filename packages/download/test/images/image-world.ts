@@ -139,7 +139,7 @@ export function createImageWorld() {
     let endedAtMs: number | undefined;
     work.finally(() => (endedAtMs = clock.now())).catch(() => {});
     while (endedAtMs === undefined && clock.now() < beganAtMs + limitMs) await clock.advance(50);
-    if (endedAtMs === undefined) throw new Error(`the call has not ended within ${limitMs} ms`);
+    if (endedAtMs === undefined) throw new Error(`the call did not finish within ${limitMs} ms`);
     return { value: await work, ms: endedAtMs - beganAtMs };
   };
   const run = async <T>(work: Promise<T>, limitMs?: number): Promise<T> => (await timed(work, limitMs)).value;

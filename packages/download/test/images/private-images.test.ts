@@ -135,8 +135,8 @@ describe('private image lookup', () => {
   test.each([
     ['the signed manifest', true, {}],
     ['the same chunks in other packs', true, { salt: 1 }],
-    ['only the id of the signed manifest', false, undefined],
-    ['other chunks', false, { content: 'other' }],
+    ['only the ID of the signed manifest', false, undefined],
+    ['different chunks', false, { content: 'other' }],
   ] as const)(
     'grants access to a private image only with proof of its content (offer with %s: %s)',
     async (_, isOpened, content) => {

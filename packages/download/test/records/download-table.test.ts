@@ -37,7 +37,7 @@ async function recordOf(
   for (const event of events) downloads.observe(event);
   download.end(failure ? { result: 'failed', ...failure } : { result: 'ok' });
   const [record] = downloads.records();
-  if (!record) throw new TypeError('a fetch that ended makes a record');
+  if (!record) throw new TypeError('the finished download has no record');
   return record;
 }
 
@@ -59,15 +59,15 @@ test('reports a cause for a running download before any of its streams has finis
   };
   const stream = received('12D3slow', 0, 9000, { outcome: 'aborted' });
   expect(causeOf([stream], 0)).toBe('slow host 12D3slow');
-  expect(causeOf([stream], 1)).toBe('busy processors of this host');
+  expect(causeOf([stream], 1)).toBe('busy CPUs on this host');
   expect(causeOf([], 0)).toBe('waiting for a host that can send the data');
 });
 
 test('reports a peer that sent corrupt data even if it cost little time', async () => {
-  const lie = received('12D3liar', 10, 30, { outcome: 'corrupt' });
+  const lie = received('12D3corrupt', 10, 30, { outcome: 'corrupt' });
   const notified = explainDownload(await recordOf([lie, received('12D3good', 40, 4900)], 5000), place);
-  expect(notified.cause).toBe('wrong data from 12D3liar');
-  expect(notified.words.join(' ')).toContain('12D3liar sent wrong data');
+  expect(notified.cause).toBe('corrupt data from 12D3corrupt');
+  expect(notified.words.join(' ')).toContain('12D3corrupt sent corrupt data');
 });
 
 test('explains a failed download with the error that the command reported instead of a cause for its duration', async () => {
@@ -76,11 +76,11 @@ test('explains a failed download with the error that the command reported instea
   expect(notified).toMatchObject({ error: 'IMAGE_NOT_FOUND', cause: 'no host has image image' });
   expect(notified.words.slice(0, 2)).toEqual([
     `The download of image to ${place.node} failed after 5.00 s: ${message}.`,
-    'Time: 100 % no data arrived.',
+    'Time: 100% no data received.',
   ]);
   expect(notified.words.join(' ')).not.toContain('already had');
   const lost = { reason: 'CONTROL_LOST', message: 'the client closed the connection' };
-  expect(explainDownload(await recordOf([], 5000, lost), place).cause).toBe('the command was stopped');
+  expect(explainDownload(await recordOf([], 5000, lost), place).cause).toBe('the command was interrupted');
   expect(explainDownload(await recordOf([], 5000, { reason: 'GATEWAY_STALLED' }), place).cause).toContain(
     'GATEWAY_STALLED',
   );
@@ -124,7 +124,7 @@ test('keeps download records in memory if they cannot be written to disk', async
 test('does not attribute corrupt data from before a download started to that download', async () => {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
-  downloads.observe(received('liar', 0, 10, { outcome: 'corrupt' }));
+  downloads.observe(received('corrupt', 0, 10, { outcome: 'corrupt' }));
   await clock.advance(62_000);
   downloads.begin({ image: 'image', via: 'gateway', beganMs: 60_000 }).end({ result: 'ok' });
   expect(downloads.records()).toMatchObject([{ peers: [], durationMs: 2000 }]);
@@ -161,7 +161,7 @@ test('a failed or canceled download counts the bytes it received, but no local b
     await expect(running).rejects.toThrow('no space');
   }
   expect(downloads.records()).toMatchObject([{ result: 'failed', message: 'no space' }, { result: 'cancelled' }]);
-  expect(downloads.recent()).toMatchObject([{ isOk: true, cause: 'cancelled: no space' }, { isOk: false }]);
+  expect(downloads.recent()).toMatchObject([{ isOk: true, cause: 'canceled: no space' }, { isOk: false }]);
   expect(totals.today()).toMatchObject({ images: 0, failed: 1, bytesBySource: { ...NO_BYTES, seeder: 600 } });
   expect(downloads.bytesByVia().get('lazy')).toEqual(totals.today().bytesBySource);
 });

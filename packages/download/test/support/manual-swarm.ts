@@ -76,7 +76,7 @@ export function createManualSwarm(cache: PackCache, peer: Peer): ManualSwarm {
     },
     async deliver(pack, piece) {
       const descriptor = await cache.findPack(pack);
-      if (!descriptor) throw new Error('the pack was added');
+      if (!descriptor) throw new Error('the pack has not been added to the cache');
       const mask = fullPieceMask(descriptor, piece);
       const { first, count } = pieceChunks(descriptor, piece);
       const bytes = await peer.cache.readChunks(pack, first, count);

@@ -23,7 +23,8 @@ export function createModelStore(clock: Clock, bytes: Uint8Array, model: StoreMo
     async *open(_, { offset = 0, length = bytes.length - offset, signal, onSkip } = {}) {
       const end = offset + length;
       if (length < bytes.length) canRange = model.hasRanges;
-      if (!canRange && end < bytes.length) throw new CodedError('ORIGIN_NO_RANGE', 'the store has no ranges');
+      if (!canRange && end < bytes.length)
+        throw new CodedError('ORIGIN_NO_RANGE', 'the store does not support range requests');
       const breaksAt = model.breaksAt?.[counts.requests] ?? Infinity;
       counts.requests += 1;
       await clock.sleep(model.answerMs, { signal });

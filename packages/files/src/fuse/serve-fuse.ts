@@ -74,7 +74,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
     try {
       writevSync(device, isError ? [header] : [header, answer]);
     } catch (error) {
-      if (errorCode(error) !== 'ENOENT') logger.warn('cannot answer the kernel', { error });
+      if (errorCode(error) !== 'ENOENT') logger.warn('cannot send a FUSE reply to the kernel', { error });
     }
     requests.delete(unique);
   };
@@ -150,7 +150,7 @@ function orEio<T>(logger: Logger, answer: () => T): T | number {
   try {
     return answer();
   } catch (error) {
-    logger.error('a request of the kernel failed', { error });
+    logger.error('FUSE request failed', { error });
     return EIO;
   }
 }

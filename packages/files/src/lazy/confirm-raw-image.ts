@@ -30,7 +30,7 @@ export async function confirmRawImage(
   await restorePacks(deps, state, options);
   const signed = await deps.images.findSigned(record, options);
   if (!signed) {
-    const message = `only an earlier cluster key has signed this copy of image ${image}, so its guests cannot read it`;
+    const message = `the lazy file of image ${image} is signed only by a previous cluster key, so its guests cannot read it`;
     throw new LazyError('LAZY_NO_PEERS', message, { details: { image }, canRetry: true });
   }
   await using file = openImageFile(deps, signed);
@@ -38,7 +38,7 @@ export async function confirmRawImage(
   if (signed.manifest.id === manifest.id) return { rawImage: signed };
   const [own, expected] = await Promise.all([manifest, signed.manifest].map((one) => diskOf(deps.cache, one, options)));
   if (isDeepStrictEqual(own, expected)) return { base: { ...signed, ranges: [rangeOf(manifest.imageBytes)] } };
-  const message = `an earlier cluster key has signed a false copy of image ${image}. Rebuild or delete its instances`;
+  const message = `a previous cluster key signed forged content for image ${image}. Rebuild or delete its instances`;
   throw new LazyError('LAZY_UNTRUSTED', message, { details: { image } });
 }
 
@@ -49,7 +49,7 @@ export async function confirmRawImage(
 async function diskOf(cache: PackCache, manifest: Manifest, options: Abortable) {
   const digest = await digestOfContent(cache, manifest, options);
   if (!digest)
-    throw new ImageError('IMAGE_UNKNOWN_LAYOUT', `this host has lost the digests of manifest ${manifest.id}`);
+    throw new ImageError('IMAGE_UNKNOWN_LAYOUT', `this host has lost the pack descriptors of manifest ${manifest.id}`);
   const { imageBytes, chunker } = manifest;
   return { imageBytes, chunker: chunker.name, digest, ranges: selectRanges(manifest, () => true) };
 }

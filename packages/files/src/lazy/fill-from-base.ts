@@ -29,8 +29,12 @@ export async function fillFromBase(
   const logFailure = (error: unknown): void => {
     signal.throwIfAborted();
     const details = { image: file.record.ref, path: copy, error };
-    if (isUrgent) deps.logger.debug('a read of a lazy file needs another source', details);
-    else deps.logger.warn('a lazy file needs another source for some chunks', details);
+    if (isUrgent)
+      deps.logger.debug(
+        'cannot serve a lazy file read from its local file or base image; trying other sources',
+        details,
+      );
+    else deps.logger.warn('cannot fill a lazy file from its local file or base image; trying other sources', details);
   };
   if (copy !== undefined) await takeFromCopy(deps, file, copy, options).catch(logFailure);
   if (base) await takeFromRawImage(deps, file, base, options).catch(logFailure);

@@ -108,8 +108,8 @@ export class LazyFile {
    * is already complete.
    */
   readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
-    if (this.isComplete) throw new Error('the lazy file is complete');
-    if (!this.#isConfirmed) throw new Error('only an earlier cluster key has signed the lazy file');
+    if (this.isComplete) throw new Error('the lazy file is already complete');
+    if (!this.#isConfirmed) throw new Error('the lazy file is signed only by a previous cluster key');
     if ((this.isIdle || this.state.base) && !this.#open().has(range))
       await fillFromBase(this.#deps, this.#open(), this.state, { range, isUrgent: true, ...options });
     return await this.#readFromCluster(range, options);
@@ -173,7 +173,7 @@ export class LazyFile {
     const head = await this.read({ from: 0, to: Math.min(headBytes, rawImage.manifest.imageBytes) }, options);
     const [format] = findFormats(Buffer.from(head));
     // `quarry fuse` would fail the read with an I/O error.
-    if (format !== undefined) throw new Error(`its disk looks like an image of the format ${format}`);
+    if (format !== undefined) throw new Error(`its disk starts with an image header (${format})`);
     await this.#deps.fileNames.replace(path, head);
   }
 
@@ -223,13 +223,13 @@ export class LazyFile {
       } catch (error) {
         signal.throwIfAborted();
         if (this.problem === undefined)
-          logger.warn('cannot finish a lazy file. Quarry keeps trying', {
+          logger.warn('cannot complete a lazy file; will keep retrying', {
             image: this.state.rawImage.record.ref,
             error,
           });
         this.problem = messageOf(error);
         await this.#repair(codesOf(error), { signal }).catch((cause: unknown) =>
-          logger.warn('cannot repair a lazy file', { error: cause }),
+          logger.warn('cannot recover a lazy file after an error', { error: cause }),
         );
       }
       const waking = { signal: AbortSignal.any([signal, this.#waking.signal]) };
@@ -253,7 +253,7 @@ export class LazyFile {
       await fileNames.rename(await this.#open().link(options), raw);
       await syncDirectory(directory);
       this.isComplete = true;
-      logger.info('a lazy file is complete', { image: rawImage.record.ref, directory });
+      logger.info('lazy file is complete', { image: rawImage.record.ref, directory });
     }
     this.#download?.end({ result: 'ok' });
     this.#download = undefined;
@@ -327,7 +327,10 @@ export class LazyFile {
       const abandoned = await linkService?.abandonLink?.(link, options);
       if (!abandoned || (abandoned.isUsed && !(await exists(abandoned.path)))) continue;
       const instances = await linkService?.findInstances?.(link, options);
-      this.#deps.logger.error('removed a forged lazy file. Rebuild its earlier instances', { image: label, instances });
+      this.#deps.logger.error('removed a forged lazy file; rebuild the instances that used it', {
+        image: label,
+        instances,
+      });
       this.#deps.onDone(this, label, openedAtMs);
     }
   }

@@ -31,7 +31,7 @@ export async function savePacks(
   });
   await fileNames
     .replace(path, Buffer.concat(parts))
-    .catch((error: unknown) => logger.warn('cannot save the digests of a lazy file', { path, error }));
+    .catch((error: unknown) => logger.warn('cannot save the pack descriptors of a lazy file', { path, error }));
 }
 
 /**
@@ -54,6 +54,6 @@ export async function restorePacks(
     }
   } catch (error) {
     signal.throwIfAborted();
-    if (errorCode(error) !== 'ENOENT') logger.warn('cannot load the digests of a lazy file', { path, error });
+    if (errorCode(error) !== 'ENOENT') logger.warn('cannot load the pack descriptors of a lazy file', { path, error });
   }
 }

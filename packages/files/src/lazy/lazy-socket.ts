@@ -9,7 +9,7 @@ import type { LazyFilesHost } from './lazy-deps.ts';
 
 /** Each connection has one read of at most `maxLazyRangeBytes` in flight. */
 const MAX_CONNECTIONS = 256;
-const LEFT = new Error('the client has left');
+const LEFT = new Error('the client disconnected');
 
 /** An incomplete lazy file. */
 export interface LazySource {

@@ -60,7 +60,7 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
       return { ...parse(text), directory };
     } catch (cause) {
       await fileNames.rename(path, `${path}.damaged`);
-      throw new Error(`${path} is damaged`, { cause });
+      throw new Error(`${path} is corrupt`, { cause });
     }
   };
   return {

@@ -89,7 +89,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   return {
     start() {
       for (const file of files.values()) file.wake();
-      removeStalePins().catch((error: unknown) => logger.debug('cannot check the pins of lazy files', { error }));
+      removeStalePins().catch((error: unknown) => logger.debug('cannot check for stale lazy file pins', { error }));
     },
     countIncomplete: () => incomplete().length,
     async open(rawImage, { directory, label, timeoutMs, headBytes, signal, idle }) {
@@ -160,7 +160,7 @@ function createListener(
 ): () => Promise<void> {
   const changing = createSemaphore(1);
   let close: (() => Promise<void>) | undefined;
-  lifecycle.onClose('the socket of lazy files', () => changing.run(async () => await close?.()));
+  lifecycle.onClose('the lazy file socket', () => changing.run(async () => await close?.()));
   const find = (name: string): LazySource | undefined => {
     const file = files.values().find(({ state, isComplete }) => state.rawImage.manifest.id === name && !isComplete);
     if (!file) onUnknown(name);
@@ -171,9 +171,12 @@ function createListener(
 
 function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number): void {
   if (host.isDraining())
-    throw new LazyError('LAZY_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
+    throw new LazyError(
+      'LAZY_DRAINING',
+      'this host is being drained and does not accept new images. Run "quarry undrain" to accept them again',
+    );
   if (fileCount <= MAX_FILES && ownerCount < MAX_OWNERS) return;
-  const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Try again later`;
+  const message = `a host can have at most ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Try again later`;
   throw new LazyError('LAZY_NO_SPACE', message, { canRetry: true });
 }
 
@@ -183,19 +186,19 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
  */
 async function checkNoEarlierFile(directory: string, name: string): Promise<void> {
   if (await exists(lazyRawPath(directory, name)))
-    throw new LazyError('LAZY_FILE_EXISTS', 'earlier guests still read a complete copy of this lazy file');
+    throw new LazyError('LAZY_FILE_EXISTS', 'existing guests are still reading a completed version of this lazy file');
 }
 
 /** Checks that all incomplete files fit on the disk together. */
 async function checkSpace({ cache, host }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
   const freeBytes = await host.findFreeBytes(directory).catch((cause: unknown) => {
-    const message = `cannot use the directory of lazy files: ${messageOf(cause)}`;
+    const message = `cannot use the lazy file directory: ${messageOf(cause)}`;
     throw new LazyError('LAZY_DIRECTORY_UNUSABLE', message, { cause, details: { directory } });
   });
   const progress = files.map(({ state }) => progressOf(cache, state.rawImage.manifest));
   const neededBytes = progress.reduce((sum, { doneBytes, totalBytes }) => sum + totalBytes - doneBytes, 0);
   if (neededBytes <= freeBytes) return;
-  const message = `lazy files need ${formatBytes(neededBytes)} in ${directory}, but only ${formatBytes(freeBytes)} may be used. Free some space, or lower cache.minFree`;
+  const message = `lazy files need ${formatBytes(neededBytes)} in ${directory}, but only ${formatBytes(freeBytes)} is available. Free some space, or lower cache.minFree`;
   throw new LazyError('LAZY_NO_SPACE', message, { details: { directory, neededBytes, freeBytes } });
 }
 
@@ -205,7 +208,7 @@ async function checkSpace({ cache, host }: LazyFilesDeps, directory: string, fil
  */
 function checkIsHere({ cache }: LazyFilesDeps, { record, manifest }: RawImage): void {
   if (isHere(cache, manifest)) return;
-  const message = `no seeder keeps ${record.ref} for this host, so a lazy file might never become complete`;
+  const message = `no seeder retains ${record.ref} for this host, so a lazy file might never complete`;
   throw new LazyError('LAZY_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
 }
 

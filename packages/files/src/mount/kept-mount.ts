@@ -62,8 +62,9 @@ export function notify(message: string, fd?: number): void {
 
 /** @throws MountError MOUNT_UNUSABLE */
 export function refuseUnfitHost(): void {
-  if (process.platform !== 'linux') throw new MountError('MOUNT_UNUSABLE', 'lazy files need Linux');
-  if (process.getuid?.() !== 0) throw new MountError('MOUNT_UNUSABLE', 'only root can mount: run this with sudo');
+  if (process.platform !== 'linux') throw new MountError('MOUNT_UNUSABLE', 'lazy files require Linux');
+  if (process.getuid?.() !== 0)
+    throw new MountError('MOUNT_UNUSABLE', 'mounting requires root: run this command with sudo');
   if (!existsSync('/dev/fuse')) throw new MountError('MOUNT_UNUSABLE', '/dev/fuse is missing: run "modprobe fuse"');
 }
 
@@ -76,7 +77,7 @@ export function inheritMount(): KeptMount | undefined {
   const [device, journalFd] = ['fuse', 'journal'].map((wanted) => inherited.find(({ name }) => name === wanted)?.fd);
   if (device !== undefined && journalFd !== undefined) {
     const journal = openFuseJournal(journalFd);
-    return { source: fromJson(sourceSchema, 'the journal of the mount')(journal.note), device, journal };
+    return { source: fromJson(sourceSchema, 'the mount journal')(journal.note), device, journal };
   }
   for (const { fd } of inherited) closeSync(fd);
   forgetMount();
@@ -94,7 +95,7 @@ export function createMount(path: string, source: MountSource): KeptMount {
   try {
     device = mountFuse(path, 'quarry');
   } catch (cause) {
-    const advice = 'This process needs CAP_SYS_ADMIN and access to /dev/fuse';
+    const advice = 'This process requires CAP_SYS_ADMIN and access to /dev/fuse';
     throw new MountError('MOUNT_UNUSABLE', `cannot mount ${basename(path)}: ${messageOf(cause)}. ${advice}`, { cause });
   }
   notify('FDSTORE=1\nFDNAME=journal', journalFd);
@@ -111,7 +112,9 @@ export async function serveMount(
   const daemon = createRangeClient(source.socket);
   const readers = await openReaderTable({ clock, journal }, { directory, path });
   const saveReaders = (): void =>
-    void readers.save().catch((error: unknown) => logger.warn('cannot report the readers of lazy files', { error }));
+    void readers
+      .save()
+      .catch((error: unknown) => logger.warn('cannot write the report of lazy file readers', { error }));
   const onReadFailed = (node: number, thread: number): void => {
     readers.noteFailure(node, thread);
     saveReaders();
@@ -125,7 +128,7 @@ export async function serveMount(
       onSweep?.();
       files.sweep(new Set(journal.handles.rows().map(([, [node]]) => node)));
     } catch (error) {
-      logger.warn('cannot clean up the directory of lazy files', { error });
+      logger.warn('cannot clean up the lazy file directory', { error });
     }
   };
   let cancelSweep = clock.after(0, sweep);

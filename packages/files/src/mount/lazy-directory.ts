@@ -140,7 +140,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       unused = new Set(released.filter((name) => !openNodes.has(nodeOf(name))));
       for (const name of unused.intersection(previous)) {
         asOwnerOf(directory, () => fs.rmSync(lazyRawPath(directory, name), { force: true }));
-        logger.info('a lazy file is no longer in use', { name });
+        logger.info('removed a lazy file that is no longer in use', { name });
       }
     },
   };
@@ -153,7 +153,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
 function refuseHeader(bytes: Uint8Array): Uint8Array {
   const [format] = findFormats(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
   if (format === undefined) return bytes;
-  throw new Error(`a lazy base file must be raw, but it begins like an image of the format ${format}`);
+  throw new Error(`a lazy base file must be raw, but it starts with an image header (${format})`);
 }
 
 /** Tries to read from `NAME.head`. Returns whether that filled `target` completely. */
@@ -179,7 +179,7 @@ async function awaitComplete(
     if (isReleased || clock.now() >= endMs) break;
     await clock.sleep(RETRY_MS, killed);
   }
-  logger.error('a copy to another host is refused, because the file is not complete', { name });
+  logger.error('refused to let an incomplete lazy file be copied to another host', { name });
   throw new Error('the lazy file is not complete');
 }
 
@@ -190,7 +190,7 @@ async function readWithRetries(
   { offset, length, waitedMs, killed }: FuseRead,
 ): Promise<Uint8Array> {
   const { name } = file;
-  let reason = 'no host has sent these bytes';
+  let reason = 'no host has sent the requested data';
   const retryUntilComplete = async (options: Abortable): Promise<Uint8Array> => {
     for (;;) {
       try {
@@ -208,7 +208,7 @@ async function readWithRetries(
   const openRaw = (): number | undefined => (file.raw ??= openIfThere(lazyRawPath(directory, name)));
   const readRaw = async (): Promise<Uint8Array> => {
     const { buffer, bytesRead } = await readFile(file.raw ?? -1, Buffer.allocUnsafe(length), 0, length, offset);
-    if (bytesRead !== length) throw new Error('the complete file is too short');
+    if (bytesRead !== length) throw new Error('the completed lazy file is truncated');
     return buffer;
   };
   try {
@@ -216,7 +216,8 @@ async function readWithRetries(
     return await within(clock, file.timeoutMs - waitedMs, killed.signal, retryUntilComplete);
   } catch (error) {
     killed.signal.throwIfAborted();
-    if (file.isLogged !== true) logger.error('a read fails with an I/O error', { name, offset, length, reason, error });
+    if (file.isLogged !== true)
+      logger.error('lazy file read failed with an I/O error', { name, offset, length, reason, error });
     file.isLogged = true;
     throw error;
   }

@@ -45,7 +45,7 @@ export function createRangeClient(socketPath: string): RangeClient {
         });
         response.on('end', () => {
           const body = Buffer.concat(parts);
-          if (response.statusCode !== 206) reject(new Error(`the daemon answered: ${body.toString('utf8', 0, 300)}`));
+          if (response.statusCode !== 206) reject(new Error(`the daemon responded: ${body.toString('utf8', 0, 300)}`));
           else if (bytes !== range.length) reject(new Error(`the daemon sent ${bytes} of ${range.length} bytes`));
           else resolve(body);
         });

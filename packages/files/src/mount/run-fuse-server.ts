@@ -61,10 +61,10 @@ export async function runFuseServer(deps: FilesDeps, { signal }: Abortable): Pro
   // for the next process.
   const onSweep = (): void => {
     if (user.uid === 0 || !isUnderSystemd() || statSync('.').uid === owner) return;
-    logger.info('restarts, because the directory has a new owner', { directory });
+    logger.info('restarting because the directory has a new owner', { directory });
     restart.abort();
   };
-  logger.info(inherited ? 'continues to serve lazy files' : 'serves lazy files', { path });
+  logger.info(inherited ? 'resumed serving lazy files' : 'serving lazy files', { path });
   await serveMount({ clock, logger, onSweep }, mount, {
     directory: '.',
     path,
@@ -80,7 +80,7 @@ function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps
     const socket = resolve(lazySocketPath(readSettings().controlSocket));
     return { ...mount, source: { ...mount.source, socket } };
   } catch (error) {
-    logger.warn('cannot read the settings, and keeps the earlier ones', { error });
+    logger.warn('cannot read the settings; keeping the previous ones', { error });
     return mount;
   }
 }
@@ -103,14 +103,17 @@ async function mountOrGiveUp(deps: FilesDeps, options: Abortable): Promise<KeptM
     const unfit = await findUnfitReason(resolve(settings.instancesPath));
     if (unfit === undefined) return await mountAnew(settings);
     notify('READY=1'); // there is nothing to fix, so the service must not be marked as failed
-    throw new MountError('MOUNT_UNUSABLE', `this host has no lazy files, because ${unfit}. Nova works without them`);
+    throw new MountError(
+      'MOUNT_UNUSABLE',
+      `lazy files are unavailable on this host because ${unfit}. Nova works without them`,
+    );
   } catch (cause) {
     if (cause instanceof MountError) throw cause;
     if (isUnderSystemd() && TRANSIENT_ERRORS.has(errorCode(cause))) {
       await clock.sleep(RESTART_PAUSE_MS, options);
       throw cause;
     }
-    const message = `cannot mount lazy files: ${messageOf(cause)}. After the repair, start this service again`;
+    const message = `cannot mount lazy files: ${messageOf(cause)}. Fix the problem, then start this service again`;
     throw new MountError('MOUNT_UNUSABLE', message, { cause });
   }
 }
@@ -127,7 +130,7 @@ async function mountAnew({ instancesPath, controlSocket, user }: FilesSettings):
     throw new MountError('MOUNT_UNUSABLE', `${directory} must have the same owner as ${instancesPath}`);
   const path = lazyMountPath('.');
   if (removeDeadMounts(path))
-    throw new MountError('MOUNT_EXISTS', `another process already serves ${lazyMountPath(directory)}`);
+    throw new MountError('MOUNT_EXISTS', `another process is already serving ${lazyMountPath(directory)}`);
   await ensureDirectory(path, owner, 0o755);
   return createMount(path, { directory, socket, user });
 }

@@ -42,9 +42,9 @@ test.for([false, true])(
 );
 
 test.for([
-  { what: 'another chunk', seeds: [1, 2, 0, 3, 5] },
-  { what: 'its zeros elsewhere', seeds: [1, 0, 2, 3, 4] },
-  { what: 'another size', seeds: [...SEEDS, 0] },
+  { what: 'a different chunk', seeds: [1, 2, 0, 3, 5] },
+  { what: 'zeros in a different place', seeds: [1, 0, 2, 3, 4] },
+  { what: 'a different size', seeds: [...SEEDS, 0] },
 ])('stops serving a lazy file and removes its link if the newly signed disk has $what', async ({ seeds }) => {
   await using host = await createLazyHost(createTestNode());
   const { world } = host;

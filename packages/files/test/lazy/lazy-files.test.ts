@@ -190,7 +190,7 @@ test('opens a lazy file for a snapshot that the seeder evicted only if its chang
 
   world.isKept = true;
   const { name } = await openIdle({ arriving, base });
-  await expect(openIdle(undefined), 'the changes have not arrived yet').rejects.toMatchObject(refusal);
+  await expect(openIdle(undefined), 'the changed blocks have not arrived yet').rejects.toMatchObject(refusal);
   await host.read(name, 78 * CHUNK, 2 * CHUNK);
   await host.restart({ whileStopped: async () => world.requested.clear() });
   await until(async () => expect(world.references).toBe(1));
@@ -246,7 +246,7 @@ test.for([false, true])(
     await host.restart();
     world.linkChecks = 0;
     await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
-    await until(async () => expect(world.references, 'Nova may delete the copy').toBe(1));
+    await until(async () => expect(world.references, 'Nova can delete the local raw file').toBe(1));
 
     Object.assign(world, { isSeederAway: !isDamaged, isLinkUsed: true });
     await removeImage(host.daemon, rawImage.record.ref);
@@ -403,7 +403,7 @@ test('reads and fills a lazy file after the host has lost its cache', async () =
   await expectNothingKept(host);
 });
 
-test.for(['Nova fetches it', 'the source returns', 'no disk names it'])(
+test.for(['Nova downloads the image', 'the source returns', 'no disk references it'])(
   'removes the link of a lazy file that has had no source for 15 minutes, and releases the file when %s',
   async (end) => {
     await using host = await createLazyHost(seeder);
@@ -415,9 +415,9 @@ test.for(['Nova fetches it', 'the source returns', 'no disk names it'])(
     await host.restart();
     await expect(open(host, rawImage)).rejects.toMatchObject({ code: 'LAZY_NO_PEERS' });
 
-    if (end === 'Nova fetches it') await writeFile(join(host.root, 'fetched-again'), rawImage.bytes);
+    if (end === 'Nova downloads the image') await writeFile(join(host.root, 'fetched-again'), rawImage.bytes);
     world.isSourceLost = end !== 'the source returns';
-    world.isLinkUsed = end !== 'no disk names it';
+    world.isLinkUsed = end !== 'no disk references it';
     await untilGone(host);
     await expectNothingKept(host);
     if (world.isLinkUsed)

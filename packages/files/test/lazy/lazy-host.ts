@@ -142,7 +142,7 @@ export async function createLazyHost(seeder: TestNode) {
     );
     files.onComplete(directory, {
       async replaceLink({ label, path }) {
-        if (world.isWriterAway) throw new Error('the writer does not answer');
+        if (world.isWriterAway) throw new Error('the disk writer is not responding');
         await rename(path, join(root, label));
         return true;
       },

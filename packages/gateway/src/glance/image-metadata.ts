@@ -92,13 +92,13 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   try {
     value = JSON.parse(json);
   } catch (cause) {
-    throw notARecord(ref, `it is not JSON (${errorCode(cause) ?? 'syntax'})`);
+    throw notARecord(ref, `the body is not JSON (${errorCode(cause) ?? 'syntax'})`);
   }
   const record = parseGlanceMetadata(value);
-  if (record?.ref !== ref) throw notARecord(ref, 'it has a different id');
+  if (record?.ref !== ref) throw notARecord(ref, 'the image ID does not match');
   const { dedupScope, status, name, isOfUser, imageBytes, hash, checksum } = record;
-  if (status === 'unknown') throw notARecord(ref, 'it has no status');
-  if (dedupScope === undefined) throw notARecord(ref, 'its owner is not a project id');
+  if (status === 'unknown') throw notARecord(ref, 'the status is missing');
+  if (dedupScope === undefined) throw notARecord(ref, 'the owner is not a project ID');
   const { baseImage, instance, format: diskFormat, createdAtMs, isSigned } = record;
   const forNova = { baseImage, instance, diskFormat, createdAtMs, isSigned };
   return { ref, dedupScope, status, name, isOfUser, imageBytes, hash, checksum, ...forNova };
@@ -123,7 +123,7 @@ export function boundImage(metadata: GlanceMetadata): GlanceImage | undefined {
 }
 
 function notARecord(ref: ImageRef, why: string): GatewayError {
-  return new GatewayError('GATEWAY_BAD_RESPONSE', `Glance sent an invalid record of image ${ref}: ${why}`, {
+  return new GatewayError('GATEWAY_BAD_RESPONSE', `Glance returned invalid metadata for image ${ref}: ${why}`, {
     details: { ref },
   });
 }
@@ -180,7 +180,7 @@ export async function findAllowedImage(
       { signal },
     );
   if (status >= 500 || isBusy(status)) {
-    const message = `Glance cannot answer about image ${ref} (HTTP ${status})`;
+    const message = `Glance failed to look up image ${ref} (HTTP ${status})`;
     throw new GatewayError('GATEWAY_GLANCE_UNREACHABLE', message, { details: { ref, status }, canRetry: true });
   }
   return { image: probe && isAllowedBy(probe) ? image : undefined, status };

@@ -210,7 +210,7 @@ export function sendRequest(
     });
     sent.on('close', () => {
       if (!answered) stop();
-      reject(fail('GATEWAY_GLANCE_UNREACHABLE', `closed the connection before it answered. ${LOOK_THERE}`));
+      reject(fail('GATEWAY_GLANCE_UNREACHABLE', `closed the connection before responding. ${LOOK_THERE}`));
     });
     if (body === undefined) return void sent.end();
     sendBody(body, sent, {
@@ -257,40 +257,40 @@ function answerOf(answer: IncomingMessage): UpstreamAnswer {
 }
 
 function silence(isConnected: boolean): string {
-  const what = isConnected ? 'stopped answering' : 'does not accept connections';
-  return `${what}. Quarry itself works: check the load of Glance`;
+  const what = isConnected ? 'stopped responding' : 'is not accepting connections';
+  return `${what}. Quarry itself is working: check the load on Glance`;
 }
 
-const NOT_HTTP = 'sent an answer that is not HTTP';
-const LOOK_THERE = 'Quarry itself works: look at Glance';
+const NOT_HTTP = 'sent a response that is not HTTP';
+const LOOK_THERE = 'Quarry itself is working: check Glance';
 
 const REASONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'connection closed',
-  EHOSTUNREACH: 'no route to the host',
+  EHOSTUNREACH: 'no route to host',
   ENOTFOUND: 'unknown host name',
-  ETIMEDOUT: 'no answer',
+  ETIMEDOUT: 'timed out',
   UND_ERR_SOCKET: 'connection closed',
 };
 
 function describeUnreachable(error: Error): string {
   if (isCertificateError(error))
-    return `has a certificate that this host does not trust (${messageOf(error)}). Check its name and its dates, and add its authority to origin.caFile, or without that setting to this host`;
+    return `has a certificate that this host does not trust (${messageOf(error)}). Check the certificate's host name and validity period, and add its CA to origin.caFile or, if that is not set, to this host's trust store`;
   return `is not reachable (${REASONS[errorCode(error) ?? ''] ?? error.message}). ${LOOK_THERE}`;
 }
 
 function parseUrl(url: string): URL {
   const bad = (why: string, cause?: unknown): GatewayError =>
-    new GatewayError('GATEWAY_BAD_ADDRESS', `the URL of Glance ${why}`, { cause });
+    new GatewayError('GATEWAY_BAD_ADDRESS', `the Glance URL ${why}`, { cause });
   let parsed: URL;
   try {
     parsed = new URL(url);
   } catch (error) {
     throw bad(`is not valid: ${JSON.stringify(url)}. Example: http://HOST:9292`, error);
   }
-  if (parsed.protocol !== 'http:' && parsed.protocol !== 'https:') throw bad('must begin with http:// or https://');
-  if (parsed.username !== '' || parsed.password !== '') throw bad('must not have a user name or password');
-  if (parsed.search !== '' || parsed.hash !== '') throw bad('must not have a query or a fragment');
+  if (parsed.protocol !== 'http:' && parsed.protocol !== 'https:') throw bad('must start with http:// or https://');
+  if (parsed.username !== '' || parsed.password !== '') throw bad('must not contain a user name or password');
+  if (parsed.search !== '' || parsed.hash !== '') throw bad('must not contain a query or a fragment');
   return parsed;
 }
 

@@ -154,7 +154,7 @@ export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs:
     }
   } catch (cause) {
     if (cause instanceof GatewayError) throw cause;
-    const message = `the connection to Glance broke after ${readBytes} bytes`;
+    const message = `the connection to Glance was lost after ${readBytes} bytes`;
     throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message, { details: { readBytes }, cause });
   } finally {
     watch.stop();
@@ -173,7 +173,7 @@ async function readSmall(
   for await (const block of filter(readBody(answer, clock, stallMs))) {
     readBytes += block.length;
     if (readBytes > maxRecordBytes)
-      throw new GatewayError('GATEWAY_BAD_RESPONSE', `the answer of Glance is larger than ${maxRecordBytes} bytes`);
+      throw new GatewayError('GATEWAY_BAD_RESPONSE', `the response from Glance is larger than ${maxRecordBytes} bytes`);
     blocks.push(block);
   }
   return Buffer.concat(blocks);

@@ -35,7 +35,7 @@ export interface RangeExchange extends Reply {
 export async function serveRanges(exchange: RangeExchange, file: RangeFile): Promise<void> {
   const { request, response, signal } = exchange;
   const range = parseRange(request.headers.range ?? '', file.sizeBytes);
-  if (!range) return answerError(response, 416, 'the request needs one range inside the image');
+  if (!range) return answerError(response, 416, 'the request must specify a single range within the image');
   const ended = new AbortController();
   try {
     const body = await file.open(range, { signal: AbortSignal.any([signal, ended.signal]) });

@@ -76,7 +76,7 @@ export function createCallersOrigin(
     canRange = false;
     if (opened && isToEnd) return opened;
     opened?.answer.body.destroy();
-    throw new CodedError('ORIGIN_NO_RANGE', 'Glance cannot send a part of the image');
+    throw new CodedError('ORIGIN_NO_RANGE', 'Glance cannot serve a byte range of the image');
   };
 
   return {
@@ -90,7 +90,7 @@ export function createCallersOrigin(
     },
     async *open(_, { offset = 0, length = allowed.image.imageBytes - offset, signal = exchange.signal, onSkip } = {}) {
       if (breaks.wastedAnswers >= MAX_WASTED_ANSWERS) {
-        const message = `Glance keeps breaking off image ${allowed.image.ref}. Check its log`;
+        const message = `Glance repeatedly interrupted the download of image ${allowed.image.ref}. Check the Glance log`;
         throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message);
       }
       const { answer, skipBytes } = await query({ offset, length }, signal);
@@ -100,7 +100,7 @@ export function createCallersOrigin(
       let at = -skipBytes;
       try {
         for await (const block of answer.body as AsyncIterable<Uint8Array>) {
-          if (at + block.length > endBytes) throw new Error('it sent more than the size of the image');
+          if (at + block.length > endBytes) throw new Error('received more data than the image size');
           const isInside = at >= 0 && at + block.length <= length;
           const wanted = isInside ? block : block.subarray(Math.max(0, -at), Math.max(0, length - at));
           at += block.length;
@@ -109,14 +109,14 @@ export function createCallersOrigin(
           if (wanted.length > 0) yield wanted;
           if (at >= length && offset + length < allowed.image.imageBytes && answer.status === 200) return;
         }
-        if (at < length) throw new Error(`it sent ${Math.max(0, at)} of ${length} bytes`);
+        if (at < length) throw new Error(`received only ${Math.max(0, at)} of ${length} bytes`);
       } catch (cause) {
         signal.throwIfAborted();
         const reachedBytes = answer.status === 200 ? offset + at : 0;
         if (reachedBytes > 0 && reachedBytes <= breaks.furthestBytes) breaks.wastedAnswers += 1;
         breaks.furthestBytes = Math.max(breaks.furthestBytes, reachedBytes);
         if (isCodedError(cause) && cause.canRetry) throw cause;
-        const message = `Glance broke off image ${allowed.image.ref}: ${messageOf(cause)}`;
+        const message = `Glance interrupted the download of image ${allowed.image.ref}: ${messageOf(cause)}`;
         throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message, { canRetry: true });
       } finally {
         signal.removeEventListener('abort', stop);
@@ -138,7 +138,7 @@ async function requestRange(
 ): Promise<Opened | undefined> {
   const { image } = allowed;
   const changed = (why: string): GatewayError => {
-    const message = `cannot continue the download of image ${image.ref}: ${why}`;
+    const message = `cannot resume the download of image ${image.ref}: ${why}`;
     return new GatewayError('GATEWAY_CONTENT_MISMATCH', message, { details: { ref: image.ref } });
   };
   const details = await showImage(deps, image.ref, request.rawHeaders, { signal });
@@ -164,9 +164,9 @@ async function requestRange(
   const sentBytes = answer.header('content-length');
   try {
     if (!isPart && answer.status !== 200) throw refused(answer.status, allowed);
-    if (isEncoded(answer)) throw changed('a proxy compresses it');
+    if (isEncoded(answer)) throw changed('a proxy compressed the response');
     if (isPart && range !== `bytes ${span}/${image.imageBytes}`)
-      throw changed(`Glance sent another range: ${JSON.stringify(range)}`);
+      throw changed(`Glance sent a different range: ${JSON.stringify(range)}`);
     if (sentBytes !== undefined && Number(sentBytes) !== (isPart ? length : image.imageBytes))
       throw changed(`Glance sent ${sentBytes} bytes`);
     return { answer, skipBytes: isPart ? 0 : offset };

@@ -27,14 +27,14 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
       const ending = new AbortController();
       const signal = AbortSignal.any([exchange.signal, ending.signal]);
       tokenExpires(deps, exchange.request.rawHeaders, { signal, assumedLifeMs: ASSUMED_LIFE_MS }).then(
-        () => ending.abort(notSigned("the client's token expires soon")),
+        () => ending.abort(notSigned("the client's token is about to expire")),
         () => {}, // the wait finished before the token expired
       );
       try {
         await work({ signal });
       } catch (error) {
         // If Nova or a proxy times out, Nova retries with the same request ID. The retry must not wait again.
-        if (exchange.signal.aborted) remember(notSigned('the client has stopped waiting'));
+        if (exchange.signal.aborted) remember(notSigned('the client stopped waiting'));
         else if (errorCode(error) === 'SWARM_NOT_SIGNED') remember(error);
         throw error;
       } finally {
@@ -43,7 +43,7 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
     },
     probeStore: (options) =>
       requestFirstByte(deps, exchange, ref, options).catch((error: unknown) => {
-        deps.logger.debug('the cache does not answer', { image: ref, error });
+        deps.logger.debug('the Glance store is not responding', { image: ref, error });
         return false;
       }),
   };

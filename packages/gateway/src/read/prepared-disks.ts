@@ -126,7 +126,7 @@ export async function enterDownload(deps: HandlerDeps, exchange: Exchange): Prom
 
 /** Gives this download exclusive access to its image. See `Preparation.run`. */
 export function excludeOthers(deps: HandlerDeps, exchange: Exchange): Disposable {
-  if (othersOf(deps, exchange).length > 0) throw new Error('another client downloads it at the same time');
+  if (othersOf(deps, exchange).length > 0) throw new Error('another client is downloading the same image');
   const { promise, resolve } = Promise.withResolvers<void>();
   deps.downloads.set(exchange, promise);
   return {

@@ -76,7 +76,7 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
       const skipBytes = offset - download.offset;
       if (!requesting || taking.signal.aborted || signal.aborted) return undefined;
       if (skipBytes < 0 || skipBytes + length > download.length) return undefined;
-      taking.abort(new Error('the answer is used'));
+      taking.abort(new Error('the reserved response is now in use'));
       const answer = await reserving;
       if (!answer) {
         backlog.clear();

@@ -246,7 +246,7 @@ export class FileRequest {
     const isUnlisted = (response.headersSent && !isGlanceFailing) || (signal.aborted && !this.#isAllowed);
     if (isUnlisted && !this.#endRecord) return;
     const reason = isGlanceFailing ? 'GATEWAY_GLANCE_UNREACHABLE' : this.#audit.reason;
-    const message = response.headersSent ? `Glance answered HTTP ${response.statusCode}` : this.#audit.message;
+    const message = response.headersSent ? `Glance returned HTTP ${response.statusCode}` : this.#audit.message;
     const { traceparent } = caller.headers;
     this.#record({ result: 'failed-early', durationMs: this.#elapsedMs(), reason, message, traceparent });
   }

@@ -82,7 +82,7 @@ export function createClientBody(
       if (request.destroyed || socket.destroyed)
         throw new GatewayError('GATEWAY_CLIENT_GONE', 'the client closed the connection during its upload');
       if (isIdle) {
-        throw new GatewayError('GATEWAY_STALLED', `the client sent no data of its upload for ${idleMs / 1000} s`);
+        throw new GatewayError('GATEWAY_STALLED', `the client sent no upload data for ${idleMs / 1000} s`);
       }
       watch.expect();
       await new Promise<void>((resolve) => {
@@ -140,7 +140,7 @@ export function createClientBody(
     },
     async drain() {
       const mine = ++generation;
-      stopReason = new GatewayError('GATEWAY_CLOSED', 'another reads on');
+      stopReason = new GatewayError('GATEWAY_CLOSED', 'another reader has taken over the request body');
       if (waitsToSend && !isContinued) return true; // no body was requested, and Node closes the connection
       listen();
       try {

@@ -94,7 +94,7 @@ async function putImage(
     hasSent = true;
     sent.resolve();
     cancelAnswer = clock.after(tuning.uploadAnswerMs, () => {
-      const message = `Glance received the whole image, but did not answer for ${tuning.uploadAnswerMs / 1000} s`;
+      const message = `Glance received the entire image, but did not respond within ${tuning.uploadAnswerMs / 1000} s`;
       ending.abort(new GatewayError('GATEWAY_STALLED', message));
     });
   };
@@ -141,7 +141,7 @@ async function putImage(
       if (!hasSent)
         throw new GatewayError(
           'GATEWAY_BAD_RESPONSE',
-          `Glance answered HTTP ${answer.status} before it received the whole image`,
+          `Glance returned HTTP ${answer.status} before it had received the entire image`,
         );
     }
     return { answer, body };
@@ -151,7 +151,7 @@ async function putImage(
     cancelWait();
     cancelAnswer?.();
     if (!hasSent) {
-      const reason = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'Glance does not accept the rest of the upload');
+      const reason = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'Glance did not accept the rest of the upload');
       going.reject(reason);
       source?.stop(reason);
       ending.abort(reason);

@@ -49,8 +49,8 @@ export function startSeeding({ images, logger, stored }: SeedingDeps, image: Pen
     if (record.dedupScope !== image.dedupScope) throw refuse('its owner changed');
     const { hash, imageBytes } = record;
     if (imageBytes !== uploadedBytes)
-      throw refuse(`Glance has ${imageBytes} bytes, but ${uploadedBytes} were uploaded`);
-    if (!hash) throw refuse('Glance has no hash of it that Quarry supports');
+      throw refuse(`Glance reports ${imageBytes} bytes, but ${uploadedBytes} were uploaded`);
+    if (!hash) throw refuse('Glance reports no hash that Quarry supports');
     signal.throwIfAborted();
     return hash;
   };
@@ -69,7 +69,7 @@ export function startSeeding({ images, logger, stored }: SeedingDeps, image: Pen
     } catch (error) {
       const why = signal.aborted ? (signal.reason as unknown) : error;
       const message = messageOf(why);
-      logger.info('Quarry did not cache an uploaded image', { image: image.ref, code: errorCode(why), message });
+      logger.info('uploaded image was not cached', { image: image.ref, code: errorCode(why), message });
       return { isSeeded: false, reason: errorCode(why) ?? 'unknown' };
     }
   };

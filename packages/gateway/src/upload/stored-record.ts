@@ -55,7 +55,7 @@ export function watchStoredRecord(
       try {
         const { status, record } = await showImage(deps, ref, rawHeaders, { signal });
         if (record && !lacksData(record)) return record;
-        why = record ? `Glance shows it as ${record.status}, without a hash` : `Glance answers HTTP ${status}`;
+        why = record ? `Glance reports it as ${record.status}, without a hash` : `Glance returned HTTP ${status}`;
         if (!isBusy(status)) limitMs = tuning.answerMs;
       } catch (error) {
         signal.throwIfAborted();
@@ -71,7 +71,9 @@ export function watchStoredRecord(
       if (shown) return shown;
       const found = new AbortController();
       const polling = poll({ signal: AbortSignal.any([signal, found.signal]) });
-      return await Promise.race([showing.promise, polling]).finally(() => found.abort(new Error('the record is here')));
+      return await Promise.race([showing.promise, polling]).finally(() =>
+        found.abort(new Error('the image metadata has been received')),
+      );
     },
     [Symbol.dispose]: () => watch[Symbol.dispose](),
   };
@@ -86,7 +88,7 @@ function lacksData({ status, hash, checksum }: GlanceMetadata): boolean {
 }
 
 export function notShared(ref: ImageRef, why: string): GatewayError {
-  return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Quarry does not share image ${ref}: ${why}`, {
+  return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Quarry will not share image ${ref} with other hosts: ${why}`, {
     details: { ref },
   });
 }

@@ -30,7 +30,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
   return async (exchange) => {
     const { route, request, response } = exchange;
     const ref = route.image;
-    if (ref === undefined) throw new TypeError('an upload belongs to an image');
+    if (ref === undefined) throw new TypeError('the upload route has no image ID');
     const client = createClientBody(request, response, { clock }, { idleMs: tuning.clientIdleMs });
     let seeding: Seeding | undefined;
     const onDeleted = (): void => seeding?.refuse(notShared(ref, 'it was deleted'));
@@ -88,12 +88,12 @@ async function requireFirstTry(
   const head = await peekBody(client, HEAD_BYTES, { signal: exchange.signal });
   const doubt = findDoubt({ history, isFromService: isFromService(exchange), diskFormat: record?.diskFormat, head });
   if (doubt === undefined) return;
-  const message = `Quarry did not send image ${image} to Glance, because this may be only the rest of the file: ${doubt}. Repeat the shelve or snapshot`;
+  const message = `Quarry did not send image ${image} to Glance, because the upload may be a retry with only the rest of the file: ${doubt}. Repeat the shelve or snapshot`;
   throw new GatewayError('GATEWAY_UPLOAD_PARTIAL', message, { details: { image } });
 }
 
 function notTaken(status: number): GatewayError {
-  return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Glance refused the upload (HTTP ${status})`, {
+  return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Glance rejected the upload (HTTP ${status})`, {
     details: { status },
   });
 }
@@ -122,13 +122,13 @@ function answerWith({ request, response }: Exchange, client: ClientBody, { answe
   answerError(
     response,
     status,
-    `Glance refused this upload (HTTP ${answerText}). Quarry reports HTTP ${status}, because the client would otherwise send the rest of its file as a new image.`,
+    `Glance rejected this upload (HTTP ${answerText}). Quarry returns HTTP ${status} instead, because the client would otherwise retry and send only the rest of its file as the image.`,
   );
 }
 
 function answerFailure({ response, signal }: Exchange, client: ClientBody, error: unknown): void {
   if (response.headersSent || response.destroyed || errorCode(signal.reason) === 'GATEWAY_CLIENT_GONE') return;
-  const message = isCodedError(error) ? error.message : 'Quarry failed on this host. Look at its log';
+  const message = isCodedError(error) ? error.message : 'Internal Quarry error on this host. Check the Quarry log';
   answerError(response, failureStatusOf(client, error), `The upload failed: ${message}`);
 }
 

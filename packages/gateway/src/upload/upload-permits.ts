@@ -109,13 +109,14 @@ export interface SnapshotUpload {
 
 /** Returns the reason why an upload might be a retry, or undefined if it is a first attempt. */
 export function findDoubt({ history, isFromService, diskFormat, head }: SnapshotUpload): string | undefined {
-  if (history === 'used') return 'an earlier try failed';
-  if (history === 'unknown' && isFromService) return 'Quarry has restarted, or the client has not read the record';
+  if (history === 'used') return 'an earlier attempt failed';
+  if (history === 'unknown' && isFromService)
+    return 'Quarry has restarted, or the client did not fetch the image metadata first';
   // An unused permit is not enough, because a proxy can drop the first attempt before the gateway sees it.
   if (diskFormat === 'qcow2') return QCOW2_MAGIC.equals(head) ? undefined : 'the data has no qcow2 header';
   if (history === 'unknown' || !isFromService) return undefined;
   // Other formats might not have a header, so rely on the fact that a lost attempt closes its connection and delays the
   // retry.
   if (history.isSameConnection || history.ageMs < BEFORE_RETRY_MS) return undefined;
-  return `it came on a new connection, ${Math.round(history.ageMs)} ms after the previous request`;
+  return `it arrived on a new connection, ${Math.round(history.ageMs)} ms after the previous request`;
 }

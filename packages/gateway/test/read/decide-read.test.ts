@@ -29,17 +29,27 @@ describe('decideRead', () => {
   });
 
   it.each([
-    ['Glance does not show it', plain, { status: 404, record: undefined }, 'not-shown'],
-    ['it is not active', plain, details({ status: 'deactivated' }), 'not-active'],
-    ['it is still queued', plain, details({ status: 'queued', imageBytes: undefined, hash: undefined }), 'not-active'],
-    ['it has no size', plain, details({ imageBytes: undefined }), 'no-data'],
-    ['it is empty', plain, details({ imageBytes: 0 }), 'no-data'],
-    ['it has no hash that we know', plain, details({ hash: undefined }), 'no-hash'],
-    ['it is small', plain, details({ imageBytes: 99 }), 'small'],
+    ['Glance does not return the image metadata', plain, { status: 404, record: undefined }, 'not-shown'],
+    ['the image is not active', plain, details({ status: 'deactivated' }), 'not-active'],
+    [
+      'the image is still queued',
+      plain,
+      details({ status: 'queued', imageBytes: undefined, hash: undefined }),
+      'not-active',
+    ],
+    ['the image has no size', plain, details({ imageBytes: undefined }), 'no-data'],
+    ['the image is empty', plain, details({ imageBytes: 0 }), 'no-data'],
+    ['the image has no supported hash', plain, details({ hash: undefined }), 'no-hash'],
+    ['the image is small', plain, details({ imageBytes: 99 }), 'small'],
     ['the request has a body', { ...plain, hasBody: true }, details(), 'has-body'],
-    ['the range is spelled the old way', { ...plain, hasContentRange: true }, details(), 'content-range'],
-    ['there are two ranges', { ...plain, range: 'bytes=0-1,3-4' }, details(), 'odd-range'],
-    ['the range is behind the end', { ...plain, range: 'bytes=1000-' }, details(), 'odd-range'],
+    [
+      'the request uses the legacy Content-Range header',
+      { ...plain, hasContentRange: true },
+      details(),
+      'content-range',
+    ],
+    ['the request has two ranges', { ...plain, range: 'bytes=0-1,3-4' }, details(), 'odd-range'],
+    ['the range starts past the end of the image', { ...plain, range: 'bytes=1000-' }, details(), 'odd-range'],
   ] as const)('forwards the download to Glance if %s', (_, request, what, reason) => {
     expect(decideRead(request, what, 100)).toEqual({ kind: 'pass', reason });
   });

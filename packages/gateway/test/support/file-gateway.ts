@@ -49,7 +49,7 @@ export type OpenOptions = Parameters<TestGateway['images']['onOpen']>[1];
 export const noGrant = (): void => {};
 export const never = (): Promise<never> => new Promise(() => {});
 export const fail = async (): Promise<never> => {
-  throw new Error('all peers are gone');
+  throw new Error('all peers are offline');
 };
 
 /** Polls `what` once per event loop iteration until it returns true. */

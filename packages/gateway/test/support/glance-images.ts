@@ -65,7 +65,7 @@ export function answerAsGlance(
     if (range.includes(',')) return refuse('400 Bad Request', 'Requests with multiple ranges are not supported');
     const [, first, last] = /^bytes=(\d+)-(\d*)$/.exec(range) ?? [];
     if (first === undefined || Number(first) >= bytes.length) return refuse('416 Range Not Satisfiable', 'Range');
-    if (!hasRanges) return refuse('400 Bad Request', 'the store has no ranges');
+    if (!hasRanges) return refuse('400 Bad Request', 'the store does not support ranges');
     const end = last === '' ? bytes.length : Math.min(Number(last) + 1, bytes.length);
     const of: [string, string] = ['Content-Range', `bytes ${first}-${end - 1}/${bytes.length}`];
     return reply(request, '206 Partial Content', [type, of, md5, id], bytes.subarray(Number(first), end));

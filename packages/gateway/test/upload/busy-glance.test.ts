@@ -37,9 +37,9 @@ const lagging =
   (response, record) =>
     response.end(JSON.stringify({ ...record, status: state, size: null, os_hash_algo: null, os_hash_value: null }));
 const FAULTS: readonly (readonly [string, Fault])[] = [
-  ['a reset', (response) => response.socket?.resetAndDestroy()],
+  ['a connection reset', (response) => response.socket?.resetAndDestroy()],
   ...[404, 500, 502, 503, 504].map((code) => [`HTTP ${code}`, status(code)] as const),
-  ...['queued', 'saving', 'active'].map((state) => [`${state} without a hash`, lagging(state)] as const),
+  ...['queued', 'saving', 'active'].map((state) => [`status ${state} and no hash`, lagging(state)] as const),
 ];
 
 test('reuses the metadata that Nova just fetched for an upload, even if the service token was renewed', async () => {
@@ -50,8 +50,8 @@ test('reuses the metadata that Nova just fetched for an upload, even if the serv
 });
 
 test.for([
-  ['another user', { 'X-Auth-Token': 'his' }, 0],
-  ['another action', { 'X-OpenStack-Request-ID': 'req-2' }, 0],
+  ['by another user', { 'X-Auth-Token': 'his' }, 0],
+  ['for another Nova action', { 'X-OpenStack-Request-ID': 'req-2' }, 0],
   ['more than a minute ago', {}, 60_001],
 ] as const)('does not reuse metadata for an upload if it was fetched %s', async ([, changes, ageMs]) => {
   const { record, call, put, uploaded, methods, time } = await start({});
@@ -87,8 +87,8 @@ test.for(FAULTS)(
 );
 
 test.for([
-  ['reads it with a new token', 'GET', 'seeded'],
-  ['deletes it', 'DELETE', 'not-seeded'],
+  ['fetches the metadata with a new token', 'GET', 'seeded'],
+  ['deletes the image', 'DELETE', 'not-seeded'],
 ] as const)(
   'after the service token expires during an upload, stops waiting for metadata when Nova %s',
   async ([, method, end]) => {

@@ -119,7 +119,7 @@ describe('image upload', () => {
 
   test.for([
     ['503', 503, {}],
-    ['401 to one who has a service token', 401, { 'X-Service-Token': 'secret' }],
+    ['a 401 for a request with a service token', 401, { 'X-Service-Token': 'secret' }],
     ['a redirect', 307, {}],
   ] as const)('returns 502 instead of %s, which would make Nova retry the upload', async ([, status, headers]) => {
     const { glance, put } = await open();
@@ -134,8 +134,8 @@ describe('image upload', () => {
   test.for([
     ['410 after the body', 410, undefined],
     ['400 after the body', 400, undefined],
-    ['413 in the middle', 413, 2 * MIB],
-    ['500 in the middle', 500, 2 * MIB],
+    ['413 mid-body', 413, 2 * MIB],
+    ['500 mid-body', 500, 2 * MIB],
   ] as const)(
     'relays the status and caches nothing when Glance rejects an upload with %s',
     async ([, status, afterBytes]) => {
@@ -278,10 +278,10 @@ describe('image upload', () => {
 
 describe('upload ingest', () => {
   test.for([
-    ['another size', { size: 1 }],
-    ['another status', { status: 'deactivated' }],
-    ['only a checksum', { os_hash_value: null, checksum: 'ab'.repeat(16) }],
-    ['another owner', { owner: 'project-2' }],
+    ['a different size', { size: 1 }],
+    ['a status other than active', { status: 'deactivated' }],
+    ['only an MD5 checksum', { os_hash_value: null, checksum: 'ab'.repeat(16) }],
+    ['a different owner', { owner: 'project-2' }],
   ] as const)('does not publish an uploaded image if Glance then reports %s', async ([, fields]) => {
     const { glance, images, uploaded, put } = await open();
     const record = glance.add();
@@ -338,8 +338,8 @@ describe('upload ingest', () => {
   });
 
   test.for([
-    ['needs longer than the answer may wait', { publishMs: 20 }],
-    ['is too far behind for the answer to wait', { publishMs: 3_600_000, publishBytes: 1000 }],
+    ['takes longer than the response can wait', { publishMs: 20 }],
+    ['is too far behind to be worth waiting for', { publishMs: 3_600_000, publishBytes: 1000 }],
   ] as const)('publishes the image after the upload response if the ingest %s', async ([, options]) => {
     const { glance, images, uploaded, put } = await open(options);
     const { id } = glance.add();

@@ -107,17 +107,17 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
     });
 
     test.for([
-      ['shared record', 502],
-      ['record shared', 502],
-      ['shared record alone', 502],
-      ['record shared alone', 502],
-      ['shared alone record alone', 204],
+      ['shared metadata', 502],
+      ['metadata shared', 502],
+      ['shared metadata exclusive', 502],
+      ['metadata shared exclusive', 502],
+      ['shared exclusive metadata exclusive', 204],
     ] as const)(
       'accepts a raw snapshot on the metadata connection only if no other process could have received a first attempt (events: %s)',
       async ([events, status]) => {
         const id = add('raw');
         for (const event of events.split(' ')) {
-          if (event === 'record') await show(id);
+          if (event === 'metadata') await show(id);
           else running.gateway.setShared(event === 'shared');
           nowMs += 1000;
         }

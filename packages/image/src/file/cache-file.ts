@@ -26,7 +26,7 @@ export async function beginCacheFile(
 ): Promise<void> {
   const { signal } = options;
   await cache.beginImage?.(describeImage(manifest, descriptorOf, options), { signal }).catch((error: unknown) => {
-    throw cacheFailure(`the file of image ${manifest.id} was begun`, error, signal);
+    throw cacheFailure(`creating the file for image ${manifest.id}`, error, signal);
   });
 }
 
@@ -44,11 +44,11 @@ export async function linkCacheFile(
   options: CacheFileOptions = {},
 ): Promise<string> {
   const { signal } = options;
-  if (!cache.linkImage) throw new TypeError('this cache has no files');
+  if (!cache.linkImage) throw new TypeError('this cache is not file-backed');
   return await cache.linkImage(describeImage(manifest, descriptorOf, options), { signal }).catch((cause: unknown) => {
     if (errorCode(cause) === 'CACHE_CHUNK_ABSENT')
       throw new ImageError('IMAGE_CHUNKS_ABSENT', messageOf(cause), { cause, canRetry: true });
-    throw cacheFailure(`the file of image ${manifest.id} was completed`, cause, signal);
+    throw cacheFailure(`completing the file for image ${manifest.id}`, cause, signal);
   });
 }
 

@@ -11,12 +11,12 @@ import { ImageError } from '../image-error.ts';
  */
 export async function checkDestination(destination: string, mayOverwrite: boolean): Promise<Stats | undefined> {
   const fail = (cause: unknown): never => {
-    throw destinationFailure(destination, 'checking it', cause);
+    throw destinationFailure(destination, 'checking the path', cause);
   };
   await stat(dirname(destination)).catch(fail);
   const found = await lstat(destination).catch((cause) => (errorCode(cause) === 'ENOENT' ? undefined : fail(cause)));
   if (found?.isFile() === false || destination.endsWith('/')) {
-    const message = `${destination} is not a regular file. Name a file, or write to a disk with "quarry fetch IMAGE - | dd of=DISK bs=4M conv=fsync"`;
+    const message = `${destination} is not a regular file. Specify a file, or write to a disk with "quarry fetch IMAGE - | dd of=DISK bs=4M conv=fsync"`;
     throw new ImageError('IMAGE_DESTINATION_UNUSABLE', message, { details: { destination } });
   }
   if (found && !mayOverwrite) throw destinationExists(destination);
@@ -38,14 +38,14 @@ export async function checkSpace(destination: string, neededBytes: number): Prom
 }
 
 export function destinationExists(destination: string): ImageError {
-  const message = `${destination} exists. To replace it, use --overwrite`;
+  const message = `${destination} already exists. To replace it, use --overwrite`;
   return new ImageError('IMAGE_DESTINATION_EXISTS', message, { details: { destination } });
 }
 
 const ADVICE: Readonly<Record<string, string>> = {
-  ENOTDIR: 'a part of the path is not a directory',
-  EACCES: 'this user may not write there',
-  EPERM: 'this user may not write there',
+  ENOTDIR: 'a component of the path is not a directory',
+  EACCES: 'this user does not have write permission',
+  EPERM: 'this user does not have write permission',
   EROFS: 'the file system is read-only',
   EFBIG: 'the file is too large for this file system',
 };
@@ -56,7 +56,7 @@ export function destinationFailure(destination: string, doing: string, cause: un
   const systemCode = errorCode(cause);
   const details = { destination, systemCode };
   if (systemCode === 'ENOSPC' || systemCode === 'EDQUOT') {
-    const message = `the disk is full, so ${destination} cannot be written. Free some space on its file system`;
+    const message = `cannot write ${destination} because the disk is full. Free some space on its file system`;
     return new ImageError('IMAGE_NO_SPACE', message, { details, cause, canRetry: true });
   }
   const advice =

@@ -73,7 +73,7 @@ export async function createPartFile(
   if (replaced)
     await takeOwner(opened, replaced).catch(async (cause: unknown) => {
       await discard();
-      throw failed('keeping its owner and mode', cause);
+      throw failed('preserving its owner and mode', cause);
     });
   return {
     async write(bytes, offset) {
@@ -99,7 +99,7 @@ export async function createPartFile(
         await syncDirectory(directory);
       } catch (cause) {
         signal?.throwIfAborted();
-        throw failed('moving the temporary file into its place', cause);
+        throw failed('moving the temporary file into place', cause);
       }
     },
     discard,

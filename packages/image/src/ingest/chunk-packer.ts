@@ -150,7 +150,7 @@ export class ChunkPacker implements ChunkSink {
     try {
       found = await finding;
     } catch (error) {
-      throw cacheFailure('known chunks were searched', error, this.#signal);
+      throw cacheFailure('looking up known chunks', error, this.#signal);
     }
     this.#pending.shift();
     let next = 0;

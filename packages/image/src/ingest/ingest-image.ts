@@ -141,7 +141,7 @@ export async function ingestImage(
       await catalog.putRecord(record, { signal });
       await keepShared(cache, manifest);
     } catch (error) {
-      throw cacheFailure(`image ${source.ref} was published`, error, signal);
+      throw cacheFailure(`publishing image ${source.ref}`, error, signal);
     }
     const report = { imageBytes, ...sums, newPacks, chunker: chunker.name, durationMs: clock.now() - startedAtMs };
     logger.info('image ingested', { image: source.ref, manifest: manifest.id, ...report });
@@ -214,7 +214,7 @@ async function discardNew({ cache, catalog, logger }: IngestDeps, packs: readonl
   try {
     if (packs.length > 0) await cache.discard(await withoutThoseInUse(catalog, packs));
   } catch (error) {
-    logger.warn('could not delete the data of an incomplete image. A later regular check deletes it', {
+    logger.warn('could not delete the data of an incomplete image; a later periodic cleanup will delete it', {
       packs: packs.length,
       error: errorCode(error) ?? messageOf(error),
     });
@@ -222,14 +222,15 @@ async function discardNew({ cache, catalog, logger }: IngestDeps, packs: readonl
 }
 
 function checkHashes({ ref, expectedHash, hash, statedHash, rawImageOf }: ImageSource, signer: Signer): void {
-  if (statedHash && signer.authority && !hash) throw new TypeError(`the cluster key must not sign ${ref} unchecked`);
+  if (statedHash && signer.authority && !hash)
+    throw new TypeError(`refusing to sign ${ref} with the cluster key without verifying its hash`);
   if (!rawImageOf) refuseRawImageName(ref);
   if (rawImageOf && (ref !== rawImageRef(rawImageOf.ref) || expectedHash || hash))
     throw new TypeError(
-      `the raw image of ${rawImageOf.ref} has the reference ${rawImageRef(rawImageOf.ref)} and no hash`,
+      `the raw image of ${rawImageOf.ref} must use the reference ${rawImageRef(rawImageOf.ref)} and must not have a hash`,
     );
   if (expectedHash && hash && expectedHash.algorithm !== hash) {
-    throw new TypeError(`the expected hash is ${expectedHash.algorithm}, so ${hash} cannot be calculated as well`);
+    throw new TypeError(`cannot compute a ${hash} hash, because the expected hash uses ${expectedHash.algorithm}`);
   }
 }
 
@@ -243,7 +244,7 @@ function checkHash(
   hash: ImageHash | undefined,
 ): void {
   if (expectedHash === undefined || expectedHash.value === hash?.value) return;
-  const message = `image ${ref} has the ${expectedHash.algorithm} hash ${hash?.value} instead of ${expectedHash.value}: it changed, or was damaged in transfer`;
+  const message = `image ${ref} has the ${expectedHash.algorithm} hash ${hash?.value} instead of ${expectedHash.value}: the image has changed or was corrupted in transit`;
   throw new ImageError('IMAGE_HASH_MISMATCH', message, {
     details: { ref, algorithm: expectedHash.algorithm, expected: expectedHash.value, actual: hash?.value },
     canRetry: true,

@@ -69,7 +69,7 @@ export class PackWriter {
   constructor(deps: PackWriterDeps, options: PackWriterOptions) {
     this.#deps = deps;
     this.#options = options;
-    this.#running = this.#run().catch(this.#fail('a pack was begun'));
+    this.#running = this.#run().catch(this.#fail('starting a new pack'));
   }
 
   /** Returns the location of an added chunk, unless `forget` has dropped its pack. */
@@ -184,7 +184,7 @@ export class PackWriter {
       await this.#writeAll(pack, stage);
       await finishing; // finish one pack at a time, overlapped with writing the next
       if (this.#failure) break;
-      finishing = this.#finishPack(pack, stage).catch(this.#fail('a pack was finished'));
+      finishing = this.#finishPack(pack, stage).catch(this.#fail('finishing a pack'));
     }
     await finishing;
   }
@@ -206,7 +206,7 @@ export class PackWriter {
       const appending = isElsewhere
         ? stage.appendBy?.(bytes, ({ fd, position }) => compute.write({ fd, position, parts: buffers }), { signal })
         : stage.append(buffers, { signal });
-      const writing = appending?.catch(this.#fail('new chunks were written'));
+      const writing = appending?.catch(this.#fail('writing new chunks'));
       const before = underWay.at(-1);
       underWay.push(Promise.all([writing, before]).then(() => this.#onWritten(bytes)));
       if (underWay.length >= imageDefaults.concurrentWrites) await underWay.shift();

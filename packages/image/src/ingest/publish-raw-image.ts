@@ -13,7 +13,8 @@ export async function publishRawImage(
   disk: Manifest,
   options: AbortOptions,
 ): Promise<Manifest> {
-  if (disk.chunker.name !== fixed64k.name) throw new TypeError(`a raw image cannot be cut with ${disk.chunker.name}`);
+  if (disk.chunker.name !== fixed64k.name)
+    throw new TypeError(`a raw image cannot use the ${disk.chunker.name} chunker`);
   const manifest = decodeManifest(encodeManifest({ ...disk, hash: undefined }));
   const key = rawImageKey(image);
   const publishedAtMs = await nextPublishTime(catalog, key.ref, clock);

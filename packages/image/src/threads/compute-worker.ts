@@ -4,7 +4,7 @@ import { parentPort } from 'node:worker_threads';
 import { perform, type ComputeTask } from './compute-tasks.ts';
 
 const port = parentPort;
-if (!port) throw new TypeError('compute-worker runs as a worker thread only');
+if (!port) throw new TypeError('compute-worker must run as a worker thread');
 
 port.on('message', ({ id, task }: { readonly id: number; readonly task: ComputeTask }) => {
   answer(id, task);

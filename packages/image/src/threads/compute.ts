@@ -153,7 +153,7 @@ function defaultThreads(): number {
 
 export function diedError(cause: unknown): ImageError {
   const why = cause === undefined ? 'it was stopped' : messageOf(cause);
-  return new ImageError('IMAGE_THREAD_FAILED', `a worker thread for hashing stopped: ${why}. Try again`, {
+  return new ImageError('IMAGE_THREAD_FAILED', `a hashing thread stopped: ${why}. Try again`, {
     cause,
     canRetry: true,
   });

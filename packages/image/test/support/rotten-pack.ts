@@ -18,7 +18,7 @@ export async function plantRotten(
 ): Promise<RottenChunk> {
   const [pack] = manifest.packs;
   const original = pack && (await from.cache.findPack(pack));
-  if (!original) throw new Error('the image has a pack');
+  if (!original) throw new Error('expected the image to have a pack');
   const order = Array.from({ length: original.chunkCount }, (_, i) => i);
   if (options.asOther) order.reverse();
   const descriptor = createPackDescriptor({

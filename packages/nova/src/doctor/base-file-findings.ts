@@ -18,9 +18,9 @@ export interface BaseFileVerdict {
 
 const check = 'base file contents';
 const WRONG_ADVICE =
-  'Stop its instances, and delete the file. Nova then downloads the image again. The instances have read wrong data, so rebuild or delete them.';
+  'Stop the instances that use this file and delete it, so that Nova downloads the image again. These instances have read corrupt data, so rebuild or delete them.';
 const UNCHECKED_ADVICE =
-  'After a break-in, treat the file as wrong (docs/recovery.md). Do not delete a file that an instance uses unless Glance still has its image.';
+  'If the host was compromised, treat the file as corrupt (docs/recovery.md). Do not delete a file that an instance uses unless Glance still has its image.';
 
 /**
  * Returns an error for each corrupt file, a warning for each unchecked file, and a count of the verified files. Never
@@ -30,7 +30,9 @@ export async function baseFileFindings(verdicts: readonly BaseFileVerdict[]): Pr
   const findings: Finding[] = [];
   for (const { path, image, result, reason } of verdicts) {
     if (result === 'right') continue;
-    const users = await describeUsers(path).catch((error: unknown) => `Cannot list its instances: ${messageOf(error)}`);
+    const users = await describeUsers(path).catch(
+      (error: unknown) => `Cannot list the instances that use it: ${messageOf(error)}`,
+    );
     if (result === 'wrong') {
       const message = `${path} differs from the signed image ${image}. ${users}`;
       findings.push({ check, level: 'error', message, advice: WRONG_ADVICE });
@@ -39,7 +41,7 @@ export async function baseFileFindings(verdicts: readonly BaseFileVerdict[]): Pr
       findings.push({ check, level: 'warning', message, advice: UNCHECKED_ADVICE });
     }
   }
-  const message = `found the signed image in ${verdicts.length - findings.length} of ${counted(verdicts.length, 'file')}`;
+  const message = `verified ${verdicts.length - findings.length} of ${counted(verdicts.length, 'file')} against the signed image`;
   return [...findings, { check, level: 'ok', message, advice: '' }];
 }
 
@@ -47,7 +49,7 @@ async function describeUsers(base: string): Promise<string> {
   const nova = { instancesPath: dirname(dirname(base)) };
   const certain = await findInstancesOn(nova, base, { countsUnreadable: false });
   const possible = await findInstancesOn(nova, base, { countsUnreadable: true });
-  if (possible.length === 0) return 'No instance has it as its backing file';
+  if (possible.length === 0) return 'No instance uses it as a backing file';
   if (possible.length === certain.length) return `Instances that use it: ${certain.join(', ')}`;
   return `Instances that may use it (only root can read all disks): ${possible.join(', ')}`;
 }

@@ -30,20 +30,20 @@ export async function checkBaseFiles(
     options.signal?.throwIfAborted();
     add(
       messageOf(error),
-      'Run "systemctl enable --now quarry-writer.socket". The log is in "journalctl -u quarry-writer".',
+      'Run "systemctl enable --now quarry-writer.socket". For the log, run "journalctl -u quarry-writer".',
     );
   });
   problems.push(...(status?.problems ?? []));
   if (status && resolve(status.baseDirectory) !== baseDirectory)
     add(
       `Nova keeps base files in ${status.baseDirectory}, not in ${baseDirectory}`,
-      'Set nova.instancesPath to instances_path of Nova. Its subdirectory_name must be "_base".',
+      'Set nova.instancesPath to Nova\'s instances_path. Nova\'s subdirectory_name must be "_base".',
     );
   const directory = ownDirectoryIn(baseDirectory);
   await checkUsable(directory).catch((error: unknown) =>
     add(
       `this daemon cannot use ${directory} (${errorCode(error)})`,
-      'Run "systemctl restart quarry-node", which creates it. Check the mode of the directories above it.',
+      'Run "systemctl restart quarry-node", which creates the directory. Also check the permissions of its parent directories.',
     ),
   );
   const lazyProblems = status?.lazyProblems ?? [];
@@ -54,11 +54,11 @@ export async function checkBaseFiles(
   const groups = [ofUnshelves, lazyProblems.filter((problem) => !ofUnshelves.includes(problem))];
   const findings = [
     ...findingsOf('Nova downloads and converts each image', problems),
-    ...(wantsLazy ? groups.flatMap((group) => findingsOf('this host is not fit for lazy base files', group)) : []),
+    ...(wantsLazy ? groups.flatMap((group) => findingsOf('this host does not support lazy base files', group)) : []),
   ];
   const [obstacle] = ofUnshelves;
-  const limit = obstacle ? `, but an unshelve gets no lazy one and takes longer: ${obstacle.message}` : '';
-  const message = `this host is fit for ${isLazy ? 'lazy' : 'whole'} base files${limit}`;
+  const limit = obstacle ? `, but unshelves cannot use a lazy one and take longer: ${obstacle.message}` : '';
+  const message = `this host supports ${isLazy ? 'lazy' : 'whole'} base files${limit}`;
   return findings.length > 0 ? findings : [{ check: 'base files', level: 'ok', message, advice: '' }];
 }
 
@@ -82,5 +82,5 @@ async function checkUsable(directory: string): Promise<void> {
   const real = `${await realpath(directory)}/`;
   const above = (await readMounts()).filter(({ path }) => real.startsWith(join(path, '/')));
   const nearest = above.toSorted((a, b) => a.path.length - b.path.length).at(-1);
-  if (nearest?.isReadOnly) throw Object.assign(new Error('it is read-only'), { code: 'EROFS' });
+  if (nearest?.isReadOnly) throw Object.assign(new Error('the directory is on a read-only mount'), { code: 'EROFS' });
 }

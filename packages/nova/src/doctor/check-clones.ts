@@ -25,9 +25,10 @@ export async function checkClones(
   options.signal?.throwIfAborted();
   if (isCloned === undefined) return [];
   const finding = { check: 'clones', level: 'ok' } as const;
-  if (isCloned) return [{ ...finding, message: 'an unshelve clones its changes', advice: '' }];
-  const advice = `To have them cloned, put ${directories.cacheDirectory} and the instances on one XFS with reflink=1. That needs Linux 5.18.`;
-  return [{ ...finding, message: 'an unshelve copies its changes, so its time grows with them', advice }];
+  if (isCloned)
+    return [{ ...finding, message: 'unshelves clone the changed blocks instead of copying them', advice: '' }];
+  const advice = `To enable cloning, put ${directories.cacheDirectory} and the instances on the same XFS file system with reflink=1. This requires Linux 5.18.`;
+  return [{ ...finding, message: 'unshelves copy the changed blocks, so more changes take longer', advice }];
 }
 
 async function tryClone(

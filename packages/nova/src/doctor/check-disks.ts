@@ -21,7 +21,10 @@ export async function checkDisks(
   const status = await writer.status(options).catch(() => undefined); // `checkBaseFiles` reports the error
   if (status?.problems.some(({ isPermanent }) => isPermanent)) return [];
   if (status?.problems.length !== 0)
-    warn('the writer cannot write base files', 'This ends with the other warning about the writer or its files.');
+    warn(
+      'the disk writer cannot write base files',
+      'To resolve this, fix the other warning about the disk writer or its files.',
+    );
   await nova.check(options).catch((error: unknown) => {
     const { reason, fix } = slowByNovaError(error);
     warn(reason, fix);
@@ -30,7 +33,7 @@ export async function checkDisks(
   if (unreadable !== undefined)
     warn(
       `this daemon cannot read ${unreadable}`,
-      'Its user needs access to the base images of Nova. Check the mode of this file and of the directories above it. If _base is new, restart the daemon.',
+      "The daemon's user needs read access to Nova's base files. Check the permissions of this file and its parent directories. If _base was created recently, restart the daemon.",
     );
   if (findings.length > 0) return findings;
   try {
@@ -47,9 +50,9 @@ function writerApiFinding(error: unknown): Finding {
   return {
     check: 'unshelve',
     level: 'warning',
-    message: `the writer cannot ask the Nova API, so unshelves are slow, and fail if an earlier one has left a disk here: ${messageOf(error)}`,
+    message: `the disk writer cannot query the Nova API, so unshelves are slow, and they fail if an earlier unshelve left a disk on this host: ${messageOf(error)}`,
     advice:
-      'Set nova.url and origin.caFile in /etc/quarry, and let the writer read these files. It does not get the flags of the daemon.',
+      "Set nova.url and origin.caFile in /etc/quarry, and let the disk writer read these files. The daemon's command-line flags do not apply to it.",
   };
 }
 

@@ -51,6 +51,6 @@ export async function checkLastingCauses(
       check: 'slow unshelves',
       level: 'warning',
       message: `unshelves on this host are slow: ${reason}`,
-      advice: `${fix} The next fast unshelve ends this warning.`,
+      advice: `${fix} The next fast unshelve clears this warning.`,
     }));
 }

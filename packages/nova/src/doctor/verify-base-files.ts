@@ -70,7 +70,10 @@ export async function verifyBaseFiles(
     if (!(await exists(path))) continue;
     const image = imageAt.get(path);
     try {
-      if (!image) throw new Error('this host does not know its image, and no seeder has signed it as a public one');
+      if (!image)
+        throw new Error(
+          'this host does not know which image it belongs to, and no seeder has signed it as a public image',
+        );
       verdicts.push({ path, image, result: (await isRight(deps, path, image, options)) ? 'right' : 'wrong' });
     } catch (error) {
       options.signal.throwIfAborted();
@@ -91,7 +94,7 @@ async function isRight(deps: VerifyDeps, base: string, image: ImageRef, options:
     // An incomplete lazy file verifies every read against the manifest that it is named after, so checking the name is
     // enough.
     if (lazyName === rawImage?.manifest.id) return true;
-    throw new Error('it is a lazy file that is not complete yet');
+    throw new Error('it is a lazy file that is still incomplete');
   }
   if (!(await stat(path)).isFile()) throw new Error('it is not a regular file');
   await using file = await open(path);
@@ -101,7 +104,7 @@ async function isRight(deps: VerifyDeps, base: string, image: ImageRef, options:
   // Nova stores Glance's file unconverted if the image is a kernel, or if `force_raw_images = false`.
   if (size === key.imageBytes) return await hasHash(file, key, reading);
   if (rawImage) return false;
-  throw new Error('Nova has converted it, and no seeder has made a raw image to compare it with');
+  throw new Error('Nova has converted the image, and no seeder has created a raw image to compare it with');
 }
 
 async function isRawImage(deps: VerifyDeps, file: FileHandle, { manifest }: FoundManifest, options: ReadOptions) {

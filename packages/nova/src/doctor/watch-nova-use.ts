@@ -80,9 +80,9 @@ function bypassFinding(count: number): Finding {
   return {
     check: 'nova',
     level: 'warning',
-    message: `Nova has started instances without asking the gateway: it has downloaded ${counted(count, 'image')} itself`,
+    message: `Nova is bypassing the gateway: it has downloaded ${counted(count, 'image')} directly to start instances`,
     advice:
-      'Run "quarry doctor" as root. In [glance] of nova.conf, api_servers and enable_rbd_download override endpoint_override.',
+      'Run "quarry doctor" as root. In the [glance] section of nova.conf, api_servers and enable_rbd_download override endpoint_override.',
   };
 }
 
@@ -90,7 +90,7 @@ function blindFinding(directory: string, error: unknown): Finding {
   return {
     check: 'nova',
     level: 'warning',
-    message: `the guard against the old disk of a failed unshelve is off: this daemon cannot read ${directory} (${errorCode(error)})`,
-    advice: 'Set nova.instancesPath to the directory of instances, and let the user of the daemon read it.',
+    message: `the guard against stale disks from failed unshelves is off: this daemon cannot read ${directory} (${errorCode(error)})`,
+    advice: "Set nova.instancesPath to Nova's instances directory, and give the daemon's user read access to it.",
   };
 }

@@ -52,7 +52,7 @@ class TooLargeError extends Error {
   readonly rawBytes: number;
 
   constructor(rawBytes: number) {
-    super('it is smaller than its base image');
+    super('the snapshot is smaller than its base image');
     this.rawBytes = rawBytes;
   }
 }
@@ -82,7 +82,7 @@ export function createBaseImages(deps: PreparerDeps): BaseImages {
     async provide(image, { snapshot, ...options }) {
       // Prevents a deadlock: a user can create snapshots that list each other as their base image, and each unshelve
       // would then wait for Nova's lock on the next snapshot.
-      if (waiting.has(image.ref)) throw new Error('its base image is being unshelved itself');
+      if (waiting.has(image.ref)) throw new Error('the base image is a snapshot that is being unshelved itself');
       waiting.add(snapshot);
       return await share(image, options).finally(() => waiting.delete(snapshot));
     },
@@ -96,7 +96,7 @@ async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOpti
     if (state.kind === 'file') return await describeFile(deps, state.path);
     if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
     if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);
-    else if (hasAdded) throw new Error('its base image does not stay in _base');
+    else if (hasAdded) throw new Error('the base image is still missing from _base after it was added');
     else {
       await add(deps, image, options);
       hasAdded = true;
@@ -109,7 +109,7 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   const startedAtMs = clock.now();
   const beganWallMs = clock.wallMs();
   const obstacle = findFormatObstacle(image);
-  if (obstacle !== undefined) throw new Error(`Nova must download its base image, because ${obstacle}`);
+  if (obstacle !== undefined) throw new Error(`Nova must download the base image itself, because ${obstacle}`);
   const wanted = { image, rawImage: await rawImageOf(deps, image, options), lazyObstacle: options.lazyObstacle };
   let isAdded = false;
   const place = async (file: BaseFile): Promise<void> => {
@@ -139,7 +139,7 @@ async function describeLazyFile(
   const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
   if (await exists(complete)) return { ...(await describeFile(deps, complete)), path: undefined };
   const rawImage = await rawImageOf(deps, image, options);
-  if (rawImage.manifest.id !== name) throw new Error('the lazy file of its base image has another manifest');
+  if (rawImage.manifest.id !== name) throw new Error('the lazy file of the base image has a different manifest');
   const content = await describeRawImage(deps, rawImage, options);
   return { path: undefined, rawBytes: content.rawBytes, content };
 }

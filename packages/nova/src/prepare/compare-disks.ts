@@ -47,7 +47,7 @@ export function digestsOfRawImage(
     const lastBytes = (offsets[to] ?? 0) - (offsets[to - 1] ?? 0);
     const isLastFit = i === extents.count - 1 ? lastBytes <= CLUSTER_BYTES : lastBytes === CLUSTER_BYTES;
     const isAligned = Number.isInteger(first) && isLastFit && hasStep(offsets.subarray(from, to), CLUSTER_BYTES);
-    if (!isAligned) throw new Error('the chunks of its raw image are no clusters');
+    if (!isAligned) throw new Error('the chunks of the raw image are not aligned to clusters');
     runs.push({ first, digests: digests.subarray(from * digestBytes, to * digestBytes) });
   }
   return runs;

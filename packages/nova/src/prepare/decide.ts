@@ -47,8 +47,8 @@ const DISK_FORMATS: readonly unknown[] = ['qcow2', 'raw', 'vmdk', 'vdi', 'vhdx']
  * base file.
  */
 export function findFormatObstacle({ diskFormat, isSigned }: GlanceImage): string | undefined {
-  if (!DISK_FORMATS.includes(diskFormat)) return `its format is ${diskFormat ?? 'unknown'}`;
-  return isSigned ? 'it has a signature, which Nova may verify' : undefined;
+  if (!DISK_FORMATS.includes(diskFormat)) return `the image's format is ${diskFormat ?? 'unknown'}`;
+  return isSigned ? 'the image has a signature, which Nova may verify' : undefined;
 }
 
 /**
@@ -58,7 +58,7 @@ export function findFormatObstacle({ diskFormat, isSigned }: GlanceImage): strin
 export function findBaseObstacle(image: GlanceImage): string | undefined {
   // An unshelve uses either a prepared disk or the ordinary download. Relying on the name is safe here, because a
   // misleading name only costs the image's owner the base file.
-  return hasShelvedName(image) ? 'it is the snapshot of a shelved instance' : findFormatObstacle(image);
+  return hasShelvedName(image) ? 'the image is the snapshot of a shelved instance' : findFormatObstacle(image);
 }
 
 /**

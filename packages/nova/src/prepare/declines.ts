@@ -29,7 +29,7 @@ export function createDeclines({ clock, logger, observer }: PreparerDeps): Decli
   const disks = createRecentFailures(clock);
   const reasons = new Map<ImageRef, string>();
   const explain: Declines['explain'] = ({ ref: image }, reason) => {
-    const message = `no base file from Quarry, so a download of this image is an ordinary one: ${messageOf(reason)}`;
+    const message = `not providing a base file, so this image is downloaded as usual: ${messageOf(reason)}`;
     const quietUntilMs = logged.get(image + message);
     if (quietUntilMs !== undefined && clock.now() < quietUntilMs) return;
     setRecent(logged, image + message, clock.now() + LOG_AGAIN_MS, MAX_LINES);
@@ -46,11 +46,14 @@ export function createDeclines({ clock, logger, observer }: PreparerDeps): Decli
       disks.add(image);
       setRecent(reasons, image, messageOf(reason), MAX_LINES);
       observer.declined('disk');
-      logger[levelOf(reason)](`Nova downloads the whole snapshot: ${messageOf(reason)}`, { image, instance });
+      logger[levelOf(reason)](`not preparing a disk, so Nova downloads the whole snapshot: ${messageOf(reason)}`, {
+        image,
+        instance,
+      });
     },
     refuseRepeat(snapshot) {
       if (!disks.has(snapshot)) return;
-      const reason = `an attempt with this snapshot has failed within the last hour: ${reasons.get(snapshot)}`;
+      const reason = `an attempt to prepare this snapshot failed within the last hour: ${reasons.get(snapshot)}`;
       throw new ObstacleError(slowBecause('earlier-failure', reason));
     },
   };

@@ -43,7 +43,7 @@ export async function digestFile(
   // Wait for all reads even if one fails, because the caller closes the file afterwards.
   for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_UNDER_WAY }, digestBlocks)))
     if (result.status === 'rejected') throw result.reason;
-  if ((await file.stat()).size < size) throw new Error('its base image in _base has become shorter');
+  if ((await file.stat()).size < size) throw new Error('the base file in _base was truncated while it was being read');
   return runs.sort((a, b) => a.first - b.first);
 }
 

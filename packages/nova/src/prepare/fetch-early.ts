@@ -52,7 +52,11 @@ export async function fetchEarly(
     await using file = follow(openImageFile({ ...deps, swarm: { ...deps.swarm, fetch } }, rawImage, { cacheFile }));
     await file.fill(ranges, { signal });
   } catch (error) {
-    if (!signal.aborted) deps.logger.debug('cannot fetch beside the pass', { image: rawImage.record.ref, error });
+    if (!signal.aborted)
+      deps.logger.debug('cannot prefetch changed blocks during the base file scan', {
+        image: rawImage.record.ref,
+        error,
+      });
   }
   return hasSpace;
 }

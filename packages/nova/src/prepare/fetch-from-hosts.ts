@@ -15,7 +15,7 @@ export async function fetchFromHosts(
   options: NonNullable<Parameters<Swarm['fetch']>[1]>,
 ): Promise<FetchReport | undefined> {
   const ending = new AbortController();
-  const message = `received no data of the image from other hosts for ${formatDuration(planMs)}`;
+  const message = `received no image data from other hosts for ${formatDuration(planMs)}`;
   const onStall = (): void => ending.abort(new ImageError('IMAGE_STALLED', message, { canRetry: true }));
   const watch = createStallWatch(clock, planMs, onStall);
   const asProgress =

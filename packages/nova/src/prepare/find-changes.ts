@@ -70,7 +70,7 @@ export async function findBase(
     return { ...rawImage, ranges: rangesOf(shared, manifest.imageBytes) };
   } catch (error) {
     signal.throwIfAborted();
-    deps.logger.info('cannot get the digests of a base image, so its file in _base is copied', {
+    deps.logger.info('cannot get the digests of the base image; copying from its file in _base instead', {
       image: baseImage.ref,
       error,
     });

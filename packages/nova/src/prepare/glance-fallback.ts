@@ -136,7 +136,10 @@ function givingUp(origin: GlanceOrigin): GlanceOrigin {
     ...origin,
     async *open(...args) {
       if (failures >= MAX_FAILURES)
-        throw new ImageError('IMAGE_STALLED', `Glance has sent no data for ${failures} requests. Check its log`);
+        throw new ImageError(
+          'IMAGE_STALLED',
+          `Glance sent no data in response to ${failures} requests. Check the Glance log`,
+        );
       try {
         for await (const bytes of origin.open(...args)) {
           failures = 0;
@@ -158,16 +161,18 @@ async function fillFile(
 ): Promise<void> {
   if (!origin) throw absent(`only Glance has all of image ${image.ref}`);
   const found = await findManifest(deps, image, { searchMs: 0, signal });
-  if (!found) throw absent('no host has its chunks, or the manifest of its file');
+  if (!found) throw absent("no host has the image's chunks or the manifest of its Glance file");
   const { manifest } = found;
   if (manifest.chunker.name !== fixed64k.name || !(await fetchFromHosts(deps, outsideOf(manifest, wants), { signal })))
-    throw absent('no host has all of its raw image, and Glance has it only in a compressed or other form');
+    throw absent(
+      'no host has the complete raw image, and Glance stores the image only in a compressed or otherwise different form',
+    );
 
   const isWanted = chunksInSets(new Map(wants.map(({ pack, chunks }) => [pack, chunks])));
   const isRead: ChunkTest = (pack, chunk) => isWanted(pack, chunk) || !isSpared?.(pack, chunk);
   const ranges = selectRanges(manifest, isRead, findAbsentRanges(deps.cache, manifest));
   if (!(await deps.space.fitsOnDisk(bytesInRanges(ranges))))
-    throw new ImageError('IMAGE_NO_SPACE', 'this host has no space for its chunks. Free some space', {
+    throw new ImageError('IMAGE_NO_SPACE', "this host has no space for the image's chunks. Free some space", {
       canRetry: true,
     });
   const reader = limitedOrigin(givingUp(origin), deps.reads);

@@ -29,7 +29,7 @@ interface EndedPlan extends Pick<Requester, 'caller'>, TimedSteps {
 /** The cause to report if a disk was planned but the gateway never ran the preparation. */
 const NOT_RUN = slowBecause(
   'other',
-  'the gateway could not replace the download: the snapshot is tiny or has no checksum, or another client read it too',
+  'the gateway could not replace the download: the snapshot is very small or has no checksum, or another client was also reading it',
 );
 /** Tolerated clock skew between this host and the Nova controller. */
 const CLOCK_SKEW_MS = 1000;
@@ -95,7 +95,8 @@ async function diagnosePlan(
   const { instance: id } = downloadOf(image);
   if (trace.outlook?.stage === 'cached' || trace.outlook?.stage === 'placed') return undefined;
   if (!hasShelvedName(image) && !trace.disks?.isSpawning) return undefined;
-  if (id === undefined) return slowBecause('snapshot', 'its property instance_uuid names no instance');
+  if (id === undefined)
+    return slowBecause('snapshot', "the snapshot's instance_uuid property does not identify an instance");
   const answer = await readAnswer(nova, trace.shown ?? novaStep((options) => nova.show(id, caller, options)), novaStep);
   const needsStatus = trace.writerError === undefined && (!answer.instance || isUnshelving(answer.instance));
   const asking = needsStatus ? step((options) => writer.status(options)) : undefined;
@@ -119,7 +120,7 @@ async function readAnswer(
     return {};
   } catch (error) {
     const lacksUrl = error instanceof SyntaxError || isTimeout(error);
-    const message = `Nova does not answer at ${nova.url} (${messageOf(error)})`;
+    const message = `no response from Nova at ${nova.url} (${messageOf(error)})`;
     return { novaError: lacksUrl ? new Error(message, { cause: error }) : error };
   }
 }

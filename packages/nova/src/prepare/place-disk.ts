@@ -43,14 +43,14 @@ type Place = (file: BaseFile, disk: NewDisk, onCloned?: () => void) => Promise<v
  * A reason to use a whole base file instead of a lazy one. A whole file stores its chunks itself, so they need no space
  * in the cache.
  */
-const NO_SPACE = 'the cache of this host has no room for its changes';
+const NO_SPACE = "this host's cache has no space for the snapshot's changed blocks";
 const BASE_GONE = slowBecause(
   'base-image',
-  'Glance does not let its user read the base image, so the disk holds all data',
+  'Glance does not let the user read the base image, so the disk contains all data instead of only the changed blocks',
 );
 const NO_SEEDER = slowBecause(
   'seeder-down',
-  'no seeder was connected, so the disk holds all data, and Nova had to download the base image',
+  'no seeder was connected, so the disk contains all data and Nova had to download the base image',
 );
 /** Error codes that mean that no connected host can send the image. */
 const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
@@ -134,7 +134,10 @@ async function provideBacking(
     if (hasSeeder(baseImage.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code)))
       throw signal.aborted ? error : asErrorOfBaseImage(error);
     onFlat?.(NO_SEEDER);
-    logger.info('cannot get a base image without a seeder, so the disk holds all data', { image: image.ref, error });
+    logger.info('cannot get the base image without a seeder, so the disk contains all data', {
+      image: image.ref,
+      error,
+    });
     return undefined;
   }
 }
@@ -159,7 +162,7 @@ async function readBacking(
   await Promise.allSettled([reading, fetching]);
   try {
     const file = await reading;
-    if (file.rawBytes !== backing.rawBytes) throw new Error('its file in _base has changed its size');
+    if (file.rawBytes !== backing.rawBytes) throw new Error('the size of its base file in _base has changed');
     return { below: file.digests, lazyObstacle: (await fetching) ? lazyObstacle : NO_SPACE };
   } catch (error) {
     throw signal.aborted ? error : asErrorOfBaseImage(error);

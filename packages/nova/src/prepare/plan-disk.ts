@@ -10,9 +10,9 @@ import { downloadOf, findObstacle, isStale } from './decide.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { searchInTime, STEPS_PER_STALL, type TimedSteps } from './run-preparation.ts';
 
-const NO_RAW_IMAGE = 'no seeder has made its raw image';
+const NO_RAW_IMAGE = 'no seeder has created the raw image';
 const NO_ACCESS =
-  'a seeder has signed it, but has not let this host read it. The seeder must check the token of Nova with Glance first';
+  "a seeder has signed the image, but has not authorized this host to read it. The seeder must first verify Nova's token with Glance";
 
 /** The client that requested a download. */
 export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
@@ -50,10 +50,11 @@ export async function clearStaleDisks(
       },
     );
     const isLeftOver = isStale(instance, details, download);
-    if (isLeftOver === undefined && isNamed) throw new Error('the instance that it names has a disk on this host');
+    if (isLeftOver === undefined && isNamed)
+      throw new Error('the instance that the snapshot refers to already has a disk on this host');
     if (!isLeftOver) return false;
     await novaStep((options) => writer.setAside(instance, tokensIn(caller.headers), options));
-    logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });
+    logger.warn('moved aside a stale disk left by a failed unshelve', { audit: true, instance });
     return true;
   });
   return (await Promise.all(clearing)).includes(true) ? await look() : outlook;
@@ -76,7 +77,7 @@ export async function planDisk(
   if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
   const rawImage = await awaitRawImage(deps, image, { client, signal });
   if (rawImage.manifest.imageBytes > maxDiskBytesOf(details))
-    throw new ObstacleError(slowBecause('snapshot', 'its disk is larger than that of the flavor'));
+    throw new ObstacleError(slowBecause('snapshot', "the snapshot's disk is larger than the flavor's root disk"));
   // Look up the base image only after waiting for the raw image, because the host keeps the caller's tokens for an
   // image for only a few minutes. There is no timeout, because stock Nova would also wait for Glance's response about
   // the base image.

@@ -149,18 +149,19 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     const isOtherWaiting = client !== undefined && client.request !== request && clock.now() < client.endMs;
     if (client?.isRunning || isOtherWaiting) {
       trace.isSecondClient = true;
-      trace.error = 'Nova fetches it with another request';
+      trace.error = 'Nova is fetching the image in another request';
       return declines.explain(image, trace.error);
     }
     // Not worth logging, because Nova also reads the metadata of a snapshot that it is uploading.
     if (outlook.stage === 'unlocked' && instance !== undefined && !disks?.isSpawning) return undefined;
-    if (outlook.stage === 'unlocked') throw new Error(outlook.obstacle ?? 'Nova does not fetch it for an instance');
+    if (outlook.stage === 'unlocked')
+      throw new Error(outlook.obstacle ?? 'Nova is not fetching the image for an instance');
     if (outlook.isDownloading) throw new Error(outlook.obstacle);
     const planMs = timeoutMs();
     setRecent(clients, ref, { request, isRunning: false, endMs: Infinity }, MAX_CLIENTS);
 
     const obstacle =
-      findHostObstacle(deps, outlook) ?? (failures.has(ref) ? new Error('an earlier attempt has failed') : undefined);
+      findHostObstacle(deps, outlook) ?? (failures.has(ref) ? new Error('an earlier attempt failed') : undefined);
     const asPreparation = (found: Omit<Plan, 'image' | 'request'>): Preparation => {
       setRecent(clients, ref, { request, isRunning: false, endMs: clock.now() + timeoutMs() }, MAX_CLIENTS);
       return { image, run: (runOptions) => run({ ...found, image, request }, runOptions) };
@@ -219,14 +220,14 @@ async function lookAtDisks(
 
 /** Plans a base file without a disk, or rejects with the reason why that is not possible. */
 async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOutlook, options: Abortable) {
-  const obstacle = outlook.mayBeKernel ? 'Nova may use it as a kernel or a ramdisk' : findBaseObstacle(image);
+  const obstacle = outlook.mayBeKernel ? 'Nova may use the image as a kernel or a ramdisk' : findBaseObstacle(image);
   if (obstacle !== undefined) throw new Error(obstacle);
   const rawImage = await searchInTime(deps, () => findRawImage(deps, image, { searchMs: 0, ...options }));
-  if (!rawImage) throw new Error('no seeder has made its raw image');
+  if (!rawImage) throw new Error('no seeder has created the raw image');
   if (await deps.isBroughtWithoutRawImage(image.ref, rawImage.manifest))
-    throw new Error('the image is prefetched or pinned here, and its raw image is not');
+    throw new Error('the image is prefetched or pinned on this host, but its raw image is not');
   // Do not use a lazy file: if this is an unshelve, Nova's rebase immediately reads the entire file.
-  if (outlook.isInstanceHere) return { rawImage, lazyObstacle: 'it is the snapshot of an instance on this host' };
+  if (outlook.isInstanceHere) return { rawImage, lazyObstacle: 'the image is a snapshot of an instance on this host' };
   return { rawImage, lazyObstacle: outlook.guestObstacle ?? outlook.lazyObstacle };
 }
 

@@ -99,7 +99,7 @@ async function placeLazyFile(
 ): Promise<boolean> {
   const decline = (reason: unknown): false => {
     signal.throwIfAborted();
-    logger.info('the base file is whole instead of lazy', { image, why: messageOf(reason) });
+    logger.info('using a whole base file instead of a lazy one', { image, why: messageOf(reason) });
     return false;
   };
   if (lazyObstacle !== undefined) return decline(lazyObstacle);

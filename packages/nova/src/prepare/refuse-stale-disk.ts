@@ -39,7 +39,7 @@ export async function refuseStaleDisk(
   if (directory === undefined) return;
   throw new NovaError(
     'NOVA_STALE_DISK',
-    `a failed unshelve has left a disk in ${directory}, which Nova would start instead of snapshot ${snapshot}. If the instance is SHELVED_OFFLOADED, delete the directory and try again`,
+    `a failed unshelve left a stale disk in ${directory}, which Nova would boot instead of snapshot ${snapshot}. If the instance is SHELVED_OFFLOADED, delete the directory and try again`,
     { details: { image: snapshot, directory } },
   );
 }

@@ -11,35 +11,37 @@ import type { WriterStatus, Unconfirmed } from '../writer/disk-writer.ts';
 export const FIXES = {
   'turned-off': 'Run "quarry join --fast-unshelve" on this host.',
   'nova-url':
-    'Set nova.url to the address that "openstack endpoint list --service nova" shows, up to "/v2.1", and check that the Nova API works.',
-  'nova-busy': 'If this happens often, check the load of the Nova API, and the log of its proxy.',
+    'Set nova.url to the address shown by "openstack endpoint list --service nova", up to and including "/v2.1", and check that the Nova API works.',
+  'nova-busy': 'If this happens often, check the load on the Nova API and the log of its proxy.',
   'nova-certificate':
-    'Add the certificate authority of the Nova API to origin.caFile, or let this host trust it. The certificate must be valid for the name in nova.url.',
+    "Add the Nova API's CA certificate to origin.caFile or to this host's trust store. The API's certificate must be valid for the host name in nova.url.",
   'nova-access':
-    'Check that nova.url belongs to this region, that Keystone accepts tokens for Nova, and that the policy os_compute_api:servers:show allows each user who may unshelve.',
-  'nova-token': 'Nothing needs a repair. If this happens often, raise [token] expiration in keystone.conf.',
-  'nova-settings': 'Remove this setting from nova.conf, unless you need it.',
+    'Check that nova.url belongs to this region, that Keystone accepts tokens for Nova, and that the os_compute_api:servers:show policy allows every user who can unshelve.',
+  'nova-token': 'No action needed. If this happens often, raise [token] expiration in keystone.conf.',
+  'nova-settings': 'Remove this setting from nova.conf unless you need it.',
   'host-name':
-    'Start the writer with "--nova-set host=NAME", and the name that "openstack compute service list" shows for this host.',
+    'Start the disk writer with "--nova-set host=NAME", where NAME is this host\'s name in "openstack compute service list".',
   'instances-path':
-    'Set nova.instancesPath, and "--nova-set instances_path=PATH" of the writer, to the directory of instances. The daemon must be allowed to read _base in it.',
+    'Set both nova.instancesPath and the disk writer\'s "--nova-set instances_path=PATH" to Nova\'s instances directory. The daemon needs read access to _base in that directory.',
   writer:
-    'Run "systemctl enable --now quarry-writer.socket", and check that nova.writer names its socket. The log is in "journalctl -u quarry-writer".',
-  'seeder-down': 'Start a seeder. If one runs, "quarry doctor" on this host shows why it cannot be used.',
-  'seeder-busy': 'If this happens often, add a seeder, or raise the limit on reads from Glance.',
+    'Run "systemctl enable --now quarry-writer.socket", and check that nova.writer points to that socket. For the log, run "journalctl -u quarry-writer".',
+  'seeder-down':
+    'Start a seeder. If one is already running, run "quarry doctor" on this host to see why it cannot be used.',
+  'seeder-busy': 'If this happens often, add a seeder or raise the rate limit for reads from Glance.',
   'seeder-account':
-    'Give the seeder valid credentials of an account that may read the images of all projects (docs/reference/openstack.md).',
+    'Give the seeder valid credentials for an account that can read the images of all projects (docs/reference/openstack.md).',
   'seeder-settings':
-    'Run "quarry doctor" on the seeder. It needs qemu-img, seeder.rawImages = true, and the right origin.url and origin.caFile.',
+    'Run "quarry doctor" on the seeder. The seeder requires qemu-img, seeder.rawImages = true, and correct values for origin.url and origin.caFile.',
   'seeder-refused':
-    'Run "quarry watch --stage skipped" on the seeder. Check its rules, its cache.maxBytes and its log.',
+    'Run "quarry watch --stage skipped" on the seeder, and check the seeder\'s rules, cache.maxBytes and log.',
   'not-ready':
-    'Run "quarry status" on a seeder. It shows which snapshots and base images the hosts lack, and what to do about it.',
-  network: 'Run "quarry doctor" on this host, and check that the other hosts and Glance work.',
-  'host-disk': 'Free some space on this host, or repair its disk. "quarry doctor" examines it.',
-  snapshot: 'Nothing needs a repair. Only this snapshot is affected.',
-  'base-image': 'Nothing needs a repair. Only snapshots that name this base image are affected.',
-  'earlier-failure': 'Repair that failure if it lasts. Quarry tries this snapshot again after an hour.',
+    'Run "quarry status" on a seeder to see which snapshots and base images are missing from the hosts, and how to fix that.',
+  network: 'Run "quarry doctor" on this host, and check that the other hosts and Glance are working.',
+  'host-disk': 'Free some space on this host, or repair its disk. Run "quarry doctor" to check the disk.',
+  snapshot: 'No action needed. This affects only this snapshot.',
+  'base-image': 'No action needed. This affects only snapshots that use this base image.',
+  'earlier-failure':
+    'Fix the earlier failure if it persists. Quarry tries to prepare this snapshot again after an hour.',
   other: 'If this happens often, run "quarry doctor" on this host.',
 } as const;
 
@@ -119,7 +121,7 @@ export function slowByError(error: unknown): SlowUnshelve {
  */
 export function asErrorOfBaseImage(error: unknown): unknown {
   const slow = slowByError(error);
-  const reason = `its base image cannot be used: ${slow.reason}`;
+  const reason = `the base image cannot be used: ${slow.reason}`;
   if (['other', 'snapshot'].includes(slow.cause)) return new ObstacleError(slowBecause('base-image', reason));
   return slow.cause.startsWith('seeder-') ? new ObstacleError({ ...slow, reason, warns: undefined }) : error;
 }
@@ -133,7 +135,10 @@ const FORBIDDEN = 403;
  */
 export function slowByUnconfirmed({ kind, reason }: Unconfirmed): SlowUnshelve {
   const cause = ({ token: 'nova-token', busy: 'nova-busy', other: 'writer' } as const)[kind];
-  return slowBecause(cause, `the writer could not ask the Nova API, so Nova had to make the disk itself: ${reason}`);
+  return slowBecause(
+    cause,
+    `the disk writer could not query the Nova API, so Nova had to create the disk itself: ${reason}`,
+  );
 }
 
 /** Classifies an error from `NovaApi`. */
@@ -141,9 +146,10 @@ export function slowByNovaError(error: unknown): SlowUnshelve {
   const reason = messageOf(error);
   const status = isCodedError(error) ? error.details.status : undefined;
   if (isNovaBusy(error)) return slowBecause('nova-busy', reason, 'if-repeated');
-  if (status === FORBIDDEN) return slowBecause('nova-access', `${reason}: its policy forbids that`, 'at-once');
+  if (status === FORBIDDEN)
+    return slowBecause('nova-access', `${reason}: Nova's policy forbids the request`, 'at-once');
   // Do not warn immediately, because users can revoke or restrict their own tokens.
-  if (status === UNAUTHORIZED) return slowBecause('nova-access', `${reason}: it rejects the token`, 'if-repeated');
+  if (status === UNAUTHORIZED) return slowBecause('nova-access', `${reason}: Nova rejects the token`, 'if-repeated');
   if (status !== undefined) return slowBecause('nova-url', reason, 'if-repeated');
   if (isCertificateError(error))
     return slowBecause('nova-certificate', `this host does not trust the certificate of the Nova API: ${reason}`);

@@ -51,24 +51,26 @@ export function decideCause(facts: CauseFacts): SlowUnshelve | undefined {
 
 /** These causes raise no warning of their own, because `quarry doctor` detects them without an unshelve. */
 function findHostCause({ writerError, status, baseDirectory }: CauseFacts): SlowUnshelve | undefined {
-  if (writerError !== undefined) return slowBecause('writer', `the writer has failed: ${messageOf(writerError)}`);
+  if (writerError !== undefined) return slowBecause('writer', `the disk writer failed: ${messageOf(writerError)}`);
   if (!status) return undefined;
   if (resolve(status.baseDirectory) !== baseDirectory)
     return slowBecause(
       'instances-path',
-      `the writer has its base files in ${status.baseDirectory}, but nova.instancesPath leads to ${baseDirectory}`,
+      `the disk writer stores base files in ${status.baseDirectory}, but nova.instancesPath points to ${baseDirectory}`,
     );
   const problem = status.problems.find(({ isPermanent }) => isPermanent) ?? status.problems[0];
   return problem && { ...slowBecause('nova-settings', problem.message), fix: problem.advice };
 }
 
 function findApiCause({ novaError, disks }: CauseFacts): SlowUnshelve {
-  const reason = 'Nova does not show the instance that the snapshot names';
+  const reason = 'Nova did not return the instance that the snapshot refers to';
   const slow = novaError === undefined ? undefined : slowByNovaError(novaError);
   // Do not warn, because a user can make a snapshot refer to any instance, including one that they are not allowed to
   // see.
   if (!disks?.isSpawning) return slow ? { ...slow, warns: undefined } : slowBecause('snapshot', reason);
-  return slow ?? slowBecause('nova-access', `${reason}, although it has a directory on this host`, 'if-repeated');
+  return (
+    slow ?? slowBecause('nova-access', `${reason}, although the instance has a directory on this host`, 'if-repeated')
+  );
 }
 
 function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshelve | undefined {
@@ -77,17 +79,17 @@ function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshe
   const isLocked = outlook.stage === 'locked';
   if (isElsewhere(instance, outlook.host)) {
     if (!disks.isSpawning) return undefined;
-    const reason = `Nova unshelves the instance on a host whose name is not "${outlook.host}"`;
+    const reason = `Nova is unshelving the instance on a host whose name is not "${outlook.host}"`;
     return slowBecause('host-name', reason, isDiskNew ? 'at-once' : undefined);
   }
   if (!disks.isSpawning && isLocked) return slowByError(disks.obstacle);
   if (!disks.isSpawning) {
-    const reason = `Nova unshelves the instance on this host, but not in ${resolve(baseDirectory, '..')}`;
+    const reason = `Nova is unshelving the instance on this host, but not in ${resolve(baseDirectory, '..')}`;
     return slowBecause('instances-path', reason, 'at-once');
   }
   if (isLocked) return slowByError(error);
   return {
-    ...slowBecause('writer', 'the writer does not see the lock that Nova has during a download', 'at-once'),
-    fix: 'Run the writer with the process ids of the host, and remove disable_process_locking from nova.conf.',
+    ...slowBecause('writer', 'the disk writer cannot see the lock that Nova holds during a download', 'at-once'),
+    fix: "Run the disk writer in the host's PID namespace, and remove disable_process_locking from nova.conf.",
   };
 }

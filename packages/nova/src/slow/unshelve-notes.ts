@@ -64,9 +64,10 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       return readAtMs !== undefined && readAtMs >= beganMs;
     };
     if (bytesBySource.origin > 0)
-      return `no connected host had all blocks of the snapshot, so ${formatBytes(bytesBySource.origin)} came from the store`;
-    if (wasRead(snapshot.ref)) return 'no host had a usable copy of the snapshot, so a seeder read it from the store';
-    return wasRead(snapshot.baseImage) ? 'a seeder had to read its base image from the store' : undefined;
+      return `no connected host had all blocks of the snapshot, so ${formatBytes(bytesBySource.origin)} was read from the Glance store`;
+    if (wasRead(snapshot.ref))
+      return 'no host had a usable replica of the snapshot, so a seeder read it from the Glance store';
+    return wasRead(snapshot.baseImage) ? 'a seeder had to read the base image from the Glance store' : undefined;
   };
 
   return {

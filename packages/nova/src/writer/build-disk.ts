@@ -54,7 +54,7 @@ export async function buildDisk(
   // withhold the last byte until Nova has moved on to an action that does not rebase the disk.
   const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);
   if (unconfirmed) return unconfirmed;
-  if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted its base image');
+  if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted the base image from _base');
   await unused.mark(disk.instance, { snapshot, baseImage: disk.baseImage });
   return undefined;
 }
@@ -73,12 +73,13 @@ async function confirmUnshelve(
     details = await within(clock, NOVA_ANSWER_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
   } catch (error) {
     signal?.throwIfAborted();
-    logger.warn('cannot ask the Nova API, so Nova makes the disk itself', { instance, image, error });
+    logger.warn('cannot query the Nova API, so Nova creates the disk itself', { instance, image, error });
     return { kind: kindOf(error), reason: messageOf(error) };
   }
   const obstacle = findUnshelveObstacle(image, details, host);
   if (obstacle !== undefined) throw refused(obstacle);
-  if (details && rawBytes > maxDiskBytesOf(details)) throw refused('its disk is larger than that of the flavor');
+  if (details && rawBytes > maxDiskBytesOf(details))
+    throw refused("the snapshot's disk is larger than the flavor's root disk");
   return undefined;
 }
 

@@ -31,7 +31,7 @@ export async function addBase(nova: NovaPaths, clock: Clock, file: BaseFile, opt
 export async function replaceLink(nova: NovaPaths, clock: Clock, replacement: LinkReplacement): Promise<boolean> {
   const files = baseFilesOf(nova, replacement.image);
   const stage = await stageOf(files, replacement);
-  if (stage === 'downloading') throw refused('Nova has not accepted it yet');
+  if (stage === 'downloading') throw refused('Nova has not accepted the base file yet');
   if (stage === 'missing') return false;
   try {
     await takeFile(nova, clock, { ...replacement, isLazy: false }, {});

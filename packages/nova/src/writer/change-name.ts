@@ -15,7 +15,7 @@ export async function changeName({ baseDirectory }: NovaPaths, change: NameChang
   const { action, name, newName = '', content = [] } = change;
   const pathOf = (file: string): string => {
     if (FILE_NAME.test(file)) return join(ownDirectoryIn(baseDirectory), file);
-    throw badRequest(`${JSON.stringify(file)} is not the name of a file of Quarry`);
+    throw badRequest(`${JSON.stringify(file)} is not a valid name for a Quarry file`);
   };
   switch (action) {
     case 'create':
@@ -27,7 +27,7 @@ export async function changeName({ baseDirectory }: NovaPaths, change: NameChang
     case 'replace':
       return await fileNames.replace(pathOf(name), await readAll(content));
     default:
-      throw badRequest(`there is no action ${JSON.stringify(action)}`);
+      throw badRequest(`unknown action ${JSON.stringify(action)}`);
   }
 }
 
@@ -36,7 +36,7 @@ async function readAll(content: NonNullable<NameChange['content']>): Promise<Buf
   let bytes = 0;
   for await (const part of content) {
     bytes += part.length;
-    if (bytes > MAX_CONTENT_BYTES) throw badRequest('the content is too large');
+    if (bytes > MAX_CONTENT_BYTES) throw badRequest('the file content is too large');
     parts.push(part);
   }
   return Buffer.concat(parts);

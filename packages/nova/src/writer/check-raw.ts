@@ -19,7 +19,7 @@ const probes = createSemaphore(4);
  */
 export async function checkRaw(path: string, { signal }: AbortOptions): Promise<void> {
   const format = (await findSignature(path)) ?? (await probes.run(() => probe(path, { signal }), { signal }));
-  if (format !== 'raw') throw refused(`its disk looks like an image of the format ${format}`);
+  if (format !== 'raw') throw refused(`the disk's content is detected as format ${format} instead of raw`);
 }
 
 /** Reads the start of a file in a child process, which can be killed if the file system hangs. */

@@ -23,7 +23,7 @@ export async function abandonLink(
     if (isReplaceable || !isUsed) await removeLink(nova, logger, { path, name: lazyName });
     return { path, isUsed };
   });
-  if (!abandoned) throw refused('Nova is using its base file');
+  if (!abandoned) throw refused("Nova is using the image's base file");
   return abandoned;
 }
 
@@ -48,5 +48,5 @@ async function removeLink(nova: NovaPaths, logger: Logger, { path, name }: { pat
   if ((await lazyNameAt(path)) !== name) return;
   await rm(path, { force: true });
   await syncDirectory(nova.baseDirectory);
-  logger.warn('removed the link to a lazy file that cannot be filled. Nova fetches the image again', { path });
+  logger.warn('removed the link to a lazy file that cannot be completed; Nova will download the image again', { path });
 }

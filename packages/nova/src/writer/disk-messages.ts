@@ -51,7 +51,7 @@ export async function decodeDisk(request: DiskRequest): Promise<Pick<NewDisk, 'd
   const body = createReader(request.body);
   const readList = async (count: number): Promise<Uint32Array> => {
     if (!isCount(count, request.clusterCount))
-      throw badRequest(`a disk of ${request.clusterCount} clusters has no list of ${count}`);
+      throw badRequest(`invalid cluster list length ${count} for a disk of ${request.clusterCount} clusters`);
     return await body.fill(new Uint32Array(count));
   };
   const data = await readList(request.dataCount);
@@ -65,7 +65,7 @@ async function* readBatches(body: Reader, { takeChannel, requestBatch }: DiskReq
   for (requestBatch(); await body.hasMore(); requestBatch()) {
     const [fileCount = 0, rangeCount = 0] = await body.fill(new Float64Array(2));
     if (!isCount(fileCount, MAX_FILES) || !isCount(rangeCount, MAX_RANGES))
-      throw badRequest(`a batch cannot have ${rangeCount} ranges in ${fileCount} files`);
+      throw badRequest(`invalid batch of ${rangeCount} ranges in ${fileCount} files`);
     const table = await body.fill(new Float64Array(rangeCount * FIELDS_PER_RANGE));
     await using files = new AsyncDisposableStack();
     const fds = Array.from({ length: fileCount }, () => files.adopt(receiveFile(channelFd), closeFile));
@@ -75,7 +75,7 @@ async function* readBatches(body: Reader, { takeChannel, requestBatch }: DiskReq
 
 function receiveFile(channelFd: number): number {
   const fd = receiveDescriptor(channelFd);
-  if (fd === undefined) throw badRequest('a descriptor of the disk has not arrived');
+  if (fd === undefined) throw badRequest("a file descriptor for the disk's data did not arrive");
   return fd;
 }
 
@@ -85,7 +85,7 @@ function receiveFile(channelFd: number): number {
  */
 function rangeOf([file = -1, position = -1, length = -1]: Float64Array, fds: readonly number[]): FileRange {
   const fd = fds[file];
-  if (fd === undefined) throw badRequest('a range names no file of its batch');
+  if (fd === undefined) throw badRequest('a range refers to a file that is not in its batch');
   return { fd, position, length };
 }
 
@@ -117,7 +117,7 @@ function createReader(bytes: AsyncIterable<Uint8Array>): Reader {
     async fill(numbers) {
       const target = new Uint8Array(numbers.buffer);
       for (let filled = 0; filled < target.length; ) {
-        if (!(await hasMore())) throw badRequest('the request for the disk ends too early');
+        if (!(await hasMore())) throw badRequest('the disk request is truncated');
         const part = rest.subarray(0, target.length - filled);
         target.set(part, filled);
         filled += part.length;

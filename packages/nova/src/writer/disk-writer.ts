@@ -198,7 +198,7 @@ export interface PlaceOptions extends AbortOptions {
  */
 export const SILENCE_MS = 60_000;
 
-export const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
+export const LIMITED_VMDK = 'Nova must check the image against vmdk_allowed_types';
 
 /** The response line that triggers `onCloned`. */
 export const CLONED = 'cloned';

@@ -60,14 +60,14 @@ export async function lockDownload(part: string, clock: Clock): Promise<Download
         return true;
       };
       if (!(await waitWhile(clock, isUnopened, { minPauseMs: POLL_MS, timeoutMs: OPEN_MS, signal })))
-        throw new WriterError('WRITER_NO_DOWNLOAD', `Nova has not opened ${part}`);
+        throw new WriterError('WRITER_NO_DOWNLOAD', `Nova did not open ${part}`);
       if ((await file.stat()).nlink === 0) throw new WriterError('WRITER_NO_DOWNLOAD', `Nova has deleted ${part}`);
     },
     [Symbol.asyncDispose]: () => file.close(),
   };
 }
 
-export const OTHER_DOWNLOAD = 'the file of another download of it exists';
+export const OTHER_DOWNLOAD = 'another download of this image already has a file in _base';
 
 /** Deletes the download file if it was left by a failed preparation. Never deletes a real download by Nova. */
 export async function removeDownloadLock(part: string): Promise<void> {

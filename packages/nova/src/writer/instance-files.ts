@@ -110,7 +110,7 @@ export function instanceFilesOf({ instancesPath }: Pick<NovaPaths, 'instancesPat
 /** Prevents path traversal, because IDs become path components. */
 function checkId(id: string): string {
   if (UUID.test(id)) return id;
-  throw badRequest(`${JSON.stringify(id)} is not a UUID in lower case`);
+  throw badRequest(`${JSON.stringify(id)} is not a lowercase UUID`);
 }
 
 export interface DiskInfo {

@@ -39,5 +39,5 @@ async function hasEmptyInstance(nova: NovaPaths, clock: Clock): Promise<boolean>
 export async function refuseKernel({ base }: BaseFiles): Promise<void> {
   if ((await lstat(base).catch(ignoreMissing))?.size !== 0) return;
   await rm(base, { force: true });
-  throw new WriterError('WRITER_NO_DOWNLOAD', `Nova uses ${basename(base)} as a kernel or a ramdisk`);
+  throw new WriterError('WRITER_NO_DOWNLOAD', `Nova is using ${basename(base)} as a kernel or a ramdisk`);
 }

@@ -7,7 +7,7 @@ import { ownDirectoryIn } from './instance-files.ts';
 import type { HostProblem } from './disk-writer.ts';
 import type { RunningNova } from './running-nova.ts';
 
-const PROPAGATE = 'Mount the directory of instances into its container with the propagation "rslave" or "rshared".';
+const PROPAGATE = 'Mount the instances directory into the container with "rslave" or "rshared" propagation.';
 
 /**
  * Finds the `quarry fuse` mount in this process's mount table. Accessing the mount point itself could block
@@ -30,14 +30,16 @@ export async function findReaderProblems(running: RunningNova, mount: Mount): Pr
   // download.
   if (!process) return [];
   if (!(await isReached(process.directory, mount)))
-    return [{ message: `the mount ${mount.path} does not reach nova-compute`, advice: PROPAGATE }];
+    return [{ message: `the mount ${mount.path} does not propagate to nova-compute`, advice: PROPAGATE }];
   const libvirt = await running.findLibvirt();
   if (libvirt === undefined) {
-    const advice = 'Start libvirt. A writer in a container needs the process ids of the host.';
-    return [{ message: 'the writer finds no libvirt, so it cannot check that QEMU can open lazy files', advice }];
+    const advice = "Start libvirt. If the disk writer runs in a container, it needs the host's PID namespace.";
+    return [
+      { message: 'the disk writer cannot find libvirt, so it cannot check that QEMU can open lazy files', advice },
+    ];
   }
   if (await isReached(libvirt, mount)) return [];
-  return [{ message: `the mount ${mount.path} does not reach libvirt`, advice: PROPAGATE }];
+  return [{ message: `the mount ${mount.path} does not propagate to libvirt`, advice: PROPAGATE }];
 }
 
 /**

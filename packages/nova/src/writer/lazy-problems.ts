@@ -14,7 +14,7 @@ import type { RunningNova } from './running-nova.ts';
 
 const DAY_SECONDS = 24 * 3600;
 const OTHERS_ENTER = 0o001;
-const ONLY_WHOLE = 'Guests start on whole base files here. Nothing needs a repair.';
+const ONLY_WHOLE = 'No action needed. Guests on this host boot from whole base files.';
 
 /** `root` is the directory that contains `/proc` and `/sys`. A missing file never causes a rejection. */
 export async function findLazyProblems(running: RunningNova, root = '/'): Promise<readonly LazyProblem[]> {
@@ -31,8 +31,8 @@ async function findSettingProblems({ usesRsync, instancesPath }: NovaConfig): Pr
   const problems: HostProblem[] = [];
   if (usesRsync)
     problems.push({
-      message: 'Nova copies base files with rsync, which skips links',
-      advice: 'Set remote_filesystem_transport=ssh in [libvirt].',
+      message: 'Nova copies base files with rsync, which skips symlinks',
+      advice: 'Set remote_filesystem_transport=ssh in the [libvirt] section of nova.conf.',
     });
   // Every nova-compute that uses the directory records its host name and a timestamp in seconds in this file.
   const times = await readFile(join(instancesPath, 'compute_nodes'), 'utf8')
@@ -48,13 +48,13 @@ async function findMountProblems(running: RunningNova, root: string): Promise<re
   const mount = await findLazyMount(baseDirectory, root);
   if (!mount) {
     const advice =
-      'Run "systemctl enable --now quarry-fuse". It needs FUSE. The log is in "journalctl -u quarry-fuse".';
-    return [{ message: 'quarry-fuse.service does not run', advice }];
+      'Run "systemctl enable --now quarry-fuse". The service requires FUSE. For the log, run "journalctl -u quarry-fuse".';
+    return [{ message: 'quarry-fuse.service is not running', advice }];
   }
   const directory = ownDirectoryIn(baseDirectory);
   const found = await stat(directory).catch(() => undefined); // another check reports a missing directory
   if (found && (found.mode & OTHERS_ENTER) === 0)
-    return [{ message: `QEMU cannot pass through ${directory}`, advice: `Run "chmod o+x ${directory}".` }];
+    return [{ message: `QEMU has no permission to traverse ${directory}`, advice: `Run "chmod o+x ${directory}".` }];
   return await findReaderProblems(running, mount);
 }
 
@@ -72,10 +72,13 @@ async function findConfinement(running: RunningNova, root: string): Promise<stri
   const read = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '');
   const libvirt = running.config().process && (await running.findLibvirt());
   const label = libvirt ? await read(join(libvirt, 'attr/current')) : '';
-  if (label.includes('(enforce)')) return 'AppArmor confines guests, and could deny them a file that becomes complete';
+  if (label.includes('(enforce)'))
+    return 'AppArmor confines guests, and could deny them access to a lazy file once it is complete';
   const mode = await read(join(root, 'sys/fs/selinux/enforce'));
   // A container may hide the SELinux mode. In that case, libvirt's security label still shows that the host uses
   // SELinux.
   const isEnforcing = mode === '' ? /^\w+_u:/.test(label) : mode.startsWith('1');
-  return isEnforcing ? 'SELinux is enforcing, and could end the reads of guests in an upgrade' : undefined;
+  return isEnforcing
+    ? "SELinux is enforcing, which could break guests' reads from lazy files during an upgrade"
+    : undefined;
 }

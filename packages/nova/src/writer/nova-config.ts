@@ -112,7 +112,7 @@ const NETWORK_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
 const SERVICE = 'quarry-writer.service';
 
 function permanent(message: string): HostProblem {
-  const advice = 'Nothing needs a repair. Nova still gets its images through the gateway, and converts them itself.';
+  const advice = 'No action needed. Nova still downloads its images through the gateway, and converts them itself.';
   return { message, advice, isPermanent: true };
 }
 
@@ -128,20 +128,20 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   if (unreadable.length > 0)
     add(
       `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
-      `Start nova-compute. Run the writer as its user and group (User= in ${SERVICE}), with the process ids of the host.`,
+      `Start nova-compute. Run the disk writer with the same user and group (User= in ${SERVICE}), in the host's PID namespace.`,
     );
   if (nova.otherDirectory !== undefined)
     add(
-      `nova-compute keeps base files in its ${nova.otherDirectory}, which is not ${nova.baseDirectory} of the writer`,
-      'Give the writer that directory of instances: mount it, or name it with "--nova-set instances_path=PATH".',
+      `nova-compute keeps base files in ${nova.otherDirectory}, which is not the same directory as the disk writer's ${nova.baseDirectory}`,
+      'Give the disk writer the same instances directory as nova-compute: mount it, or specify it with "--nova-set instances_path=PATH".',
     );
   if (imagesType !== 'qcow2') problems.push(permanent(`images_type is ${imagesType}`));
   if (!forceRawImages) problems.push(permanent('force_raw_images is False'));
-  if (verifiesSignatures) problems.push(permanent('Nova verifies signatures of images'));
+  if (verifiesSignatures) problems.push(permanent('Nova verifies image signatures'));
   if (!locksFiles)
     add(
       'disable_process_locking is on',
-      'Quarry recognises the downloads of Nova by its lock files. Remove this setting.',
+      "Quarry uses Nova's lock files to recognize its downloads. Remove this setting.",
     );
   return problems;
 }
@@ -159,7 +159,7 @@ export async function findHashProblems(root = '/'): Promise<readonly HostProblem
   // The file exists only on kernels that support FIPS mode.
   const fips = await readFile(join(root, 'proc/sys/crypto/fips_enabled'), 'utf8').catch(() => '');
   if (!fips.startsWith('1')) return [];
-  return [permanent('this host is in FIPS mode, so Nova has no MD5')];
+  return [permanent('this host is in FIPS mode, so Nova cannot use MD5')];
 }
 
 /** Returns the name of the path's file system if other hosts may also write to it, and undefined otherwise. */
@@ -176,7 +176,7 @@ export async function findUnfitFileSystem({ instancesPath, baseDirectory }: Nova
   if (network !== undefined) return `${instancesPath} is on ${network}`;
   // A daemon that runs as Nova's user needs no ACL, so a directory that is already set up is sufficient.
   if (supportsAcls(instancesPath) || (await isProvided(ownDirectoryIn(baseDirectory)))) return undefined;
-  return `the file system of ${instancesPath} has no POSIX ACLs`;
+  return `the file system of ${instancesPath} does not support POSIX ACLs`;
 }
 
 async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {
@@ -188,13 +188,16 @@ async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfi
     const ownUid = process.getuid?.();
     if (uid !== ownUid)
       return problem(
-        `${instancesPath} belongs to user ${uid}, but the writer runs as user ${ownUid}`,
-        `Set User= in ${SERVICE} to the user of nova-compute ("systemctl edit ${SERVICE}").`,
+        `${instancesPath} belongs to user ${uid}, but the disk writer runs as user ${ownUid}`,
+        `Set User= in ${SERVICE} to the user that runs nova-compute ("systemctl edit ${SERVICE}").`,
       );
     await access(instancesPath, constants.W_OK);
     await access(baseDirectory, constants.W_OK).catch(ignoreMissing);
     if (!(await isInside(baseDirectory, instancesPath)))
-      return problem(`${baseDirectory} is a link to another directory`, 'Mount the other directory there instead.');
+      return problem(
+        `${baseDirectory} is a symlink to another directory`,
+        'Mount the other directory at that path instead.',
+      );
     return [];
   } catch (error) {
     const code = errorCode(error) ?? String(error);
@@ -202,7 +205,7 @@ async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfi
       `cannot write to ${instancesPath}: ${code}`,
       code === 'EROFS'
         ? `Add ReadWritePaths=${instancesPath} to ${SERVICE} ("systemctl edit ${SERVICE}").`
-        : 'Check instances_path in the configuration of Nova, and the owner and mode of this directory.',
+        : "Check instances_path in Nova's configuration, and the owner and permissions of this directory.",
     );
   }
 }

@@ -177,12 +177,12 @@ async function lookAtBaseImage(
   if ((await findLockHolder(nova, files.base)) !== undefined) {
     if (!found && nova.limitsDownloads)
       throw refusedBySetting(
-        'the download of its base image may wait for this one, because Nova has max_concurrent_disk_ops',
+        'the download of the base image may be waiting for this one, because max_concurrent_disk_ops is set in Nova',
       );
     return { kind: 'locked' };
   }
   if (found) {
-    if (!found.isFile()) throw refused('its base image in _base is no regular file');
+    if (!found.isFile()) throw refused("the base image's file in _base is not a regular file");
     // If the base file were not raw, Nova's rebase would change the backing format in the disk's header, and with it
     // the data that the guest reads.
     await checkRaw(files.base, options);

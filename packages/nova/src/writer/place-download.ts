@@ -29,7 +29,7 @@ export async function placeDownload(
   const files = baseFilesOf(nova, image);
   const ofInstance = disk && instanceFilesOf(nova, disk.instance);
   const holder = await findLockHolder(nova, files.base);
-  if (holder === undefined) throw refused('Nova does not wait for it any more');
+  if (holder === undefined) throw refused('Nova is no longer waiting for this image');
   const { host } = await deps.running.learnFrom(holder);
   const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
   if (obstacle !== undefined) throw refused(obstacle);
@@ -63,7 +63,7 @@ export async function findAdditionObstacle(deps: PlaceDeps, files: BaseFiles): P
   const { running, placed } = deps;
   const [problem] = await findProblems(running.config());
   if (problem) return problem.message;
-  return placed.wasRejected(files) ? 'Nova has not used the base file of an earlier attempt' : undefined;
+  return placed.wasRejected(files) ? 'Nova did not use the base file from an earlier attempt' : undefined;
 }
 
 /** Returns a clause that explains why Nova's download cannot be replaced, or undefined if it can. */
@@ -77,9 +77,9 @@ export async function findDiskObstacle(nova: NovaPaths, instance: string): Promi
   const files = instanceFilesOf(nova, instance);
   const format = (await readDiskInfo(files))?.format;
   if (format === undefined) return 'Nova is not creating a disk for this instance';
-  if (format !== 'qcow2') return `Nova creates the disk as ${format}`;
-  if (await exists(files.disk)) return 'the instance has a disk';
+  if (format !== 'qcow2') return `Nova is creating the disk as ${format}`;
+  if (await exists(files.disk)) return 'the instance already has a disk';
   return (await isInside(files.directory, nova.instancesPath))
     ? undefined
-    : 'the directory of the instance is elsewhere';
+    : "the instance's directory is outside instances_path";
 }

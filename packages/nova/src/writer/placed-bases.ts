@@ -68,7 +68,7 @@ export function createPlacedBases(
       else if (inode !== undefined && inode === (await inodeOf(files.base))) await setMode(files.base, FILE_MODE);
       if (!(await exists(files.base))) {
         rejected.add(files.base);
-        logger.warn('Nova has not accepted a base file', { path: files.base });
+        logger.warn('Nova did not accept a base file that Quarry placed', { path: files.base });
       }
       await rm(files.mark, { force: true });
       return undefined;
@@ -98,7 +98,7 @@ export function createPlacedBases(
     },
     wasRejected: ({ base }) => rejected.has(base),
     async close(): Promise<void> {
-      closing.abort(new Error('the writer stops'));
+      closing.abort(new Error('the disk writer is stopping'));
       await Promise.all(watching);
     },
   };

@@ -21,7 +21,7 @@ export async function setAside(
   const details = await api.show(instance, { headers: tokens }, options);
   const newName = await findFreeName(`${disk}.quarry-stale`);
   if (!(await isStale(nova, disk, details))) throw refused('Nova may be using the disk');
-  if ((await stateOf(disk)) !== state) throw refused('the disk has changed');
+  if ((await stateOf(disk)) !== state) throw refused('the disk changed while it was being checked');
   await rename(disk, newName);
   await syncDirectory(directory);
 }

@@ -85,10 +85,10 @@ async function linkLazyFile(
   const target = lazyTargetOf(file.name);
   const path = join(await realpath(baseDirectory), target);
   await checkReadable(path, abortOptions).catch((error: unknown) => {
-    const message = `cannot read the lazy file. Does quarry-fuse.service run? ${messageOf(error).trim()}`;
+    const message = `cannot read the lazy file. Is quarry-fuse.service running? ${messageOf(error).trim()}`;
     throw new WriterError('WRITER_NO_LAZY_FILE', message);
   });
-  if ((await realpath(path)) !== path) throw refused(`${path} leads to another file`);
+  if ((await realpath(path)) !== path) throw refused(`${path} resolves to a different file`);
   await checkFile(path, file);
   await symlink(target, unfinished);
 }
@@ -99,5 +99,5 @@ async function checkFile(path: string, { name, rawBytes }: NamedFile): Promise<v
 }
 
 function badName(name: string): WriterError {
-  return badRequest(`${JSON.stringify(name)} is not the name of a base file`);
+  return badRequest(`${JSON.stringify(name)} is not a valid base file name`);
 }

@@ -83,7 +83,7 @@ export function createUnusedDisks(nova: NovaPaths, base: Pick<WatchDeps, 'clock'
     },
     snapshotOf: async (instance) => (await findUntouched(nova, instance))?.snapshot,
     async close() {
-      closing.abort(new Error('the writer stops'));
+      closing.abort(new Error('the disk writer is stopping'));
       await Promise.all(watching);
     },
   };
@@ -98,7 +98,7 @@ async function followDownload({ nova, clock, logger, signal }: WatchDeps, instan
     const hasFailed = async (): Promise<boolean> => (await stageOf(nova, image)) === 'failed';
     if ((await hasFailed()) && (await findUntouched(nova, instance)) && (await hasFailed())) {
       await rm(disk, { force: true });
-      logger.warn('deleted a prepared disk, because the download of Nova has failed', { instance, image });
+      logger.warn("deleted a prepared disk because Nova's download failed", { instance, image });
     }
   }
   await rename(unusedMark, placedMark).catch(ignoreMissing);
@@ -109,11 +109,13 @@ async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance
   const { header, baseImage = '' } = (await readMark(placedMark)) ?? {};
   const isPending = async (): Promise<boolean> => header !== undefined && header === (await headerOf(disk));
   for (let attempts = 0; await isPending(); attempts += 1) {
-    if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error('qemu-img does not remove its backing file');
+    if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error("qemu-img failed to remove the disk's backing file");
     if (await waitWhile(clock, isPending, { ...STEP, signal })) break;
-    logger.warn('Nova has not rebased a prepared disk, so the writer removes its backing file', { instance });
+    logger.warn('Nova did not rebase a prepared disk, so the disk writer is removing its backing file', { instance });
     const flattening = flatten(disk, baseFilesOf(nova, baseImage).base, { signal });
-    await flattening.catch((error: unknown) => logger.warn('cannot remove the backing file', { instance, error }));
+    await flattening.catch((error: unknown) =>
+      logger.warn('cannot remove the backing file of a prepared disk', { instance, error }),
+    );
   }
   // If the marker now belongs to a later disk, leave it to that disk's watcher.
   if ((await readMark(placedMark))?.header === header) await rm(placedMark, { force: true });

@@ -58,7 +58,7 @@ export async function writeDisk(
 /** @throws WriterError WRITER_REFUSED if the size is not a multiple of the sector size, or is too large */
 export function countClusters(virtualBytes: number): number {
   if (virtualBytes % SECTOR_BYTES !== 0 || virtualBytes > MAX_DISK_BYTES)
-    throw refused(`a disk cannot have ${virtualBytes} bytes`);
+    throw refused(`invalid disk size of ${virtualBytes} bytes`);
   return Math.ceil(virtualBytes / CLUSTER_BYTES);
 }
 
@@ -66,7 +66,7 @@ function checkClusters(clusters: Uint32Array, clusterCount: number): void {
   let isAscending = true;
   for (let i = 1; i < clusters.length; i += 1) isAscending &&= (clusters[i - 1] as number) < (clusters[i] as number);
   if (!isAscending || (clusters.at(-1) ?? -1) >= clusterCount)
-    throw badRequest('the clusters are not in ascending order, or lie outside of the disk');
+    throw badRequest('the clusters are not in ascending order, or are outside the disk');
 }
 
 /**
@@ -98,7 +98,7 @@ async function copyData(
     if (tail) await createRangeCopier().copy(file.fd, [tail], options);
     from = end;
   }
-  if (from < area.to) throw badRequest('the data of the disk ends too early');
+  if (from < area.to) throw badRequest("the disk's data is truncated");
   return isCloned;
 }
 
@@ -112,11 +112,11 @@ function planCopies(ranges: readonly FileRange[], area: DataArea) {
   let end = area.from;
   for (const { fd, position, length } of ranges) {
     if (![position, length].every((bytes) => Number.isSafeInteger(bytes) && bytes >= 0))
-      throw badRequest(`a file has no range of ${length} bytes at ${position}`);
-    if (end + length > area.to) throw badRequest('the request has more data than the disk');
+      throw badRequest(`invalid file range of ${length} bytes at offset ${position}`);
+    if (end + length > area.to) throw badRequest('the request contains more data than the disk');
     const tailBytes = length % CLUSTER_BYTES;
     const wholeBytes = length - tailBytes;
-    if (tailBytes > 0 && end + length < area.to) throw badRequest('a range ends within a cluster');
+    if (tailBytes > 0 && end + length < area.to) throw badRequest('a range ends in the middle of a cluster');
     whole.push({ fd, position, length: wholeBytes, to: end });
     if (tailBytes > 0) tail = { fd, position: position + wholeBytes, length: tailBytes, to: end + wholeBytes };
     end += length;
@@ -132,7 +132,7 @@ async function checkSources(ranges: readonly FileRange[]): Promise<void> {
   for (const [fd, ofFile] of Map.groupBy(ranges, (range) => range.fd)) {
     const stats = await promisify(fstat)(fd);
     if (!stats.isFile() || ofFile.some(({ position, length }) => position + length > stats.size))
-      throw badRequest('a range does not lie in a regular file');
+      throw badRequest('a range is not within a regular file');
   }
 }
 

@@ -102,7 +102,7 @@ async function withRequest<Result>(
   signal?.addEventListener('abort', stop, { once: true });
   // Only calls with a signal keep Nova waiting, so only they time out. Other calls can wait for a disk writer that is
   // restarting.
-  const onSilence = (): void => void request.destroy(new Error(`it was silent for ${formatDuration(silenceMs)}`));
+  const onSilence = (): void => void request.destroy(new Error(`nothing received for ${formatDuration(silenceMs)}`));
   if (signal) request.setTimeout(silenceMs, onSilence);
   try {
     return await exchange(request, { signal: ended.signal });
@@ -117,7 +117,7 @@ async function withRequest<Result>(
 }
 
 function unreachable({ socketPath }: Pick<Connection, 'socketPath'>, cause: unknown): WriterError {
-  const message = `quarry writer does not answer at ${socketPath}: ${messageOf(cause)}`;
+  const message = `no response from quarry writer at ${socketPath}: ${messageOf(cause)}`;
   return new WriterError('WRITER_UNREACHABLE', message, { cause });
 }
 
@@ -134,7 +134,9 @@ async function openChannel(connection: Connection, options: AbortOptions): Promi
   const upgrade = (request: ClientRequest): Promise<number> =>
     new Promise<Socket>((resolve, reject) => {
       request.on('upgrade', (_, socket) => resolve(socket)).on('error', reject);
-      request.on('response', () => reject(new Error('it has an older version. Restart quarry-writer.service')));
+      request.on('response', () =>
+        reject(new Error('the disk writer is running an older version. Restart quarry-writer.service')),
+      );
       request.end();
     }).then(detachSocket);
   const socketFd = await withRequest(connection, head, upgrade, options);
@@ -143,7 +145,7 @@ async function openChannel(connection: Connection, options: AbortOptions): Promi
     name,
     send(fd) {
       // The number of a closed descriptor is soon reused, so sending now could reach an unrelated connection.
-      if (!isOpen) throw new Error('the request has ended');
+      if (!isOpen) throw new Error('the request to the disk writer has already ended');
       try {
         sendMessage(socketFd, { data: Buffer.alloc(1), fd });
       } catch (cause) {

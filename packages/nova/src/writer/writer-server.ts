@@ -84,7 +84,7 @@ function createChannels() {
     },
     take: (name: string): number => {
       const socket = sockets.get(`/${name}`);
-      if (!socket || socket.destroyed) throw badRequest('the request has no channel for the descriptors of its disk');
+      if (!socket || socket.destroyed) throw badRequest("the request has no channel for its disk's file descriptors");
       return detachSocket(socket);
     },
   };
@@ -106,13 +106,13 @@ export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeat
     const exchange = { body: request, takeChannel: channels.take, requestBatch: sending(NEXT) };
     try {
       const call = Object.hasOwn(calls, path) ? calls[path] : undefined;
-      if (!call) throw badRequest(`there is no request ${path}`);
+      if (!call) throw badRequest(`unknown request ${path}`);
       const result = await call(writer, Object.fromEntries(new URLSearchParams(query)), exchange, options);
       response.end(`${JSON.stringify({ result })}\n`);
     } catch (error) {
       const code = codeOf(error);
       if ((code === 'WRITER_FAILED' || code === 'WRITER_DISK_FULL') && !left.signal.aborted)
-        logger.error('a request failed', { path, error });
+        logger.error('cannot complete a request from the daemon', { path, error });
       response.end(`${JSON.stringify({ error: { code, message: messageOf(error) } })}\n`);
     }
   };

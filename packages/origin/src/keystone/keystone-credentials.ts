@@ -38,7 +38,10 @@ export async function readCredentials(
   return credentialsFrom((name) => {
     const variable = variables.get(name);
     if (!variable || variable.value !== undefined) return variable?.value;
-    throw bad(path, `line ${variable.line} (${name}) needs a shell. Write the value itself, in single quotes`);
+    throw bad(
+      path,
+      `line ${variable.line} (${name}) needs a shell to evaluate it. Write the literal value in single quotes`,
+    );
   }, path);
 }
 
@@ -63,7 +66,7 @@ async function readOwn(path: string): Promise<string> {
     return await readFile(path, 'utf8');
   } catch (cause) {
     if (cause instanceof OriginError) throw cause;
-    throw bad(path, `cannot read it (${errorCode(cause) ?? String(cause)})`, cause);
+    throw bad(path, `cannot read the file (${errorCode(cause) ?? String(cause)})`, cause);
   }
 }
 
@@ -78,14 +81,15 @@ function readSourced(openrc: string, sourced: string): string | undefined {
     text = statSync(path).isFile() ? readFileSync(path, 'utf8') : '';
   } catch (cause) {
     if (errorCode(cause) === 'ENOENT') return undefined;
-    throw bad(openrc, `cannot read ${path}, which it names (${errorCode(cause) ?? String(cause)})`, cause);
+    throw bad(openrc, `cannot read the sourced file ${path} (${errorCode(cause) ?? String(cause)})`, cause);
   }
   if (SECRET.test(text)) checkPrivate(path, statSync(path));
   return text;
 }
 
 function checkPrivate(path: string, { mode }: { readonly mode: number }): void {
-  if ((mode & 0o077) !== 0) throw bad(path, 'other users may read it. Run "chmod 600" on it, and change the password');
+  if ((mode & 0o077) !== 0)
+    throw bad(path, 'the file is accessible to other users. Run "chmod 600" on it, and change the password');
 }
 
 /**
@@ -154,7 +158,7 @@ function withVersion(text: string, where: string): string {
   const url = text.replace(/\/+$/, '');
   if (!URL.canParse(url) || !/^https?:$/.test(new URL(url).protocol))
     throw bad(where, 'OS_AUTH_URL is not a URL. Example: https://controller:5000/v3');
-  if (url.endsWith('/v2.0')) throw bad(where, 'OS_AUTH_URL is the one of API v2.0. Quarry needs v3');
+  if (url.endsWith('/v2.0')) throw bad(where, 'OS_AUTH_URL points to Keystone API v2.0, but Quarry needs v3');
   return url.endsWith('/v3') ? url : `${url}/v3`;
 }
 

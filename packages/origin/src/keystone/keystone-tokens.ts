@@ -66,7 +66,7 @@ export function createKeystoneTokens(
       if (response.status !== httpStatus.created) {
         await response.discard(); // never expose the body, which could contain the password
         if (response.status !== httpStatus.unauthorized) throw statusError(response.status, what, { authUrl });
-        const message = `${what}: Keystone rejects the credentials (HTTP 401)`;
+        const message = `${what}: Keystone rejected the credentials (HTTP 401)`;
         const error = new OriginError('ORIGIN_UNAUTHORIZED', message, { details: { authUrl } });
         refusal = { identity: asIdentity, untilMs: requestedAtMs + originDefaults.refusedMs, error };
         throw error;
@@ -76,7 +76,7 @@ export function createKeystoneTokens(
         await response.discard();
         throw new OriginError(
           'ORIGIN_BAD_RESPONSE',
-          `${what}: the answer has no token. Check that OS_AUTH_URL is the one of Keystone`,
+          `${what}: the response contains no token. Check that OS_AUTH_URL points to Keystone`,
         );
       }
       const lifeMs = lifeOf(await readJson(response, what, 'Keystone'));

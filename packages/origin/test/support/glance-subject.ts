@@ -59,7 +59,7 @@ export async function failureOf(
   work: Promise<unknown>,
 ): Promise<Error & { code: string; canRetry: boolean; details: object }> {
   const error = await work.then(
-    () => expect.fail('it did not reject'),
+    () => expect.fail('expected the promise to reject'),
     (reason: unknown) => reason as Error & { code: string; canRetry: boolean; details: object },
   );
   expect(inspect(error, { depth: 20, showHidden: true }) + JSON.stringify(error)).not.toContain(SECRET);

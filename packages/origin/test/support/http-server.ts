@@ -61,7 +61,7 @@ export async function startRawServer(serve: (socket: Socket, request: string) =>
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     requests: [],
-    requested: () => Promise.reject(new Error('a raw server does not count')),
+    requested: () => Promise.reject(new Error('a raw server does not count requests')),
     async close() {
       for (const socket of sockets) socket.destroy();
       server.close();

@@ -75,7 +75,7 @@ export async function followPins(deps: FollowDeps, tasks: readonly PinTask[], op
         if (until === 'requested' || !own.some(isOpenTask)) return;
       } catch (error) {
         if (signal.aborted) return;
-        logger.debug('a host did not answer a request for pins', { peer: host, code: errorCode(error) });
+        logger.debug('a host did not respond to a pin request', { peer: host, code: errorCode(error) });
         if (clock.now() - answeredMs >= TIMEOUT_MS) return giveUp(own);
       }
       if (!(await sleepUnlessAborted(clock, Math.max(0, nextMs - clock.now()), { signal }))) return;
@@ -96,7 +96,7 @@ export async function removePins(deps: FollowDeps, host: PeerId, names: readonly
       const { pins } = await requestPins(host, { remove: names, waitMs: POLL_MS }, {});
       if (!pins.some(({ state }) => state === 'ending')) return pins.length === 0;
     } catch (error) {
-      logger.debug('a host did not answer a request to end pins', { peer: host, code: errorCode(error) });
+      logger.debug('a host did not respond to a pin removal request', { peer: host, code: errorCode(error) });
     }
     await clock.sleep(Math.max(0, nextMs - clock.now()));
   }
@@ -118,6 +118,6 @@ function update(task: PinTask, status: PinStatus): void {
 function giveUp(tasks: readonly PinTask[]): void {
   for (const task of tasks.filter(isOpenTask)) {
     task.state = 'unreachable';
-    task.reason = `no answer for ${TIMEOUT_MS / 1000} s`;
+    task.reason = `no response for ${TIMEOUT_MS / 1000} s`;
   }
 }

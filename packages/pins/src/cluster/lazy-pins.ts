@@ -139,6 +139,6 @@ async function requestFromSeeders(deps: LazyPinsDeps, request: (seeder: PeerId) 
   const results = await Promise.allSettled(seeders.map(request));
   const failures = results.filter((result) => result.status === 'rejected');
   for (const { reason } of failures)
-    deps.logger.debug('a seeder did not answer about the pin of a raw image', { code: errorCode(reason) });
+    deps.logger.debug('a seeder did not respond to a pin request for a raw image', { code: errorCode(reason) });
   return seeders.length > 0 && failures.length === 0;
 }

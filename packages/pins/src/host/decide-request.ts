@@ -24,18 +24,18 @@ export function findObstacle(
   host: HostFacts,
 ): string | undefined {
   const { requester, maxPins } = ownerRules[owner];
-  if (requester === 'none') return 'only a command on this host makes such a pin';
-  if (requester === 'member' && !host.isSeeder) return 'only a seeder takes such a pin';
+  if (requester === 'none') return 'this kind of pin can only be created by a command on this host';
+  if (requester === 'member' && !host.isSeeder) return 'only a seeder accepts this kind of pin';
   if (requester === 'trusted' && !from.isTrusted)
-    return 'only a seeder can request such a pin. Run the command on a seeder';
-  if (host.pinCount >= maxPins) return `this host takes at most ${maxPins} such pins`;
+    return 'only a seeder can request this kind of pin. Run the command on a seeder';
+  if (host.pinCount >= maxPins) return `this host accepts at most ${maxPins} pins of this kind`;
   // A lazy pin retains a raw image that the seeder already has, so the signature and the image's state are irrelevant.
   if (owner === 'lazy') return undefined;
   // A draining host already has any snapshot that it has just shelved. Accepting that pin lets the seeder move the
   // snapshot to another host like any other replica.
-  if (host.isDraining && shelvedOn?.host !== host.self) return 'this host takes no new images';
-  if (isRawImage(record.ref)) return 'only a lazy file pins a raw image';
-  if (!host.isSigned(record)) return 'no seeder of this cluster has signed the image';
+  if (host.isDraining && shelvedOn?.host !== host.self) return 'this host is not accepting new images';
+  if (isRawImage(record.ref)) return 'a raw image can only be pinned by a lazy file';
+  if (!host.isSigned(record)) return 'the image is not signed by a seeder of this cluster';
   if (host.hasTombstone(record)) return 'the image was deleted';
   return undefined;
 }

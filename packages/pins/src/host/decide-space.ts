@@ -46,7 +46,7 @@ export function findLackOfSpace(
     const counted = others.filter(counts);
     const bytes = totalBytesOf(unionOf([added, ...counted]));
     if (bytes <= maxBytes || bytes <= totalBytesOf(unionOf(counted))) return undefined;
-    return `${what} may take ${formatBytes(maxBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
+    return `${what} are limited to ${formatBytes(maxBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
   };
   if (added.payer === undefined) return check('pins', maxPinnedBytes, ({ isReplica }) => !isReplica);
   return (

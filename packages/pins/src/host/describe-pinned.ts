@@ -49,7 +49,7 @@ export async function findPinned(deps: DescribeDeps, { pin, record, signal }: Pi
   if (!record) {
     const listed = await findListed(deps, pin);
     if (listed) return listed;
-    throw refusal('the image was deleted, or only an earlier cluster key has signed it');
+    throw refusal('the image was deleted, or is signed only with a previous cluster key');
   }
   const options = { record, searchMs: SEARCH_MS, signal };
   const { found, reason } = await findImage({ ...deps, origin: undefined }, record.ref, options);

@@ -52,7 +52,7 @@ export async function readBaseAhead(
 ): Promise<void> {
   const reading = readBaseFile(image, { pace, signal }).catch((error: unknown) => {
     if (signal.aborted || ['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) return;
-    logger.info('cannot read a base file of Nova in advance', { image, error });
+    logger.info('cannot scan a Nova base file in advance', { image, error });
   });
   await within(clock, waitMs, signal, (options) => unlessAborted(reading, options)).catch(() =>
     signal.throwIfAborted(),
@@ -131,7 +131,7 @@ async function listBaseImage(deps: BaseDeps, image: ImageRef, options: Abortable
     return rawImage;
   } catch (error) {
     options.signal.throwIfAborted();
-    deps.logger.info('cannot get the record of a base image', { image, error });
+    deps.logger.info('cannot fetch the image record of a base image', { image, error });
     return undefined;
   }
 }
@@ -160,7 +160,7 @@ async function takeFromBaseFile(deps: BaseDeps, wanted: WantedPacks, { diskPace 
     }
   } catch (error) {
     options.signal.throwIfAborted();
-    deps.logger.info('cannot use a base file of Nova, so its chunks come from other hosts', {
+    deps.logger.info('cannot use a Nova base file; fetching its chunks from other hosts', {
       image: baseImage,
       error,
     });

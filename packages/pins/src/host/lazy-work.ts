@@ -66,7 +66,7 @@ async function findWholeRawImage(
     (await findListed({ catalog, trust }, pin)) ?? restored().find(({ manifest }) => manifest.id === pin.manifest);
   const isProven = found && record && isRawImage(record.ref) && isOfImage(found.record)(record);
   if (isProven && isAllPresent(cache, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
-  throw refusal('this seeder does not have the whole raw image');
+  throw refusal('this seeder does not have the complete raw image');
 }
 
 /** Counts every chunk of the packs, because a pin retains entire packs, including chunks that arrive later. */

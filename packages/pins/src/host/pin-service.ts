@@ -44,7 +44,7 @@ const OUTLIVED_EVERY_MS = 3_600_000;
 /** All hosts awaiting approval count as a single requester, because one join token can create any number of them. */
 const WAITING_HOSTS = 'waiting';
 const DELETED = 'the image was deleted';
-const EVICTED = 'this host needed the disk space';
+const EVICTED = 'evicted to free disk space on this host';
 
 /**
  * Invariants:
@@ -82,7 +82,7 @@ export class PinService {
   }
 
   async close(): Promise<void> {
-    this.#closing.abort(new Error('the daemon stops'));
+    this.#closing.abort(new Error('the daemon is shutting down'));
     this.#stopListening();
     await this.#checking;
     await Promise.all([...Array.from(this.#pins.values(), (running) => running.stop()), ...this.#endings]);
@@ -103,7 +103,9 @@ export class PinService {
     const removed = request.remove.flatMap((name) => this.#remove(name, from) ?? []);
     const added: RunningPin[] = [];
     const forbidden = request.remove.filter((name) => !mayChange(name, from));
-    const refused = forbidden.map((name) => refusedStatus(ownedBy(name, from), 'the requester may not end this pin'));
+    const refused = forbidden.map((name) =>
+      refusedStatus(ownedBy(name, from), 'the requester is not allowed to remove this pin'),
+    );
     for (const decided of await Promise.all(request.add.map((wanted) => this.#add(wanted, from))))
       if (decided instanceof RunningPin) added.push(decided);
       else refused.push(decided);
@@ -134,7 +136,9 @@ export class PinService {
 
   /** Removes the operator pin of an image. Resolves to true if there was one. */
   async unpinLocal(image: ImageRef): Promise<boolean> {
-    return (await this.#endAll(({ pin }) => pin.owner === 'operator' && pin.image === image, 'it was removed')) > 0;
+    return (
+      (await this.#endAll(({ pin }) => pin.owner === 'operator' && pin.image === image, 'the pin was removed')) > 0
+    );
   }
 
   /** Removes the pins that depend on these image records. Must be called before the records are deleted. */
@@ -203,7 +207,7 @@ export class PinService {
     const pin = ownedBy(name, from);
     const running = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
     if (!running) return undefined;
-    const ending = this.#end(running, 'its owner has ended it');
+    const ending = this.#end(running, 'the pin was removed by its owner');
     running.isReported = true;
     if (pin.owner === 'shelve') void ending.then(() => this.#deleteCopy(pin.image));
     return running;
@@ -216,7 +220,9 @@ export class PinService {
   async #deleteCopy(image: ImageRef): Promise<void> {
     const { deleteCopy, logger } = this.#deps;
     if (this.#live().some(({ pin }) => pin.image === image)) return;
-    await deleteCopy(image).catch((error: unknown) => logger.error('could not delete an image', { image, error }));
+    await deleteCopy(image).catch((error: unknown) =>
+      logger.error('cannot delete an unpinned snapshot', { image, error }),
+    );
   }
 
   #create(pin: Pin, record: ImageRecord | undefined): RunningPin {
@@ -289,7 +295,9 @@ export class PinService {
       await this.#check();
       if (clock.now() - outlivedAtMs < OUTLIVED_EVERY_MS) continue;
       outlivedAtMs = clock.now();
-      await this.#reportOutlived().catch((error: unknown) => logger.warn('cannot read the images of pins', { error }));
+      await this.#reportOutlived().catch((error: unknown) =>
+        logger.warn('cannot read the image records of pins', { error }),
+      );
     }
   }
 
@@ -303,11 +311,12 @@ export class PinService {
 
   async #check(): Promise<void> {
     const { clock, logger } = this.#deps;
-    await this.#load().catch((error: unknown) => logger.warn('cannot read the pins of the cache', { error }));
+    await this.#load().catch((error: unknown) => logger.warn('cannot load the saved pins from the cache', { error }));
     for (const running of this.#pins.values()) {
       if (running.state === 'refused' && running.stateAgeMs > KEEP_REFUSAL_MS) this.#forget(running);
-      else if (running.pin.untilMs <= clock.wallMs()) void this.#end(running, 'its time has passed');
-      else if (this.#deps.isExpelled(running.pin.requester)) void this.#end(running, 'its host has left the cluster');
+      else if (running.pin.untilMs <= clock.wallMs()) void this.#end(running, 'the pin has expired');
+      else if (this.#deps.isExpelled(running.pin.requester))
+        void this.#end(running, 'the requesting host has left the cluster');
       else if (this.#isDeleted(running)) void this.#end(running, DELETED);
       else if (running.retryAtMs <= clock.now()) running.retry();
     }
@@ -327,7 +336,7 @@ export class PinService {
     const { found, lostKeys } = await this.#table.load();
     for (const key of lostKeys) {
       const running = this.#pins.get(key);
-      if (running) void this.#end(running, 'the cache of this host has failed');
+      if (running) void this.#end(running, "this host's cache has failed");
     }
     const graceUntilMs = this.#deps.clock.wallMs() + RENEWAL_GRACE_MS;
     for (const { pin } of found) {

@@ -51,9 +51,9 @@ export function createRawImageSearch(deps: RawImageSearchDeps): RawImageSearch {
     };
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       const outcome = await polling.run(poll, { signal });
-      if (outcome === undefined) throw new Error('no seeder has made it');
+      if (outcome === undefined) throw new Error('no seeder has built the raw image');
       if (outcome !== 'working') return outcome;
-      if (clock.now() + pauseMs > untilMs) throw new Error('a seeder is still making it');
+      if (clock.now() + pauseMs > untilMs) throw new Error('a seeder is still building the raw image');
       await clock.sleep(pauseMs, { signal });
     }
   };
@@ -87,7 +87,7 @@ async function askSeeder(
     return (await swarm.askSeeder(peer, request, { signal })).state;
   } catch (error) {
     signal.throwIfAborted();
-    logger.debug('a seeder did not answer about a raw image', {
+    logger.debug('a seeder did not respond to a raw image request', {
       image: request.key.ref,
       peer,
       code: errorCode(error),

@@ -25,7 +25,7 @@ const MAX_RETRY_MS = 3_600_000;
 /** A renewal is persisted only if it changes the expiry by more than this fraction of the remaining lifetime. */
 const MIN_SAVED_CHANGE = 1 / 64;
 const NO_SOURCE =
-  'no host or seeder has sent the missing chunks, and a pin cannot read Glance. Nova can still get the image from there';
+  'no host or seeder sent the missing chunks, and a pin cannot read from Glance. Nova can still download the image from Glance';
 
 export class RunningPin {
   readonly key: string;
@@ -109,7 +109,7 @@ export class RunningPin {
   }
 
   #begin(after?: Promise<void>): void {
-    this.#stopping.abort(new Error('another attempt begins'));
+    this.#stopping.abort(new Error('superseded by a new attempt'));
     this.#stopping = new AbortController();
     const { signal } = this.#stopping;
     this.retryAtMs = Infinity;
@@ -147,7 +147,7 @@ export class RunningPin {
   /** Stops the work, but leaves the saved pin in place for the next daemon start. */
   stop(): Promise<void> {
     this.#hasEnded = true;
-    this.#stopping.abort(new Error('the daemon stops'));
+    this.#stopping.abort(new Error('the daemon is shutting down'));
     return this.settled;
   }
 
@@ -169,7 +169,7 @@ export class RunningPin {
         this.#setState('ending', messageOf(error));
         return await this.#remove(messageOf(error));
       }
-      if (this.#failures === 0) logger.warn('cannot complete a pin. Quarry tries again later', { owner, image, error });
+      if (this.#failures === 0) logger.warn('cannot complete a pin; will retry later', { owner, image, error });
       this.#planRetry();
       this.#setState('failed', codesOf(error).includes('SWARM_NO_SOURCE') ? NO_SOURCE : messageOf(error));
     }

@@ -72,7 +72,7 @@ export class SnapshotWork implements PinWork {
     const noteLack = (lack: string) => (error: unknown) => {
       signal.throwIfAborted();
       if (remark === undefined) job.repeatLater();
-      remark ??= `this copy lacks ${lack}: ${messageOf(error)}`;
+      remark ??= `this replica is missing ${lack}: ${messageOf(error)}`;
     };
     const rawImage = await this.#copyRawImage(job, file).catch(
       noteLack('the raw image, so a fast unshelve needs a seeder'),
@@ -103,7 +103,7 @@ export class SnapshotWork implements PinWork {
     const { diskPace: pace } = this.#basePolicy;
     await unpackRawImage(this.#deps, { file, rawImage }, { pace, signal }).catch((error: unknown) => {
       signal.throwIfAborted();
-      this.#deps.logger.debug('cannot unpack a raw image, so it comes from other hosts', {
+      this.#deps.logger.debug('cannot unpack a raw image locally; fetching it from other hosts', {
         image: job.pin.image,
         error,
       });
@@ -143,9 +143,9 @@ export class SnapshotWork implements PinWork {
       this.#describing.run(() => findNeeds(this.#deps, found, publicPacksOf(found.manifest), { signal }), { signal });
     const needs = unionOf(await Promise.all(forms.map(describe)));
     const capacity = await job.readCapacity();
-    if (capacity.isVacating) throw new Error('this host is drained, or its cache disk fails');
+    if (capacity.isVacating) throw new Error('this host is draining, or its cache disk is failing');
     if (!keepsBase(sumOf(packSizesOf(needs).values()), capacity.capacityWithBasesBytes))
-      throw new Error('they would take more than half of the room for copies. Raise cache.maxBytes');
+      throw new Error('they would use more than half of the replica capacity. Raise cache.maxBytes');
     await job.save([...new Set([...job.savedPacks(), ...packs])]);
     await fillBase(this.#deps, { snapshot: pin.image, baseImage: pin.baseImage, needs }, this.#basePolicy, { signal });
     // Mark the shared packs as recently used so that they are evicted last. A full cache evicts pinned packs in LRU

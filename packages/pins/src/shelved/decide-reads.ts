@@ -61,7 +61,7 @@ export function decideReads<T extends Snapshot>(
   const maxCapacityBytes = hosts.reduce((max, { capacityBytes }) => Math.max(max, capacityBytes), 0);
   const explain = ({ bytes }: Snapshot): Unready => ({
     reason: 'no-capacity',
-    detail: bytes > maxCapacityBytes ? 'it is larger than the room of each host' : undefined,
+    detail: bytes > maxCapacityBytes ? 'the snapshot exceeds the capacity of every host' : undefined,
     missingCacheBytes: Math.ceil((missingBytes * bytes) / Math.max(1, leftBytes) / pinnedPart),
   });
   return {

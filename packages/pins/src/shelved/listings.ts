@@ -103,7 +103,7 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
       } catch (error) {
         signal.throwIfAborted();
         listing.isAnswering = false;
-        logger.debug('a host did not list its pins', { peer, code: errorCode(error) });
+        logger.debug('a host did not respond to a pin listing request', { peer, code: errorCode(error) });
       }
     },
   };

@@ -116,7 +116,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     counting ??= within(clock, COUNT_TIMEOUT_MS, closing.signal, count)
       .catch((error: unknown) => {
         last = undefined;
-        logger.debug('cannot count the shelved snapshots that are ready', { error });
+        logger.debug('cannot compute the readiness of shelved snapshots', { error });
       })
       .finally(() => (counting = undefined));
     const running = counting;
@@ -170,9 +170,10 @@ function caveatOf(isListed: boolean, bases: readonly GlanceSnapshot[]): string |
   const baseBytes = sumOf(bases.map(({ imageBytes }) => imageBytes));
   if (bases[0])
     sentences.push(
-      `No cache has ${counted(bases.length, 'private base image')} (${formatBytes(baseBytes)}). A host without the base file reads it from the store, unless you run "quarry prefetch ${bases[0].ref} --replicas 2"`,
+      `Missing from all caches: ${counted(bases.length, 'private base image')} (${formatBytes(baseBytes)}). A host without the base file will read it from the Glance store unless you run "quarry prefetch ${bases[0].ref} --replicas 2"`,
     );
-  if (!isListed) sentences.push('Glance may have more snapshots: this seeder has no recent list (watch.everyMs)');
+  if (!isListed)
+    sentences.push('Glance may have more snapshots, because this seeder has no recent image list (see watch.everyMs)');
   return sentences.length > 0 ? sentences.join('. ') : undefined;
 }
 

@@ -149,7 +149,7 @@ export class SeederReads {
       }
       return answer;
     } catch (error) {
-      logger.debug('a seeder did not answer about a copy', { image: key.ref, error });
+      logger.debug('a seeder did not respond to a replication request', { image: key.ref, error });
       return undefined;
     }
   }

@@ -186,7 +186,7 @@ export class ShelvedReplicas {
       return this.#round({ signal });
     };
     await this.#rounds.run(round).catch((error: unknown) => {
-      if (!signal.aborted) this.#deps.logger.warn('cannot check the copies of shelved snapshots', { error });
+      if (!signal.aborted) this.#deps.logger.warn('cannot reconcile the replicas of shelved snapshots', { error });
     });
   }
 

@@ -121,7 +121,8 @@ async function copyBlock(targetFd: number, { to, sources }: Block, buffer: Uint8
   for (const { fd, position, length } of sources)
     for (let done = 0; done < length; ) {
       const { bytesRead } = await readAt(fd, buffer, filled, length - done, position + done);
-      if (bytesRead === 0) throw Object.assign(new Error('a file ends within a copied range'), { code: 'ENODATA' });
+      if (bytesRead === 0)
+        throw Object.assign(new Error('unexpected end of file within the range being copied'), { code: 'ENODATA' });
       done += bytesRead;
       filled += bytesRead;
     }

@@ -60,12 +60,13 @@ export function describeShelved(shelved: ShelvedBytes, storeBytes: number): stri
   const { baseImageBytes, changedBytes, lostBytes, allowedBytes } = shelved;
   // Hosts may already have part of the base image cached, so the store can send less than the full base image.
   const beyondBaseBytes = Math.max(0, storeBytes - baseImageBytes);
-  const percentOf = (bytes: number): string => `${((100 * beyondBaseBytes) / bytes).toFixed(2)} %`;
-  const lost = lostBytes > 0 ? `, which is ${percentOf(lostBytes)} of the ${formatBytes(lostBytes)} of dead hosts` : '';
-  const verdict = storeBytes <= allowedBytes ? 'within' : 'MORE than';
+  const percentOf = (bytes: number): string => `${((100 * beyondBaseBytes) / bytes).toFixed(2)}%`;
+  const lost =
+    lostBytes > 0 ? `, or ${percentOf(lostBytes)} of the ${formatBytes(lostBytes)} shelved on dead hosts` : '';
+  const verdict = storeBytes <= allowedBytes ? 'within' : 'ABOVE';
   return (
-    `the store sent ${formatBytes(storeBytes)}, ${verdict} the allowed ${formatBytes(allowedBytes)}: ` +
-    `one copy of the base image (${formatBytes(baseImageBytes)}), ` +
-    `and ${percentOf(changedBytes)} of the ${formatBytes(changedBytes)} that guests have changed${lost}`
+    `read ${formatBytes(storeBytes)} from the Glance store, ${verdict} the target of ` +
+    `${formatBytes(allowedBytes)}: the base image once (${formatBytes(baseImageBytes)}), plus ` +
+    `${percentOf(changedBytes)} of the ${formatBytes(changedBytes)} of changed blocks${lost}`
   );
 }

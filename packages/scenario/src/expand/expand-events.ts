@@ -82,10 +82,7 @@ export function expandFaults(scenario: Scenario, hostCount: number, scales: Scal
       const from = fault.kind === 'kill' ? [...alive] : Array.from({ length: hostCount }, (_, host) => host);
       const count = countOf(share, hostCount);
       if (count > from.length)
-        throw impossible(
-          scenario,
-          `faults[${i}] wants ${count} hosts, but only ${from.length} are there to choose from`,
-        );
+        throw impossible(scenario, `faults[${i}] requires ${count} hosts, but only ${from.length} are available`);
       const hosts = shuffled(from, random).slice(0, count);
       return hosts.toSorted((a, b) => a - b);
     };

@@ -114,7 +114,8 @@ export function withShelvingHosts(
     const takers = new Set(unshelvesOf.get(index)?.map(({ host }) => host));
     const others = loads.filter(({ host }) => !takers.has(host));
     const [chosen] = shuffled(others, random).toSorted((a, b) => a.shelves - b.shelves);
-    if (!chosen) throw impossible(scenario, `all hosts unshelve "${image.name}", so no other host can have shelved it`);
+    if (!chosen)
+      throw impossible(scenario, `every host unshelves "${image.name}", so no other host can have shelved it`);
     chosen.shelves += 1;
     return { ...image, shelvedOn: chosen.host };
   });
@@ -157,7 +158,7 @@ function* placements(
   const members = of.sets.get(table.images) ?? [];
   const all = Array.from({ length: hostCount }, (_, host) => host);
   if (table.where === 'scattered' && table.copies > hostCount) {
-    const problem = `"${table.images}" shall be cached in ${table.copies} copies, but the storm has only ${hostCount} hosts`;
+    const problem = `"${table.images}" requires ${table.copies} cached replicas, but the scenario has only ${hostCount} hosts`;
     throw impossible(scenario, problem, { images: table.images, copies: table.copies, hosts: hostCount });
   }
   const draw = (): number[] => shuffled(all, random).slice(0, table.copies);

@@ -29,12 +29,13 @@ export interface ExpandOptions {
 export function expandScenario(scenario: Scenario, options: ExpandOptions): Storm {
   const { seed } = options;
   const count = options.nodes ?? scenario.hosts.count;
-  if (!Number.isInteger(count) || count < 1) throw impossible(scenario, `a storm has at least one host, not ${count}`);
+  if (!Number.isInteger(count) || count < 1)
+    throw impossible(scenario, `the host count must be at least 1, not ${count}`);
   if (options.link !== undefined && !(options.link > 0 && options.link < Infinity))
-    throw impossible(scenario, `a node link has a rate above 0 and below Infinity, not ${options.link}`);
+    throw impossible(scenario, `the host link rate must be positive and finite, not ${options.link}`);
   const { scale = 1 } = options;
   if (!(scale > 0 && scale < Infinity))
-    throw impossible(scenario, `images are scaled by a number above 0, not by ${scale}`);
+    throw impossible(scenario, `the image scale must be a positive number, not ${scale}`);
   const links = linkScales(scenario, options.link);
   const of = expandImages(scenario, { hostCount: count, scale, seed });
   const largest = Math.max(...of.images.map((image) => lengthOf(image.runs))) * limits.fixedChunkBytes;
@@ -72,7 +73,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
   if (boundMs === Infinity)
     throw impossible(
       scenario,
-      'no host has all of the unshelved images. Add a seeder or a readable origin, or cache the images',
+      'some unshelved image data has no source. Add a seeder or a readable origin, or cache the images',
     );
   const withBound = { ...scales, boundMs };
   const faults = [...deaths, ...expandFaults(scenario, count, withBound, seed)];
@@ -104,7 +105,10 @@ function expandHosts(scenario: Scenario, count: number, scales: Scales, seed: nu
   for (const [i, group] of scenario.groups.entries()) {
     const size = countOf(group.hosts, count);
     if (size > drawn.length)
-      throw impossible(scenario, `groups[${i}] wants ${size} hosts, but of ${count} only ${drawn.length} are left`);
+      throw impossible(
+        scenario,
+        `groups[${i}] requires ${size} hosts, but only ${drawn.length} of ${count} are not in a group yet`,
+      );
     for (const host of drawn.slice(0, size)) links[host] = linkRateOf(group.link, scales);
     drawn = drawn.slice(size);
   }

@@ -32,7 +32,8 @@ export function plainRateOf(rate: Rate, scales: Scales): number {
 export function msOf(span: Span, scales: Scales): number {
   if (span.unit === 'ms') return span.amount;
   if (span.unit === 'downloads') return span.amount * scales.downloadMs;
-  if (scales.boundMs === undefined) throw new TypeError('a time in T before the bound is known');
+  if (scales.boundMs === undefined)
+    throw new TypeError('cannot convert a time in units of T before the lower bound is computed');
   return span.amount * scales.boundMs;
 }
 

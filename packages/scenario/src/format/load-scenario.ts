@@ -24,7 +24,7 @@ export function loadScenario(nameOrPath: string): Scenario {
     const names = files().map((file) => basename(file, suffix));
     throw new ScenarioError(
       'SCENARIO_NOT_FOUND',
-      `there is no scenario "${nameOrPath}"; give a path that ends in ${suffix}, or one of: ${names.join(', ')}`,
+      `unknown scenario "${nameOrPath}"; specify a path that ends in ${suffix}, or one of: ${names.join(', ')}`,
       { details: { name: nameOrPath, names } },
     );
   }
@@ -41,7 +41,7 @@ export function scenarioFrom(toml: string, file: string): Scenario {
   try {
     document = parse(toml);
   } catch (cause) {
-    throw new ScenarioError('SCENARIO_UNREADABLE', `${file} is not TOML: ${messageOf(cause)}`, {
+    throw new ScenarioError('SCENARIO_UNREADABLE', `${file} is not valid TOML: ${messageOf(cause)}`, {
       cause,
       details: { file },
     });
@@ -91,7 +91,7 @@ function one<T>(name: string, { keys }: { readonly keys: Keys<T> }, more = {}): 
   return schema as Schema<unknown> as Schema<T>;
 }
 
-const many = <T>(name: string, table: Schema<T>) => v.optional(v.array(table, `a list: write [[${name}]]`), []);
+const many = <T>(name: string, table: Schema<T>) => v.optional(v.array(table, `an array of tables: [[${name}]]`), []);
 
 const kinds = Object.keys(faults);
 const kind = described(`one of ${kinds.join(', ')}`, v.picklist(kinds));
@@ -120,7 +120,7 @@ function errorOf(file: string, { kind, key, description, value }: Problem): Scen
   if (kind === 'missing') return bad(place, `is missing; it must be ${description}`);
   const given = v.is(anyTable, value) ? '' : `is ${JSON.stringify(value)}, but `;
   if (kind === 'bad') return bad(place, `${given}must be ${description}`, value);
-  return new ScenarioError('SCENARIO_UNKNOWN_KEY', `${file}: there is no key ${key}; known here: ${description}`, {
+  return new ScenarioError('SCENARIO_UNKNOWN_KEY', `${file}: unknown key ${key}; valid keys: ${description}`, {
     details: { file, key, known: description.split(', ') },
   });
 }
@@ -132,7 +132,7 @@ function errorOf(file: string, { kind, key, description, value }: Problem): Scen
 function checkScenario(scenario: Scenario): void {
   const top: Place = { file: scenario.file, path: '' };
   for (const list of ['images', 'unshelves'] as const)
-    if (scenario[list].length === 0) throw bad(at(top, list), `is missing: give at least one [[${list}]]`);
+    if (scenario[list].length === 0) throw bad(at(top, list), `is missing: add at least one [[${list}]] table`);
   const names: string[] = [];
   for (const [i, images] of scenario.images.entries()) {
     checkImages(images, names, at(top, `images[${i}]`));
@@ -145,16 +145,20 @@ function checkScenario(scenario: Scenario): void {
   }
   for (const [i, images] of scenario.images.entries()) checkState(scenario, images, at(top, `images[${i}].state`));
   if (scenario.content === 'ext4' && !hasOnlySnapshots(scenario))
-    throw bad(at(top, 'content'), 'is "ext4", so hosts can only shelve and unshelve snapshots, and nothing is cached');
+    throw bad(
+      at(top, 'content'),
+      'is "ext4", which only supports shelving and unshelving snapshots (images with a base), and no [[cached]] tables',
+    );
   const part = scenario.groups.reduce((sum, { hosts }) => sum + (hosts.unit === 'part' ? hosts.amount : 0), 0);
-  if (part > 1 + 1e-9) throw bad(at(top, 'groups'), `make up ${Math.round(part * 100)}% of the hosts: 100% at most`);
+  if (part > 1 + 1e-9)
+    throw bad(at(top, 'groups'), `add up to ${Math.round(part * 100)}% of the hosts, but must not exceed 100%`);
   for (const [i, fault] of scenario.faults.entries()) {
     if (fault.kind === 'seedersLeave' && scenario.origin.seeders === 0)
       throw bad(at(top, `faults[${i}].kind`), 'is "seedersLeave", but origin.seeders is 0');
     if (fault.kind === 'originFails' && !scenario.origin.isReadable)
       throw bad(
         at(top, `faults[${i}].kind`),
-        'is "originFails", but no host reads from Glance. Set origin.isReadable = true',
+        'is "originFails", but hosts cannot read from Glance. Set origin.isReadable = true',
       );
   }
 }
@@ -163,11 +167,11 @@ function checkState({ origin, cached, shelves }: Scenario, { name, state }: Imag
   const isIn = (tables: readonly { readonly images: string }[]): boolean =>
     tables.some(({ images }) => images === name);
   if (state !== 'seeded' && (isIn(cached) || isIn(shelves)))
-    throw bad(place, `is "${state}", so [[cached]] and [[shelves]] cannot name "${name}"`);
+    throw bad(place, `is "${state}", so [[cached]] and [[shelves]] cannot refer to "${name}"`);
   if (state === 'unread' && !origin.isReadable)
-    throw bad(place, 'is "unread", but no host reads from Glance. Set origin.isReadable = true');
+    throw bad(place, 'is "unread", but hosts cannot read from Glance. Set origin.isReadable = true');
   if (state === 'seeded' && origin.seeders === 0 && origin.isReadable && !isIn(cached))
-    throw bad(place, 'is "seeded", but no seeder or host has a manifest. Set it to "unread"');
+    throw bad(place, 'is "seeded", but no seeder or host has a manifest for these images. Set it to "unread"');
 }
 
 function hasOnlySnapshots({ images, unshelves, shelves, cached }: Scenario): boolean {
@@ -177,18 +181,21 @@ function hasOnlySnapshots({ images, unshelves, shelves, cached }: Scenario): boo
 
 function checkImages(images: ImagesTable, earlier: readonly string[], place: Place): void {
   if (earlier.includes(images.name))
-    throw bad(at(place, 'name'), `is "${images.name}", as an earlier set: choose another`);
+    throw bad(at(place, 'name'), `is "${images.name}", which an earlier set already uses: choose another name`);
   if (images.maxSize !== undefined && images.maxSize < images.size)
     throw bad(at(place, 'maxSize'), 'must not be smaller than size');
   if (images.base !== undefined && !earlier.includes(images.base))
     throw bad(at(place, 'base'), isNoSet(images.base, earlier));
   if ((images.base === undefined) !== (images.common === undefined))
-    throw bad(at(place, images.base === undefined ? 'base' : 'common'), 'is missing: base and common stand together');
+    throw bad(
+      at(place, images.base === undefined ? 'base' : 'common'),
+      'is missing: base and common must be specified together',
+    );
 }
 
 function isNoSet(name: string, known: readonly string[]): string {
-  const list = known.length === 0 ? 'none comes before it' : known.map((word) => `"${word}"`).join(', ');
-  return `is "${name}", but must be the name of a set of images: ${list}`;
+  const list = known.length === 0 ? 'no set is defined before this one' : known.map((word) => `"${word}"`).join(', ');
+  return `is "${name}", but must be the name of an image set: ${list}`;
 }
 
 /** The location of a value in a scenario file, such as `images[1]`. An empty path refers to the top level. */

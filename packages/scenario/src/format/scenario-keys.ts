@@ -30,149 +30,169 @@ export interface Key<T> {
 export type Keys<T> = { readonly [Name in keyof T]-?: Key<NonNullable<T[Name]>> };
 
 export const topKeys: Keys<s.ScenarioTop> = {
-  about: { schema: text, doc: 'One sentence that describes the storm.' },
+  about: { schema: text, doc: 'One-sentence description of the scenario.' },
   content: {
     schema: choice('random', 'ext4'),
     default: 'random',
-    doc: 'Data in the images of a storm. "ext4": base images are compressed file systems, and guests have changed their snapshots.',
+    doc: 'Image contents. With "ext4", base images are compressed file systems, and snapshots contain changes made by a guest.',
   },
   limit: {
     schema: lateSpan,
-    absent: '20 T*, at least 60 s, after the last arrival or fault',
-    doc: 'Maximum duration of the storm. After that it counts as hung.',
+    absent: '20 T* (at least 60 s) after the last request or fault',
+    doc: 'Time limit. A run that takes longer is considered hung.',
   },
 };
 
 const hosts: Keys<s.HostsTable> = {
-  count: { schema: integer(1, 100_000), doc: 'Number of hosts. `--nodes` replaces it.' },
-  link: { schema: linkRate, default: '1Gbit/s', doc: 'Speed of the link of a host, in each direction.' },
+  count: { schema: integer(1, 100_000), doc: 'Number of hosts. `--nodes` overrides it.' },
+  link: { schema: linkRate, default: '1Gbit/s', doc: "Bandwidth of each host's link, in each direction." },
   diskWrite: {
     schema: rate,
     default: 'unlimited',
-    doc: 'Write speed of the disk of a host. `--link` changes it only if it is written as "4x".',
+    doc: 'Disk write throughput of each host. It scales with `--link` only if it is relative, such as "4x".',
   },
   dead: {
     schema: hostShare,
     absent: 'none',
-    doc: 'Part of the hosts that die just before the start: the last ones. The other hosts make all requests.',
+    doc: 'Hosts that fail just before the start, taken from the end of the host list. The remaining hosts make all requests.',
   },
 };
 
 const groups: Keys<s.GroupTable> = {
-  hosts: { schema: hostShare, doc: 'Part of the hosts, chosen at random. A host is in one group at most.' },
-  link: { schema: rate, doc: 'Speed of their link, in each direction.' },
+  hosts: {
+    schema: hostShare,
+    doc: 'Size of the group. Its hosts are chosen at random, and each host belongs to at most one group.',
+  },
+  link: { schema: rate, doc: 'Link bandwidth of each host in the group, in each direction.' },
 };
 
 const zones: Keys<s.ZonesTable> = {
   hostsPerZone: {
     schema: integer(1, 100_000),
-    doc: 'Hosts in each zone. The last zone may be smaller.',
+    doc: 'Number of hosts per zone. The last zone may have fewer.',
   },
   oversubscription: {
     schema: positive,
     default: 1,
-    doc: 'The link of a zone has the speed of all its hosts together, divided by this number.',
+    doc: "Oversubscription ratio: a zone's uplink has the combined bandwidth of its hosts divided by this number.",
   },
 };
 
 const origin: Keys<s.OriginTable> = {
-  rate: { schema: rate, default: '1x', doc: 'Speed of the link of the store. Seeders and Glance share it.' },
+  rate: {
+    schema: rate,
+    default: '1x',
+    doc: "Bandwidth of the Glance store's link, which the seeders share with Glance.",
+  },
   seeders: {
     schema: integer(0, 16),
     default: 1,
-    doc: 'Number of seeders. They have every image from the start, unless it is "unread".',
+    doc: 'Number of seeders. Each starts with all images cached, except those in state "unread".',
   },
   isReadable: { schema: flag, default: false, doc: 'Whether nodes can read images from Glance.' },
-  readDelay: { schema: span, default: '18ms', doc: 'Time until Glance sends the first byte of a read.' },
+  readDelay: { schema: span, default: '18ms', doc: "Glance's time to first byte for each read." },
   budget: {
     schema: rate,
     default: 'unlimited',
-    doc: 'Limit on data that leaves the store, for all hosts together. `--link` changes it only if it is written as "4x".',
+    doc: 'Cluster-wide rate limit on reads from the Glance store. It scales with `--link` only if it is relative, such as "4x".',
   },
   budgetReads: {
     schema: integer(1, 100_000),
     absent: 'no limit',
-    doc: 'Maximum number of reads from Glance at the same time.',
+    doc: 'Maximum number of concurrent reads from Glance.',
   },
   workers: {
     schema: integer(1, 100_000),
     absent: 'no limit',
-    doc: 'Number of requests that Glance serves at the same time. A transfer holds its worker until it ends, and a request that waits for 60 s is reset. The simulator ignores it.',
+    doc: 'Number of requests that Glance serves concurrently. A transfer occupies a worker until it finishes, and a request that has waited for 60 s is reset. The simulator ignores this key.',
   },
 };
 
 const images: Keys<s.ImagesTable> = {
-  name: { schema: text, doc: 'Name of this set of images.' },
-  count: { schema: imageCount, default: 1, doc: 'Number of images. "perHost": one for each host.' },
+  name: { schema: text, doc: 'Name of this image set.' },
+  count: { schema: imageCount, default: 1, doc: 'Number of images, or "perHost" for one image per host.' },
   size: { schema: size, doc: 'Size of each image.' },
   maxSize: {
     schema: size,
-    absent: 'all have `size`',
-    doc: 'Sizes are chosen at random between `size` and this, evenly on a logarithmic scale.',
+    absent: 'every image has exactly `size`',
+    doc: 'Maximum image size. Sizes are drawn from a log-uniform distribution between `size` and this value.',
   },
   base: {
     schema: text,
-    absent: 'nothing is shared',
-    doc: 'Name of an earlier set. Each image shares data with one of its images, chosen at random.',
+    absent: 'no shared data',
+    doc: 'Name of an earlier image set. Each image shares data with a randomly chosen base image from that set.',
   },
   common: {
     schema: percent,
-    absent: 'must stand with `base`, and only there',
-    doc: 'Part of the image that it shares with its base.',
+    absent: 'required with `base`, otherwise not allowed',
+    doc: 'Percentage of each image that is identical to its base image.',
   },
   state: {
     schema: choice('seeded', 'shelved', 'unread'),
     default: 'seeded',
-    doc: '"seeded": the seeders have read the images. "shelved": for each image, a host that does not unshelve it has shelved it, and keeps the part that the base lacks. "unread": only Glance has the images.',
+    doc: 'Initial state. "seeded": the seeders have already read the images. "shelved": each image was shelved on a host other than those that unshelve it, and that host retains the blocks that differ from the base image. "unread": the images exist only in Glance.',
   },
 };
 
 const wave = (what: string): Keys<s.WaveTable> => ({
-  images: { schema: text, doc: `Name of the set of images that are ${what}.` },
+  images: { schema: text, doc: `Name of the image set whose images are ${what}.` },
   choose: {
     schema: choice('first', 'own', 'each', 'uniform', 'zipf'),
     default: 'first',
-    doc: '"first": always the first image of the set. "own": the n-th image for the n-th host. "each": one after the other. "uniform": at random. "zipf": at random, the n-th image with weight 1 / n.',
+    doc: 'How each request selects an image. "first": always the first image of the set. "own": host n uses image n. "each": round-robin. "uniform": uniformly at random. "zipf": at random, with weight 1/n for image n.',
   },
   count: {
     schema: integer(1, 1_000_000),
-    absent: 'one for each host',
-    doc: 'Number of requests. Hosts take turns, in a random order.',
+    absent: 'one per host',
+    doc: 'Number of requests. They are spread evenly across the hosts, in random order.',
   },
-  hosts: { schema: integer(1, 100_000), absent: 'all', doc: 'Number of hosts that make the requests: the first ones.' },
+  hosts: {
+    schema: integer(1, 100_000),
+    absent: 'all',
+    doc: 'Number of hosts that make the requests, taken from the start of the host list.',
+  },
   at: { schema: span, default: '0s', doc: 'Time of the first request.' },
-  over: { schema: span, default: '0s', doc: 'Time between the first and the last request. 0: all at once.' },
+  over: {
+    schema: span,
+    default: '0s',
+    doc: 'Length of the period in which the requests arrive. With 0, they all arrive simultaneously.',
+  },
   arrival: {
     schema: choice('uniform', 'poisson'),
     default: 'uniform',
-    doc: '"uniform": at random times. "poisson": with exponential gaps of `over` divided by `count` on average.',
+    doc: 'Distribution of arrival times. "uniform": uniformly at random. "poisson": exponentially distributed intervals with a mean of `over` divided by `count`.',
   },
 });
 
 const cached: Keys<s.CachedTable> = {
-  images: { schema: text, doc: 'Name of the set of images.' },
+  images: { schema: text, doc: 'Name of the image set that is cached.' },
   where: {
     schema: choice('everywhere', 'scattered'),
-    doc: '"everywhere": on each host. "scattered": each segment on `copies` random hosts.',
+    doc: '"everywhere": every host has the images cached. "scattered": each segment is cached on `replicas` random hosts.',
   },
-  copies: { schema: integer(1, 1000), default: 1, doc: 'Number of copies.' },
+  copies: { schema: integer(1, 1000), default: 1, doc: 'Number of hosts that cache each segment, with "scattered".' },
 };
 
 /** The tables of a scenario file, in the order in which the reference page lists them. */
 export const tables = {
-  hosts: { keys: hosts, isList: false, isRequired: true, doc: 'The hosts and their links.' },
-  groups: { keys: groups, isList: true, isRequired: false, doc: 'Hosts with another link speed.' },
-  zones: { keys: zones, isList: false, isRequired: false, doc: 'Racks. Without this table all hosts are in one zone.' },
-  origin: { keys: origin, isList: false, isRequired: false, doc: 'The store. It is outside of all zones.' },
-  images: { keys: images, isList: true, isRequired: true, doc: 'Sets of images.' },
+  hosts: { keys: hosts, isList: false, isRequired: true, doc: 'The compute hosts and their links.' },
+  groups: { keys: groups, isList: true, isRequired: false, doc: 'Groups of hosts with a different link bandwidth.' },
+  zones: {
+    keys: zones,
+    isList: false,
+    isRequired: false,
+    doc: 'Racks. Without this table, all hosts are in one zone.',
+  },
+  origin: { keys: origin, isList: false, isRequired: false, doc: 'The Glance store, which is outside all zones.' },
+  images: { keys: images, isList: true, isRequired: true, doc: 'Image sets.' },
   unshelves: { keys: wave('unshelved'), isList: true, isRequired: true, doc: 'Downloads.' },
   shelves: {
     keys: wave('shelved'),
     isList: true,
     isRequired: false,
-    doc: 'Uploads. The host has the whole image from then on.',
+    doc: 'Uploads. After a shelve, the host has the entire image cached.',
   },
-  cached: { keys: cached, isList: true, isRequired: false, doc: 'Data that hosts have at the start.' },
+  cached: { keys: cached, isList: true, isRequired: false, doc: 'Data that hosts have cached at the start.' },
 } satisfies Record<string, TableKeys> as Tables;
 
 export interface TableKeys<T = Record<string, unknown>> {
@@ -195,14 +215,18 @@ interface Tables {
 
 const faultHosts: Keys<s.StallTable>['hosts'] = {
   schema: hostShare,
-  doc: 'Part of the hosts, chosen at random. No host is killed twice.',
+  doc: 'Hosts affected by the fault, chosen at random. No host is killed twice.',
 };
-const at: Keys<s.StallTable>['at'] = { schema: lateSpan, default: '0s', doc: 'Start of the fault.' };
-const until: Keys<s.StallTable>['until'] = { schema: endSpan, default: 'forever', doc: 'End of the fault.' };
+const at: Keys<s.StallTable>['at'] = { schema: lateSpan, default: '0s', doc: 'Time at which the fault starts.' };
+const until: Keys<s.StallTable>['until'] = {
+  schema: endSpan,
+  default: 'forever',
+  doc: 'Time at which the fault ends.',
+};
 const stall: Keys<s.StallTable> = { hosts: faultHosts, at, until };
 const factor: Keys<s.SlowTable>['factor'] = {
   schema: positive,
-  doc: 'Remaining speed: 0.25 is a quarter.',
+  doc: 'Fraction of normal speed that remains. For example, 0.25 is quarter speed.',
 };
 
 export interface FaultKeys<T> {
@@ -224,34 +248,44 @@ interface AllFaults {
 /** The keys of a `[[faults]]` table, for each value of `kind`. */
 export const faults: AllFaults = {
   kill: {
-    doc: 'Hosts stop.',
+    doc: 'Hosts crash.',
     keys: {
       hosts: faultHosts,
       at,
-      over: { schema: lateSpan, default: '0s', doc: 'The hosts stop at random times within this span.' },
-      restartAfter: { schema: lateSpan, absent: 'they do not restart', doc: 'Time until a host restarts.' },
+      over: {
+        schema: lateSpan,
+        default: '0s',
+        doc: 'Length of the period in which the hosts crash, each at a random time.',
+      },
+      restartAfter: { schema: lateSpan, absent: 'no restart', doc: "Delay between a host's crash and its restart." },
       tornChunks: {
         schema: integer(0, 4096),
         default: 0,
-        doc: 'Number of chunks that a host loses: those that it wrote last.',
+        doc: 'Number of most recently written chunks that a host loses in the crash.',
       },
     },
   },
-  stall: { doc: 'Hosts freeze. Their connections stay open.', keys: stall },
-  slowLink: { doc: 'Links of hosts become slow.', keys: { ...stall, factor } },
-  slowCpu: { doc: 'Processors of hosts become slow: messages and checks take longer.', keys: { ...stall, factor } },
+  stall: { doc: 'Hosts freeze, but their connections stay open.', keys: stall },
+  slowLink: { doc: "The bandwidth of the hosts' links is reduced.", keys: { ...stall, factor } },
+  slowCpu: {
+    doc: "The hosts' CPUs slow down, so message handling and chunk verification take longer.",
+    keys: { ...stall, factor },
+  },
   lie: {
-    doc: 'Hosts send wrong data.',
+    doc: 'Hosts act maliciously toward their peers.',
     keys: {
       hosts: faultHosts,
       at,
       lie: {
         schema: choice('badChunks', 'falseHaves', 'silent'),
-        doc: '"badChunks": chunks have wrong data. "falseHaves": hosts announce data that they do not have. "silent": they also do not answer requests.',
+        doc: '"badChunks": hosts send corrupt chunks. "falseHaves": hosts advertise data that they do not have. "silent": like "falseHaves", but the hosts also never respond to requests.',
       },
     },
   },
-  partition: { doc: 'These hosts cannot reach the store and the other hosts.', keys: stall },
+  partition: {
+    doc: 'A network partition separates these hosts from the Glance store and from all other hosts.',
+    keys: stall,
+  },
   seedersLeave: {
     doc: 'All seeders stop.',
     keys: {
@@ -259,7 +293,7 @@ export const faults: AllFaults = {
       isOrderly: {
         schema: flag,
         default: false,
-        doc: 'Whether a seeder first sends the data that only it has.',
+        doc: 'Whether the shutdown is graceful: each seeder first sends the data that no other host has.',
       },
     },
   },
@@ -270,7 +304,7 @@ export const faults: AllFaults = {
       until,
       how: {
         schema: choice('errors', 'hangs', 'truncates'),
-        doc: 'Glance refuses reads, never answers, or stops half-way.',
+        doc: '"errors": Glance rejects reads. "hangs": it never responds. "truncates": it stops halfway through the response.',
       },
     },
   },

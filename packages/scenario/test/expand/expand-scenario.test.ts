@@ -60,7 +60,7 @@ describe('image expansion', () => {
       if (i > 0) expect(Math.abs(common - Math.min(50, chunks(runs) * 0.15))).toBeLessThanOrEqual(1);
     }
     expect((32 * boundOf(part).boundMs) / boundOf(full).boundMs).toBeCloseTo(1, 1);
-    expect(() => stormFrom(snapshots, { scale: 0 })).toThrow('scaled by a number above 0');
+    expect(() => stormFrom(snapshots, { scale: 0 })).toThrow('image scale must be a positive number');
   });
 
   test('selects images according to a Zipf distribution with choose = "zipf"', () => {
@@ -138,12 +138,12 @@ describe('initial cache contents', () => {
   test('rejects scenarios with too few hosts, an invalid link rate or no data source', () => {
     const scattered = cached('where = "scattered"\ncopies = 3');
     expect(() => stormFrom(scattered, { nodes: 2 })).toThrow(
-      /mine\.toml: "image" .* 3 copies, but the storm has only 2 hosts/,
+      /mine\.toml: "image" .* 3 cached replicas, but the scenario has only 2 hosts/,
     );
     expect(() => stormFrom(shelved, { nodes: 1 })).toThrow(/no other host can have shelved it/);
-    expect(() => stormFrom(image + all, { nodes: 0 })).toThrow(/at least one host, not 0/);
-    expect(() => stormFrom(image + all, { link: 0 })).toThrow(/rate above 0 and below Infinity, not 0/);
-    expect(() => stormFrom(`${image}${all}[origin]\nseeders = 0\n`)).toThrow(/no host has all of the unshelved images/);
+    expect(() => stormFrom(image + all, { nodes: 0 })).toThrow(/host count must be at least 1, not 0/);
+    expect(() => stormFrom(image + all, { link: 0 })).toThrow(/rate must be positive and finite, not 0/);
+    expect(() => stormFrom(`${image}${all}[origin]\nseeders = 0\n`)).toThrow(/some unshelved image data has no source/);
   });
 });
 
@@ -164,7 +164,7 @@ describe('fault expansion', () => {
     }
     expect(storm.unshelves).toEqual(calm.unshelves);
     expect(() => stormFrom(`${image}${all}${kill('')}${kill('')}${kill('')}`)).toThrow(
-      /faults\[2\] wants 16 hosts, but only 8/,
+      /faults\[2\] requires 16 hosts, but only 8/,
     );
   });
 

@@ -21,7 +21,7 @@ function refusal(toml: string): ScenarioError {
     if (error instanceof ScenarioError) return error;
     throw error;
   }
-  throw new Error('was not refused');
+  throw new Error('expected the scenario to be rejected');
 }
 
 describe('loadScenario', () => {
@@ -46,52 +46,52 @@ describe('loadScenario', () => {
   });
 
   test('lists the built-in scenarios when given an unknown name', () => {
-    expect(() => loadScenario('same-imge')).toThrow(/no scenario "same-imge".*same-image/);
+    expect(() => loadScenario('same-imge')).toThrow(/unknown scenario "same-imge".*same-image/);
     expect(() => loadScenario('../scenarios/same-image')).toThrow(/cannot read/);
   });
 
   test.each([
     [
-      'a key that does not exist',
+      'an unknown key',
       'link = 1\n' + smallest,
       'SCENARIO_UNKNOWN_KEY',
-      /mine\.toml: there is no key link; known here: about, content, limit, hosts/,
+      /mine\.toml: unknown key link; valid keys: about, content, limit, hosts/,
     ],
     [
-      'a key that another table has',
+      'a key that belongs to another table',
       smallest + 'size = "1MiB"\n',
       'SCENARIO_UNKNOWN_KEY',
-      /unshelves\[0\]\.size; known here: images, choose/,
+      /unshelves\[0\]\.size; valid keys: images, choose/,
     ],
     [
-      'a key of another fault',
+      'a key that belongs to another kind of fault',
       smallest + '[[faults]]\nkind = "stall"\nhosts = 1\nfactor = 2\n',
       'SCENARIO_UNKNOWN_KEY',
-      /faults\[0\]\.factor; known here: hosts, at, until/,
+      /faults\[0\]\.factor; valid keys: hosts, at, until/,
     ],
     [
-      'a key that is missing',
+      'a missing required key',
       smallest.replace('count = 2', ''),
       'SCENARIO_BAD_VALUE',
-      /hosts\.count is missing; it must be a whole number/,
+      /hosts\.count is missing; it must be an integer/,
     ],
     [
-      'a table that is missing',
+      'a missing required table',
       smallest.replace(/\[\[unshelves.*/s, ''),
       'SCENARIO_BAD_VALUE',
-      /unshelves is missing: give at least one \[\[unshelves\]\]/,
+      /unshelves is missing: add at least one \[\[unshelves\]\]/,
     ],
     [
-      'a table that stands once but is a list',
+      'an array of tables in place of a single table',
       smallest.replace('[hosts]', '[[hosts]]'),
       'SCENARIO_BAD_VALUE',
       /hosts is .*must be a table/,
     ],
     [
-      'a list that is a table',
+      'a single table in place of an array of tables',
       smallest.replace('[[images]]', '[images]'),
       'SCENARIO_BAD_VALUE',
-      /images must be a list: write \[\[images\]\]/,
+      /images must be an array of tables: \[\[images\]\]/,
     ],
     [
       'a rate in ambiguous units',
@@ -100,61 +100,66 @@ describe('loadScenario', () => {
       /hosts\.link is "100 Mb\/s", but must be a rate such as/,
     ],
     [
-      'an arrival that depends on the bound',
+      'an arrival time relative to the lower bound',
       smallest + 'at = "0.5T"\n',
       'SCENARIO_BAD_VALUE',
-      /unshelves\[0\]\.at is "0\.5T", but must be a time/,
+      /unshelves\[0\]\.at is "0\.5T", but must be a duration/,
     ],
-    ['a size that is no whole chunk', smallest.replace('1MiB', '100 B'), 'SCENARIO_BAD_VALUE', /images\[0\]\.size/],
     [
-      'a set that does not exist',
+      'a size that is not a multiple of the chunk size',
+      smallest.replace('1MiB', '100 B'),
+      'SCENARIO_BAD_VALUE',
+      /images\[0\]\.size/,
+    ],
+    [
+      'a reference to an unknown image set',
       smallest.replace('images = "image"', 'images = "imge"'),
       'SCENARIO_BAD_VALUE',
-      /unshelves\[0\]\.images is "imge", but must be the name of a set of images: "image"/,
+      /unshelves\[0\]\.images is "imge", but must be the name of an image set: "image"/,
     ],
     [
-      'a base that comes later',
+      'a base image set that is not defined earlier',
       smallest.replace('"1MiB"', '"1MiB"\nbase = "image"\ncommon = "50%"'),
       'SCENARIO_BAD_VALUE',
-      /images\[0\]\.base .*none comes before it/,
+      /images\[0\]\.base .*no set is defined before this one/,
     ],
     [
-      'a base without a part',
+      'a base image without a "common" percentage',
       smallest + '[[images]]\nname = "b"\nsize = "1MiB"\nbase = "image"\n',
       'SCENARIO_BAD_VALUE',
       /images\[1\]\.common is missing/,
     ],
     [
-      'two sets of one name',
+      'two image sets of the same name',
       smallest + '[[images]]\nname = "image"\nsize = "1MiB"\n',
       'SCENARIO_BAD_VALUE',
       /images\[1\]\.name/,
     ],
     [
-      'an unread image that no host can read',
+      'an unread image although hosts cannot read from Glance',
       smallest + '[[images]]\nname = "new"\nsize = "1MiB"\nstate = "unread"\n',
       'SCENARIO_BAD_VALUE',
       /images\[1\]\.state/,
     ],
     [
-      'a failing origin that nobody reads',
+      'a Glance fault although hosts cannot read from Glance',
       smallest + '[[faults]]\nkind = "originFails"\nhow = "hangs"\n',
       'SCENARIO_BAD_VALUE',
       /faults\[0\]\.kind .*Set origin\.isReadable = true/,
     ],
     [
-      'a fault that does not exist',
+      'an unknown kind of fault',
       smallest + '[[faults]]\nkind = "flood"\n',
       'SCENARIO_BAD_VALUE',
       /faults\[0\]\.kind is "flood", but must be one of kill/,
     ],
     [
-      'groups larger than all',
+      'host groups that add up to more than all hosts',
       smallest + '[[groups]]\nhosts = "60%"\nlink = "2x"\n'.repeat(2),
       'SCENARIO_BAD_VALUE',
-      /groups make up 120%/,
+      /groups add up to 120%/,
     ],
-    ['what is not TOML', 'about = ', 'SCENARIO_UNREADABLE', /mine\.toml is not TOML/],
+    ['invalid TOML', 'about = ', 'SCENARIO_UNREADABLE', /mine\.toml is not valid TOML/],
   ])('rejects a scenario file with %s', (_, toml, code, message) => {
     const error = refusal(toml);
     expect(error.code).toBe(code);

@@ -67,13 +67,13 @@ export async function convertRawImage(
     if (format !== 'raw') {
       const dataBytes = await measureImage({ path, format }, { sourceBytes, signal, isNice });
       if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)
-        throw refusal(`its ${formatBytes(sourceBytes)} would expand to ${formatBytes(dataBytes)}`);
+        throw refusal(`the image would expand from ${formatBytes(sourceBytes)} to ${formatBytes(dataBytes)}`);
       await reserve({ temporaryBytes: dataBytes, cachedBytes: dataBytes });
       await convertImage({ path, format }, rawPath, { dataBytes, clock: deps.clock, signal, isNice });
       await rm(path);
       await using file = await open(rawPath);
       const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE_BYTES));
-      if (bytesRead === 0) throw refusal('its disk is empty');
+      if (bytesRead === 0) throw refusal("the image's virtual disk is empty");
       inspectConverted(buffer);
     }
     return await ingestRaw(deps, source, directory, { signal });

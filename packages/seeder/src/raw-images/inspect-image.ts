@@ -37,13 +37,14 @@ export function refusal(reason: string): SeederError {
  */
 export function inspectImage(head: Buffer, declared: string | undefined): string {
   const [format = 'raw', other] = findFormats(head);
-  if (other) throw refusal(`it has the signatures of both ${format} and ${other}`);
+  if (other) throw refusal(`the image contains both ${format} and ${other} format signatures`);
   if (declared !== undefined && declared !== format)
-    throw refusal(`its format is declared as ${JSON.stringify(declared)}, but its content is ${format}`);
+    throw refusal(`the image format is declared as ${JSON.stringify(declared)}, but its content is ${format}`);
   const checks = CHECKS[format];
-  if (!checks) throw refusal(`its format is ${format}`);
-  if (format !== 'raw' && hasBootSignature(head)) throw refusal(`it has a partition table in its header of ${format}`);
-  if (head.length < SECTOR_BYTES) throw refusal('it is smaller than a sector');
+  if (!checks) throw refusal(`the image format ${format} is not supported`);
+  if (format !== 'raw' && hasBootSignature(head))
+    throw refusal(`the image has a partition table in its ${format} header`);
+  if (head.length < SECTOR_BYTES) throw refusal('the image is smaller than one sector');
   for (const check of checks) {
     const problem = check(head);
     if (problem !== undefined) throw refusal(problem);
@@ -58,8 +59,9 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
  */
 export function inspectConverted(head: Buffer): void {
   const [format] = findFormats(head);
-  if (format) throw refusal(`its disk looks like an image of the format ${format}`);
-  if (hasOddPartitions(head)) throw refusal('newer releases of Nova refuse a raw image with its partition table');
+  if (format) throw refusal(`the converted disk looks like an image in ${format} format`);
+  if (hasOddPartitions(head))
+    throw refusal('newer Nova releases would reject the raw image because of its partition table');
 }
 
 /** The qcow2 incompatible-feature bits "dirty", "corrupt" and "compression type". */
@@ -69,15 +71,17 @@ const DATA_FILE = 0b100n;
 /** For the header layout, see docs/interop/qcow2.rst in QEMU. */
 function checkQcow2(head: Buffer): string | undefined {
   const version = head.readUInt32BE(4);
-  if (version !== 2 && version !== 3) return `it has version ${version} of qcow2`;
-  if (head.readBigUInt64BE(8) !== 0n) return 'it has a backing file';
-  if (head.readUInt32BE(32) !== 0) return 'it is encrypted';
-  return version === 3 && head.readBigUInt64BE(72) & DATA_FILE ? 'it has an external data file' : undefined;
+  if (version !== 2 && version !== 3) return `the image uses unsupported qcow2 version ${version}`;
+  if (head.readBigUInt64BE(8) !== 0n) return 'the image has a backing file';
+  if (head.readUInt32BE(32) !== 0) return 'the image is encrypted';
+  return version === 3 && head.readBigUInt64BE(72) & DATA_FILE ? 'the image has an external data file' : undefined;
 }
 
 /** Nova Zed checks the feature bits even in qcow2 version 2, which does not define them. */
 function checkQcow2Features(head: Buffer): string | undefined {
-  return head.readBigUInt64BE(72) & ~KNOWN_FEATURES ? 'it has features of qcow2 that Nova does not know' : undefined;
+  return head.readBigUInt64BE(72) & ~KNOWN_FEATURES
+    ? 'the image uses qcow2 features that Nova does not recognize'
+    : undefined;
 }
 
 /**
@@ -85,7 +89,7 @@ function checkQcow2Features(head: Buffer): string | undefined {
  */
 const VMDK_SEARCHED_BYTES = 21 * SECTOR_BYTES;
 const VMDK_MAX_DESCRIPTOR_BYTES = 2 ** 20 - 1;
-export const OTHER_VMDK_TYPE = 'its type of VMDK is neither monolithicSparse nor streamOptimized';
+export const OTHER_VMDK_TYPE = 'the VMDK type is neither monolithicSparse nor streamOptimized';
 const VMDK_EXTENT = /^(rw|rdonly|noaccess) /;
 
 /**
@@ -94,10 +98,11 @@ const VMDK_EXTENT = /^(rw|rdonly|noaccess) /;
  */
 function checkVmdk(head: Buffer): string | undefined {
   const isEmbedded = head.readBigUInt64LE(12) !== 0n && head.readBigUInt64LE(28) === 1n;
-  if (head.toString('latin1', 0, 4) !== 'KDMV' || !isEmbedded) return 'it is a VMDK descriptor that names other files';
+  if (head.toString('latin1', 0, 4) !== 'KDMV' || !isEmbedded)
+    return 'the image is a VMDK descriptor that references other files';
   const end = vmdkDescriptorEnd(head);
   if (head.subarray(0, Math.max(end, VMDK_SEARCHED_BYTES)).includes('parentFileNameHint'))
-    return 'it has a parent file';
+    return 'the image has a parent file';
   const type = /createtype="([^"]*)/.exec(head.toString('latin1', SECTOR_BYTES, end).toLowerCase())?.[1];
   return type === 'monolithicsparse' || type === 'streamoptimized' ? undefined : OTHER_VMDK_TYPE;
 }
@@ -121,10 +126,10 @@ function checkVmdkVariant(head: Buffer): string | undefined {
     /^[ -~\t\r\n]*$/.test(text) &&
     extents.length > 0 &&
     extents.every((line) => VMDK_EXTENT.test(line) && !line.includes('/'));
-  if (!isValid) return 'its VMDK descriptor is not valid';
+  if (!isValid) return 'the VMDK descriptor is invalid';
   // VMware exports store their tables at the end of the file.
   const isUsual = [1, 2, 3].includes(head.readUInt32LE(4)) && head.readBigInt64LE(56) !== -1n;
-  return isUsual ? undefined : 'it is a variant of VMDK that not all releases of Nova accept';
+  return isUsual ? undefined : 'the image is a VMDK variant that some Nova releases reject';
 }
 
 const VHDX_REGIONS_AT = 192 * 1024;
@@ -146,7 +151,7 @@ function checkVhdx(head: Buffer): string | undefined {
   const metadataAt = follow(VHDX_REGIONS_AT, 16, VHDX_METADATA);
   const sizeAt = metadataAt < 2 ** 20 ? 0 : follow(metadataAt, 32, VHDX_DISK_SIZE);
   const isUsual = sizeAt >= VHDX_TABLE_BYTES && metadataAt + sizeAt + 8 <= head.length;
-  return isUsual ? undefined : 'its VHDX metadata is not in the usual place';
+  return isUsual ? undefined : 'the VHDX metadata is not at the expected location';
 }
 
 const PROTECTIVE_MBR = 0xee;

@@ -105,20 +105,20 @@ async function findOrShare(
   const record = await findOwn(deps, ref);
   if (record?.manifest !== source) return undefined;
   const key = imageKeyOf(record);
-  if (!key) throw refusal('it has no hash from Glance, by which hosts find its raw image');
+  if (!key) throw refusal('the image has no Glance hash, which hosts need to look up its raw image');
   const rawImageRef = possibleRawImageRef(ref);
-  if (!rawImageRef) throw refusal('its name is too long');
+  if (!rawImageRef) throw refusal('the image name is too long');
   const known = await findOwn(deps, rawImageRef);
   const found =
     known && isRawImageOf(record, known) ? await catalog.findManifest(known.manifest, { signal }) : undefined;
   if (found && (!isKept || isAllPresent(cache, found, rangeOf(found.imageBytes)))) return found;
   if (!image) return undefined;
-  if (!isOfImage(image)(record)) throw refusal('Glance has another image with this id now');
+  if (!isOfImage(image)(record)) throw refusal('Glance now has a different image with this ID');
   const manifest = await catalog.findManifest(source, { signal });
   if (!manifest) return undefined;
   const file = sourceOf(deps, key, manifest, { signal });
   if (!isAllPresent(cache, manifest, rangeOf(manifest.imageBytes))) {
-    if (isKept) throw new ImageError('IMAGE_CHUNKS_ABSENT', `the cache has lost chunks of image ${ref}`);
+    if (isKept) throw new ImageError('IMAGE_CHUNKS_ABSENT', `chunks of image ${ref} are no longer in the cache`);
     const adopted = await adopt(deps, file, false, { signal });
     if (adopted || !mayFetch) return adopted && logPublished(deps, ref, adopted, begunMs);
   }

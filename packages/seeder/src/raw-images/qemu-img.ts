@@ -40,7 +40,7 @@ export async function requireQemuImg(warn: WarnOfQemuImg, options: RunOptions): 
   } catch (cause) {
     options.signal.throwIfAborted();
     const hasAdvice = errorCode(cause) === 'SEEDER_NO_QEMU_IMG';
-    const error = hasAdvice ? cause : noQemuImg(`Install qemu-utils (qemu-img) below /usr (${messageOf(cause)})`);
+    const error = hasAdvice ? cause : noQemuImg(`Install qemu-utils (qemu-img) under /usr (${messageOf(cause)})`);
     warn(messageOf(error));
     throw error;
   }
@@ -64,7 +64,8 @@ export async function measureImage(
     readonly 'format-specific'?: { readonly data?: { readonly 'data-file'?: string; readonly 'create-type'?: string } };
   };
   const { 'data-file': dataFile, 'create-type': type } = info['format-specific']?.data ?? {};
-  if (info['backing-filename'] !== undefined || dataFile !== undefined) throw refusal('it names another file');
+  if (info['backing-filename'] !== undefined || dataFile !== undefined)
+    throw refusal('the image references a backing file or an external data file');
   if (format === 'vmdk' && type !== 'monolithicSparse' && type !== 'streamOptimized') throw refusal(OTHER_VMDK_TYPE);
   // `qemu-img measure` would count the holes of a VHDX disk as data.
   if (format === 'vhdx' && (await hasDistinctBlocks(path, checkedBytes(info['cluster-size'])))) return sourceBytes;
@@ -77,7 +78,7 @@ export async function measureImage(
 /** Validates a size printed by qemu-img, whose output is untrusted but is used for limits and reservations. */
 function checkedBytes(value: unknown): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 0) return value;
-  throw refusal('qemu-img reports a size that is not valid');
+  throw refusal('qemu-img reported an invalid size');
 }
 
 /**
@@ -97,7 +98,7 @@ export async function convertImage(
   const checkAllocation = async (): Promise<void> => {
     const { blocks } = await file.stat();
     if (blocks * BLOCK_BYTES > MAX_ALLOCATION_FACTOR * dataBytes + ALLOCATION_SLACK_BYTES)
-      throw refusal(`qemu-img writes more than the ${formatBytes(dataBytes)} that it has measured`);
+      throw refusal(`qemu-img wrote more than the ${formatBytes(dataBytes)} that it had measured`);
   };
   const ending = new AbortController();
   const running = AbortSignal.any([signal, ending.signal]);

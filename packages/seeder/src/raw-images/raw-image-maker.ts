@@ -30,7 +30,10 @@ const MIN_CONVERSIONS = 2;
 const MAX_CONVERSIONS = 8;
 /** Kept low because inspections run on the main thread and each holds two manifests in memory. */
 const MAX_INSPECTIONS = 2;
-const REFUSED: RawImageObstacle = { obstacle: 'image', reason: 'the image cannot be converted safely and in time' };
+const REFUSED: RawImageObstacle = {
+  obstacle: 'image',
+  reason: 'the image cannot be converted safely within the time limit',
+};
 
 export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle): RawImageMaker {
   const { cache, catalog, logger } = deps;
@@ -48,7 +51,7 @@ export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle)
 
   const background = (work: Promise<void>): void => {
     const done = work
-      .catch((error: unknown) => logger.error('could not delete a raw image', { error }))
+      .catch((error: unknown) => logger.error('failed to delete a raw image', { error }))
       .finally(() => running.delete(done));
     running.add(done);
   };

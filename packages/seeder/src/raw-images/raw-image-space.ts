@@ -84,7 +84,7 @@ export function createRawImageSpace(
     if (missingBytes > 0 && project === undefined && isAlone) await evictImages(missingBytes);
     await evict(findEvicted(), () => missingForRawImage(space));
     if ((await missingForRawImage(space)) <= 0) return;
-    const message = `the cache has no room for ${formatBytes(space.temporaryBytes)}. Raise cache.maxBytes, or free disk space`;
+    const message = `not enough cache space for ${formatBytes(space.temporaryBytes)}. Raise cache.maxBytes, or free disk space`;
     throw new SeederError('SEEDER_NO_SPACE', message);
   };
 

@@ -163,7 +163,7 @@ export class RawImageTask {
       isConverting: false,
     };
     const ended = this.#run(attempt)
-      .catch((error: unknown) => this.#deps.logger.error('could not keep a raw image', { image: this.ref, error }))
+      .catch((error: unknown) => this.#deps.logger.error('failed to retain a raw image', { image: this.ref, error }))
       .then(() => {
         if (this.making?.attempt !== attempt) return;
         this.making = undefined;
@@ -193,13 +193,13 @@ export class RawImageTask {
     const { logger } = this.#deps;
     const code = errorCode(error);
     if (code === 'SEEDER_IMAGE_REFUSED' || isTimeout(error)) {
-      const reason = isTimeout(error) ? 'the conversion took too long' : messageOf(error);
-      logger.info('an image gets no raw image, so hosts download it as usual', { image: this.ref, reason });
+      const reason = isTimeout(error) ? 'the conversion timed out' : messageOf(error);
+      logger.info('skipping raw conversion; hosts will download the original format', { image: this.ref, reason });
       return this.#owner.onRefused(this);
     }
     this.obstacle = obstacleOf(code);
     if (this.#setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')
-      logger.warn('cannot make a raw image now. Quarry tries again later', { image: this.ref, error });
+      logger.warn('failed to build a raw image; will retry later', { image: this.ref, error });
     this.retry();
   }
 
@@ -216,10 +216,10 @@ export class RawImageTask {
 
   async #evict(): Promise<void> {
     const deps = this.#deps;
-    this.making?.stopping.abort(new SeederError('SEEDER_NO_SPACE', 'another image needs the room in the cache'));
+    this.making?.stopping.abort(new SeederError('SEEDER_NO_SPACE', 'another image needs the cache space'));
     await this.making?.ended;
     if (!this.rawImage) return;
-    deps.logger.warn('the cache is full, so a raw image is evicted', { image: this.ref });
+    deps.logger.warn('evicting a raw image because the cache is full', { image: this.ref });
     this.retry({ isDeleted: true });
     await deps.forget(rawImageRef(this.ref), (record) => isOwn(deps, record));
   }
@@ -232,6 +232,6 @@ function outlineOf({ id, imageBytes, dedupScope, packs }: Manifest): Outline {
 function obstacleOf(code = 'no error code'): RawImageObstacle {
   if (code === 'SEEDER_NO_QEMU_IMG') return { obstacle: 'no-raw-images', reason: 'the seeder cannot run qemu-img' };
   return {
-    reason: code === 'SEEDER_NO_SPACE' ? 'the cache of the seeder is full' : `the attempt has failed (${code})`,
+    reason: code === 'SEEDER_NO_SPACE' ? "the seeder's cache is full" : `building the raw image failed (${code})`,
   };
 }

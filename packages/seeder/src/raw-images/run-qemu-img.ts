@@ -59,7 +59,7 @@ export async function runQemuImg(words: readonly string[], limits: Limits, optio
   const [code, endedBy] = await once(child, 'close').finally(() => signal.removeEventListener('abort', kill));
   signal.throwIfAborted();
   if (code === 0) return output.stdout;
-  const detail = output.stderr.trim().slice(-MAX_REASON_CHARACTERS) || `it was ended by ${endedBy}`;
+  const detail = output.stderr.trim().slice(-MAX_REASON_CHARACTERS) || `terminated by ${endedBy}`;
   // A compromised qemu-img can exit with any code, so trust this exit code only if there was no input image.
   if (code === NO_SANDBOX_EXIT_CODE && limits.input === undefined) throw noSandbox(detail);
   const reason = `qemu-img ${words[0]} failed: ${detail}`;
@@ -102,13 +102,13 @@ async function isProgram(path: string): Promise<boolean> {
 
 /** `advice` is appended to the error message. */
 export function noQemuImg(advice: string): SeederError {
-  const problem = 'this seeder cannot run qemu-img, so it cannot make raw images from compressed ones';
+  const problem = 'this seeder cannot run qemu-img, so it cannot convert compressed images to raw';
   return new SeederError('SEEDER_NO_QEMU_IMG', `${problem}. ${advice}`);
 }
 
 function noSandbox(detail: string): SeederError {
   return noQemuImg(
-    `Its sandbox does not start (${detail}). Use Linux 5.13 or later with "landlock" in /sys/kernel/security/lsm, ` +
-      'and allow the system calls landlock_* in the service or container',
+    `The qemu-img sandbox failed to start (${detail}). Use Linux 5.13 or later with "landlock" in ` +
+      '/sys/kernel/security/lsm, and allow the landlock_* system calls in the service or container',
   );
 }

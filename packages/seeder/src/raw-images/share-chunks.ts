@@ -44,7 +44,7 @@ export async function shareChunks(
   } catch (error) {
     if (errorCode(error) === 'CONTENT_TOO_LARGE') throw refusal(messageOf(error));
     if (errorCode(error) !== 'QCOW2_UNSUPPORTED') throw error;
-    deps.logger.debug('an image needs qemu-img', { image: key.ref, reason: messageOf(error) });
+    deps.logger.debug('image requires conversion with qemu-img', { image: key.ref, reason: messageOf(error) });
     return { format };
   }
 }

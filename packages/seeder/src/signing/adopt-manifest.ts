@@ -50,7 +50,7 @@ export async function* signedManifests(
         yield manifest;
       } catch (error) {
         if (errorCode(error) !== 'IMAGE_UNKNOWN_LAYOUT') throw error;
-        logger.info('no host has all packs of a signed manifest', { image: ref, manifest: manifest.id });
+        logger.info('skipping a signed manifest: no host has all of its packs', { image: ref, manifest: manifest.id });
       } finally {
         reference.release();
       }
@@ -103,7 +103,7 @@ export async function takeFromHosts(
     return true;
   } catch (error) {
     options.signal.throwIfAborted();
-    deps.logger.info('cannot get a signed image from other hosts', { image: ref, error });
+    deps.logger.info('failed to fetch a signed image from other hosts', { image: ref, error });
     return false;
   }
 }

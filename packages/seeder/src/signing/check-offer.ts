@@ -44,12 +44,12 @@ export async function requestOffered(
 ): Promise<Manifest> {
   const isSameImage =
     asImage(record).ref === image.ref && isOfImage(image)(record) && record.dedupScope === image.dedupScope;
-  if (!isSameImage) throw badOffer('its size, hash or owner is not that in Glance');
+  if (!isSameImage) throw badOffer('the offered size, hash or owner does not match Glance');
   const sent = await swarm.requestManifest(peer, record, { signal });
   signal.throwIfAborted();
   if (!sent) throw new SeederError('SEEDER_OFFER_TIMEOUT', 'the host did not send its manifest');
   const manifest = isRawImage(record.ref) ? decodeManifest(encodeManifest({ ...sent, hash: image.hash })) : sent;
-  if (!isOfKey(manifest, image)) throw badOffer('its manifest is that of another image');
+  if (!isOfKey(manifest, image)) throw badOffer('the offered manifest belongs to a different image');
   return manifest;
 }
 
@@ -66,10 +66,11 @@ export async function addOfferedPacks(
   { signal, onBytes }: Pick<PacedOptions, 'signal' | 'onBytes'>,
 ): Promise<boolean> {
   const ownPacks = new Set(manifest.packs.filter((pack) => cache.access(pack)?.kind !== 'open'));
-  if (manifest.secrets.size > maxOwnPacks(manifest)) throw badOffer('it names more new packs than the image can fill');
+  if (manifest.secrets.size > maxOwnPacks(manifest))
+    throw badOffer('the offer references more new packs than the image can fill');
   const knownPacks = [...ownPacks].filter((pack) => cache.access(pack) !== undefined);
   const unusedPacks = await withoutThoseInUse(catalog, knownPacks, { signal });
-  if (unusedPacks.length < knownPacks.length) throw badOffer('it names a pack of another private image');
+  if (unusedPacks.length < knownPacks.length) throw badOffer('the offer references a pack of another private image');
   const isPublic = manifest.dedupScope === publicScope;
   if (!isPublic && ownPacks.values().some((pack) => !manifest.secrets.has(pack))) return false;
   if (ownPacks.size > maxOwnPacks(manifest)) return false;
@@ -87,7 +88,7 @@ export async function addOfferedPacks(
     }
     const oversized = findOversizedPack({ manifest: part, descriptors }, ownPacks);
     if (oversized && isPublic) return false;
-    if (oversized) throw badOffer(`pack ${oversized} has chunks that are not in the image`);
+    if (oversized) throw badOffer(`pack ${oversized} contains chunks that are not part of the image`);
     await addPacks({ cache }, descriptors.values(), { signal });
   }
   return true;
@@ -102,7 +103,8 @@ export function checkChunker({ record }: Offer, { chunker, imageBytes }: Manifes
   // The host may have chosen the chunker for an upload before the image size was known.
   const ofImage = [imageBytes, limits.maxImageBytes].map((size) => chooseChunker(head, size));
   const possible = isRawImage(record.ref) ? [fixed64k] : ofImage;
-  if (!possible.some(({ name }) => name === chunker.name)) throw badOffer(`Quarry never cuts it with ${chunker.name}`);
+  if (!possible.some(({ name }) => name === chunker.name))
+    throw badOffer(`the offer uses the unexpected chunker ${chunker.name}`);
 }
 
 /**
@@ -117,7 +119,8 @@ function findOversizedPack(
   for (const [pack, used] of chunkNeeds(manifest, descriptorOf)) {
     if (!ownPacks.has(pack)) continue;
     const { dedupScope, chunkCount } = descriptorOf(pack);
-    if (dedupScope !== manifest.dedupScope) throw badOffer(`pack ${pack} has another owner than the image`);
+    if (dedupScope !== manifest.dedupScope)
+      throw badOffer(`pack ${pack} belongs to a different dedup scope than the image`);
     if (countChunks(used) < chunkCount) return pack;
   }
   return undefined;

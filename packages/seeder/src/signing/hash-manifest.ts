@@ -170,16 +170,17 @@ async function rejectDamaged(
   const locations = indexes.flatMap((index) => entries[index]?.location ?? []);
   // Manifests represent zeros without a chunk, so an all-zero chunk in a pack would be reported as corrupt by every
   // later verification.
-  if (locations.some(hasDigestOfZeros)) throw new SeederError('SEEDER_BAD_OFFER', 'it has a chunk of zeros in a pack');
+  if (locations.some(hasDigestOfZeros))
+    throw new SeederError('SEEDER_BAD_OFFER', 'the offer contains a pack with an all-zero chunk');
   for (const [descriptor, group] of Map.groupBy(locations, (location) => location.descriptor)) {
     const chunks = group.map(({ chunk }) => chunk);
-    logger.warn('chunks in the cache are damaged', { pack: descriptor.id, chunks });
+    logger.warn('found corrupt chunks in the cache', { pack: descriptor.id, chunks });
     const dropped = createChunkSet(descriptor.chunkCount);
     for (const chunk of chunks) addChunk(dropped, chunk);
     await cache.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
-      throw cacheFailure('damaged chunks were deleted', error, signal);
+      throw cacheFailure('corrupt chunks were being deleted', error, signal);
     });
   }
-  const message = `the cache of this seeder had ${indexes.length} damaged chunks of the image. They are deleted now`;
+  const message = `found ${indexes.length} corrupt chunks of the image in this seeder's cache and deleted them`;
   throw new ImageError('IMAGE_CHUNK_BAD', message, { canRetry: true });
 }

@@ -55,7 +55,8 @@ export function createHostReader(deps: HostReadDeps, options: HostReadOptions): 
   const fetchFromHosts = createHostFetch(deps, options);
   return async (pack, first, count, { into } = {}) => {
     const descriptor = await deps.cache.findPack(pack, { signal: options.signal });
-    if (!descriptor) throw new CodedError('SWARM_NO_SOURCE', `this seeder has lost the descriptor of pack ${pack}`);
+    if (!descriptor)
+      throw new CodedError('SWARM_NO_SOURCE', `the descriptor of pack ${pack} is no longer in this seeder's cache`);
     const chunks = createChunkSet(descriptor.chunkCount);
     addRun(chunks, first, count);
     const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, first);

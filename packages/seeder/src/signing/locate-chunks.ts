@@ -115,7 +115,7 @@ async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use
   };
   // Wait for all reads before throwing, so that none of them writes into a buffer that has been reused.
   for (const result of await Promise.allSettled(parts.map(readPart)))
-    if (result.status === 'rejected') throw cacheFailure('an image was read', result.reason, signal);
+    if (result.status === 'rejected') throw cacheFailure('an image was being read', result.reason, signal);
 }
 
 /** Resolves to false if no cache file contains all of these chunks. */

@@ -42,7 +42,8 @@ export async function mapOntoOrigin(deps: SigningDeps, job: Job, manifest: Manif
 }
 
 function checkDemand({ demand }: Pick<Job, 'demand'>): void {
-  if (demand() === 'none') throw new SeederError('SEEDER_NOT_NEEDED', 'the seeder reads it when a host needs it');
+  if (demand() === 'none')
+    throw new SeederError('SEEDER_NOT_NEEDED', 'the seeder will read the image when a host needs it');
 }
 
 type UseSource<T> = (source: SparseSource, pool: BufferPool) => Promise<T>;

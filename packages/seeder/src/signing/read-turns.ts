@@ -15,7 +15,7 @@ interface TurnOptions extends Abortable {
 
 /** How often a queued read checks whether a download has started waiting for it. */
 const CHECK_MS = 200;
-const DOWNLOAD_WAITS = new Error('a download waits for the image');
+const DOWNLOAD_WAITS = new Error('a download is waiting for the image');
 
 export function createReadTurns(clock: Pick<Clock, 'after'>): ReadTurns {
   const turns = createKeyedSemaphore(1);

@@ -60,7 +60,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   const stopWatching = catalog.onChange((ref, records) => {
     for (const { record, release } of kept.values()) if (record.ref === ref && records.length === 0) release();
   });
-  lifecycle.onClose('copies for other manifests', async () => {
+  lifecycle.onClose('restored manifests', async () => {
     await Promise.all(pending.values().flatMap((reports) => reports.values()));
     stopWatching();
     handled.clear();
@@ -84,7 +84,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
       // The manifest can belong to an earlier version of the file, with the same name but different content.
       if (!isComplete(deps, known)) return;
       keep(record, manifest);
-      logger.info('this seeder also serves another manifest of an image', { image: record.ref, manifest: manifest.id });
+      logger.info('serving an alternate manifest of an image', { image: record.ref, manifest: manifest.id });
     } finally {
       reference.release();
     }
@@ -95,7 +95,8 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
     const reports = pending.get(peer) ?? new Map<ManifestId, Promise<void>>();
     if (signal.aborted || reports.has(record.manifest) || reports.size >= MAX_PENDING || handled.get(report)) return;
     const logFailure = (error: unknown): void => {
-      if (!signal.aborted) logger.warn('cannot serve another manifest of an image', { image: record.ref, error });
+      if (!signal.aborted)
+        logger.warn('failed to serve an alternate manifest of an image', { image: record.ref, error });
     };
     const finish = (): void => {
       handled.set(report, true);

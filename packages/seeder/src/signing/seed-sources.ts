@@ -92,7 +92,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
       discardOnFailure: again !== undefined,
       async confirm() {
         if (again && seeded.get(ref) !== again)
-          throw new SeederError('SEEDER_WITHDRAWN', 'the image was deleted while Quarry read it again');
+          throw new SeederError('SEEDER_WITHDRAWN', 'the image was deleted while Quarry was rereading it');
       },
       onProgress: (readBytes) =>
         onProgress?.({ step: 'ingesting', image: image.ref, doneBytes: readBytes, totalBytes: image.imageBytes }),
@@ -120,7 +120,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
   const readAgain = async (image: Seeded): Promise<void> => {
     const { ref } = image.source;
     if (seeded.get(ref) !== image) return; // purged or reseeded
-    logger.warn('chunks of an image are lost, so it is read again', { image: ref });
+    logger.warn('rereading an image that lost chunks', { image: ref });
     image.isLost = false;
     image.losses += 1;
     try {
@@ -129,7 +129,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
       if (image.isLost && latest) readLater(latest); // more chunks were lost during the read
     } catch (error) {
       if (seeded.get(ref) !== image) return;
-      logger.error('chunks of an image are lost, and it cannot be read again', { image: ref, error });
+      logger.error('failed to reread an image that lost chunks', { image: ref, error });
       if (errorCode(error) !== 'ORIGIN_NOT_FOUND') readLater(image);
     }
   };
@@ -151,7 +151,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
       for (const source of sources) {
         const { ref } = source;
         if (names.has(ref)) {
-          const message = 'two files have this name. Rename one of them';
+          const message = 'two files have the same name. Rename one of them';
           logger.error('image not seeded: two files have the same name', { image: ref });
           failures.push({ image: ref, code: SAME_NAME, message });
           continue;

@@ -106,7 +106,7 @@ async function compareHash(
     signal,
   });
   if (value === expected.value) return;
-  const message = `manifest ${manifest.id} has the ${algorithm} hash ${value} instead of ${expected.value}`;
+  const message = `manifest ${manifest.id} has ${algorithm} hash ${value}, expected ${expected.value}`;
   const details = { manifest: manifest.id, algorithm, expected: expected.value, actual: value };
   throw new ImageError('IMAGE_HASH_MISMATCH', message, { details });
 }

@@ -56,7 +56,7 @@ export async function withinSlack<T>(
   { signal, onBytes }: Pick<PacedOptions, 'signal' | 'onBytes'>,
   work: (options: PacedOptions) => Promise<T>,
 ): Promise<T> {
-  const tooSlow = new SeederError('SEEDER_OFFER_TIMEOUT', 'the other hosts send the image too slowly');
+  const tooSlow = new SeederError('SEEDER_OFFER_TIMEOUT', 'the other hosts are sending the image too slowly');
   if (slack.leftMs <= 0) throw tooSlow;
   const late = new AbortController();
   let bytes = 0;
@@ -92,6 +92,6 @@ export function unlessNoSource<T>(
   fetch: (options: Abortable & { readonly onNoSource: () => void }) => Promise<T>,
 ): Promise<T> {
   const lacking = new AbortController();
-  const onNoSource = (): void => lacking.abort(new CodedError('SWARM_NO_SOURCE', 'no host has all chunks'));
+  const onNoSource = (): void => lacking.abort(new CodedError('SWARM_NO_SOURCE', 'no host has all of the chunks'));
   return fetch({ signal: AbortSignal.any([signal, lacking.signal]), onNoSource });
 }

@@ -62,7 +62,7 @@ export function createDeliveries({ signing, rawImageMaker, isOnHosts, clock, log
     end,
     endFinished: () =>
       within(clock, TRACKER_TIMEOUT_MS, undefined, endFinished).catch((error: unknown) =>
-        logger.debug('cannot find out which images the hosts have received', { error }),
+        logger.debug('failed to check which images the hosts have received', { error }),
       ),
     endAll: () => running.keys().forEach(end),
     bytes: () => running.values().reduce((sum, { imageBytes }) => sum + imageBytes, 0),

@@ -8,7 +8,7 @@ interface EvictDeps {
   readonly seedService: Pick<SeedService, 'letGo'>;
 }
 
-const REASON = 'the cache is full, and the raw image of a public image needs the room. Raise cache.maxBytes';
+const REASON = 'the cache is full, and the raw image of a public image needs the space. Raise cache.maxBytes';
 
 /**
  * Frees `missingBytes` for an operator's raw image by evicting unprotected data first, and then community images. Does

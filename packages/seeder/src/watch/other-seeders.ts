@@ -36,7 +36,7 @@ export async function requestAdoption(
   options: Abortable,
 ): Promise<void> {
   const logFailure = (error: unknown): void =>
-    logger.debug('a seeder did not take a report', { image: key.ref, error });
+    logger.debug('failed to send an adoption request to another seeder', { image: key.ref, error });
   const others = swarm.seedersFor(key.ref).filter((seeder) => seeder !== self.peer);
   const request = { kind: 'adopt', key, wasReadInBackground } as const;
   await Promise.all(others.map((seeder) => swarm.askSeeder(seeder, request, options).catch(logFailure)));

@@ -79,7 +79,7 @@ export class PresenceCache {
         this.#queue.delete(locator);
       }
     } catch (error) {
-      logger.debug('the checks of leases have ended', { error }); // only an abort gets here
+      logger.debug('lease checks stopped', { error }); // only an abort gets here
     } finally {
       this.#isWorking = false;
     }
@@ -97,7 +97,7 @@ export class PresenceCache {
         if (image) hashes.set(image.ref, image.hash);
     } catch (error) {
       this.#options.signal.throwIfAborted();
-      this.#deps.logger.warn('cannot list Glance to find deleted images', { error });
+      this.#deps.logger.warn('failed to list Glance images while checking for deletions', { error });
     }
     return hashes;
   }
@@ -107,7 +107,7 @@ export class PresenceCache {
       return await this.#deps.glance.presenceOf(ref, this.#options);
     } catch (error) {
       this.#options.signal.throwIfAborted();
-      this.#deps.logger.debug('cannot ask Glance whether an image is deleted', { image: ref, error });
+      this.#deps.logger.debug('failed to check whether an image was deleted from Glance', { image: ref, error });
       return { kind: 'failed' };
     }
   }

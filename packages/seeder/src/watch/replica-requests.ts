@@ -66,7 +66,11 @@ function answerQueued({ attempts, reason }: WatchedImage): Verdict {
 function findRefusal(image: WatchedImage, wasTried: boolean): Verdict | undefined {
   const { stage, notBeforeMs, isTaken, reason } = image;
   if (wasReadInBackground(image))
-    return { state: 'refused', reason: 'it has read the snapshot unasked before', obstacle: 'already-read' };
+    return {
+      state: 'refused',
+      reason: 'the seeder has already read this snapshot once in the background',
+      obstacle: 'already-read',
+    };
   const isPostponed = stage === 'skipped' && notBeforeMs > 0;
   if (!isTaken || (stage === 'skipped' && !isPostponed)) return { state: 'refused', reason };
   return isPostponed && wasTried ? { state: 'refused', reason, obstacle: 'no-capacity' } : undefined;

@@ -47,7 +47,7 @@ export function createReservations(
 
 async function requireFreeSpace({ freeBytes }: SpaceDeps, neededBytes: number): Promise<void> {
   const missingBytes = neededBytes - (await freeBytes());
-  const message = 'the cache is full, so the seeder reads it when a host waits for it';
+  const message = 'the cache is full, so the seeder will read the image only when a host is waiting for it';
   if (missingBytes > 0) throw new SeederError('SEEDER_NOT_NEEDED', message);
 }
 
@@ -70,7 +70,7 @@ async function makeSpace(
   // read the rest of their images from the Glance store.
   if (isKept && !image.isOfUser && missingBytes <= deliveries.bytes()) deliveries.endAll();
   if (await evictFor(deps, neededBytes, sparedPart)) return;
-  const message = 'the cache is too full or too small for it. Raise cache.maxBytes, or free disk space';
+  const message = 'the cache is too full or too small for the image. Raise cache.maxBytes, or free disk space';
   throw new SeederError('SEEDER_NO_SPACE', message, { details: { missingBytes: missingBytes - rawImageBytes } });
 }
 

@@ -122,7 +122,7 @@ export function createSeedQueue(
       busy.add(ref);
       const read: Read = { image, begunMs: clock.now(), doneBytes: 0, backgroundBytes: 0 };
       const done = readOne(read)
-        .catch((error: unknown) => logger.error('cannot save what was read from the origin', { error }))
+        .catch((error: unknown) => logger.error('failed to record the result of an origin read', { error }))
         .finally(() => {
           reads.delete(ref);
           start();

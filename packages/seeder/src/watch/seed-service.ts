@@ -160,7 +160,7 @@ async function isDeleted(
 async function confirmReturn({ swarm, origin }: SeedServiceDeps, image: OriginImage, { signal }: Abortable) {
   const key = imageKeyOf(image);
   if (!key || !swarm.hasTombstone(key) || isOfImage(key)(await origin.describe(image.ref, { signal }))) return;
-  throw new SeederError('SEEDER_WITHDRAWN', 'Glance has another image with this id now', {
+  throw new SeederError('SEEDER_WITHDRAWN', 'Glance now has a different image with this ID', {
     details: { image: image.ref },
   });
 }

@@ -35,7 +35,10 @@ const MAX_QUESTIONS = 4;
 /** Delay before the single retry of a failed lookup. */
 const RETRY_MS = 500;
 
-export const NOT_IN_GLANCE: Verdict = { state: 'gone', reason: 'its Glance has no image with this id, size and hash' };
+export const NOT_IN_GLANCE: Verdict = {
+  state: 'gone',
+  reason: 'the seeder found no image with this ID, size and hash in Glance',
+};
 
 /**
  * The returned function resolves to a verdict for the host, or to undefined if the watch table can now provide one.
@@ -89,7 +92,7 @@ async function showImage(deps: ShowDeps, request: SignRequest, { signal }: Abort
     });
   } catch (error) {
     const obstacle = isAccountError(errorCode(error)) ? 'account' : 'origin';
-    return { state: 'refused', reason: `it cannot ask Glance: ${messageOf(error)}`, obstacle };
+    return { state: 'refused', reason: `the seeder cannot query Glance: ${messageOf(error)}`, obstacle };
   }
 }
 
@@ -105,7 +108,7 @@ async function showOnce(
     const seen = table.find(key.ref);
     if (seen && isOutdated(entry.listed, seen)) return isOfImage(key)(seen) ? undefined : NOT_IN_GLANCE;
     if (kind === 'offer' && !entry.listed.hash && ['queued', 'saving', 'active'].includes(entry.listed.status))
-      return { state: 'refused', reason: 'Glance shows no hash of the image yet', obstacle: 'origin' };
+      return { state: 'refused', reason: 'Glance does not report a hash for the image yet', obstacle: 'origin' };
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.record.baseImage, { signal });
     deps.onShown(entry);
@@ -114,10 +117,10 @@ async function showOnce(
   }
   const presence = await glance.presenceOf(key.ref, { signal });
   if (presence.kind === 'present')
-    throw new CodedError('ORIGIN_UNAVAILABLE', 'it has answered 404 for an image that it has', { canRetry: true });
+    throw new CodedError('ORIGIN_UNAVAILABLE', 'Glance returned 404 for an image that exists', { canRetry: true });
   if (presence.kind === 'hidden') {
     deps.onHidden(key.ref);
-    return { state: 'refused', reason: 'Glance does not show this image to its account', obstacle: 'account' };
+    return { state: 'refused', reason: "Glance hides this image from the seeder's account", obstacle: 'account' };
   }
   const known = table.find(key.ref);
   const isKnown = known !== undefined && isOfImage(key)(known);

@@ -74,7 +74,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const before = table.find(ref);
     // Refuse an offer that was already tried, because the host would otherwise keep resending it every few seconds.
     if (kind === 'offer' && before?.stage === 'skipped' && queue.offers.wasTried(ref, from.peer))
-      return { state: 'refused', reason: `it could not use this offer, and ${before.reason}` };
+      return { state: 'refused', reason: `the seeder could not use this offer, and ${before.reason}` };
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
     const refusal = wasQueued ? undefined : await ask(request, from);
     if (refusal) return refusal;

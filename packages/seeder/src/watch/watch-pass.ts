@@ -62,7 +62,7 @@ export interface Watch {
 export function background({ running, closing, deps }: Watch, work: Promise<void>): void {
   const done = work
     .catch((error: unknown) => {
-      if (!closing.signal.aborted) deps.logger.error('cannot process the changes of the origin', { error });
+      if (!closing.signal.aborted) deps.logger.error('failed to process changes in the origin', { error });
     })
     .finally(() => running.delete(done));
   running.add(done);
@@ -115,7 +115,7 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   } catch (error) {
     if (signal.aborted) return;
     finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, messageOf(error));
-    logger.warn('cannot list the images of the origin. Quarry keeps all images, and tries again later', { error });
+    logger.warn("failed to list the origin's images; keeping all images and retrying later", { error });
     return;
   } finally {
     watch.shown = undefined;
@@ -146,7 +146,7 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
     const suspended = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
     if (suspended && !before)
       logger.error(
-        'many images are missing in Glance, so this seeder keeps them. To delete them, run "quarry watch confirm"',
+        'many images are missing from Glance, so this seeder has suspended their deletion. To delete them, run "quarry watch confirm"',
         { ...suspended },
       );
     watch.suspended = suspended;
@@ -205,16 +205,19 @@ async function drop(
     try {
       if (!(await seedService.isDeleted(image, { signal, needsProof }))) {
         if (needsProof) break;
-        logger.warn('an image that was missing in a list still exists in Glance, so it is kept', { image: ref, name });
+        logger.warn('keeping an image that was missing from a listing but still exists in Glance', {
+          image: ref,
+          name,
+        });
         continue;
       }
       await seedService.drop(image);
       table.dropped(ref);
       dropped += 1;
       metrics.count('quarry_watch_dropped_images_total', 1);
-      logger.info('an image was deleted in Glance, so the cluster deletes it too', { image: ref, name });
+      logger.info('removed an image from the cluster because it was deleted from Glance', { image: ref, name });
     } catch (error) {
-      const message = 'could not delete an image that was deleted in Glance. The next list tries again';
+      const message = 'failed to remove an image that was deleted from Glance; will retry after the next listing';
       logger.warn(message, { image: ref, error });
     }
   }

@@ -117,7 +117,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   return {
     start() {
       const retaining = retainSelected(watch).catch((error: unknown) =>
-        logger.warn('cannot check the images that were seeded before', { error }),
+        logger.warn('failed to check previously seeded images', { error }),
       );
       retained.resolve(retaining);
       if (isListing)
@@ -139,7 +139,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
     async close() {
-      closing.abort(new Error('the daemon stops'));
+      closing.abort(new Error('the daemon is stopping'));
       watch.cancelPass();
       await Promise.all([...running, watch.queue.close()]);
       await save();

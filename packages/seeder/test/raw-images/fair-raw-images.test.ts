@@ -76,7 +76,7 @@ describeWith(['Landlock'], 'raw image scheduling while qemu-img hangs', () => {
     expect(await seeder.rawImageOf('of-alice')).toBeUndefined();
     await seeder.clock.advance(601_000);
     expect(await seeder.outcome('of-alice')).toBe(PUBLISHED);
-    expect(seeder.lines.filter(([message]) => message.includes('gets no raw image'))).toHaveLength(2);
+    expect(seeder.lines.filter(([message]) => message.includes('skipping raw conversion'))).toHaveLength(2);
   });
 
   test("builds a snapshot's raw image from its qcow2 tables even while conversions of the same project hang", async () => {
@@ -103,7 +103,7 @@ describeWith(['Landlock'], 'raw image scheduling while qemu-img hangs', () => {
     await keepBusy(['eve'], 1);
     seeder.limits.maxBytes = seeder.cache.usage().cachedBytes + 2 * BYTES;
     await seedAndConvert('of-operator', 1);
-    expect(await seeder.outcome('eve-1')).toContain('tries again later');
+    expect(await seeder.outcome('eve-1')).toContain('will retry later');
   });
 });
 

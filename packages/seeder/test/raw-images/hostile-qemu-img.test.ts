@@ -73,7 +73,10 @@ describeWith(['Landlock', 'perl-base'], 'sandboxed hostile qemu-img', () => {
     'blocks an attempt by qemu-img to %s',
     (name, { skip }) => {
       expect(confined[name]).toBe(false);
-      skip(name in ATTACKS_OF_SOME_MACHINES && !unconfined[name], 'this machine prevents it without the sandbox');
+      skip(
+        name in ATTACKS_OF_SOME_MACHINES && !unconfined[name],
+        'this host blocks the attack even without the sandbox',
+      );
       expect(unconfined[name]).toBe(true);
     },
   );
@@ -85,7 +88,7 @@ describeWith(['Landlock', 'perl-base'], 'sandboxed hostile qemu-img', () => {
   });
 
   test.for([
-    ['goes on', 'sleep 600'],
+    ['keeps running', 'sleep 600'],
     ['exits', 'exit'],
   ])('rejects the image if qemu-img writes far more than it measured and then %s', async ([, ending]) => {
     const { root, input, output } = await makeFiles();
@@ -96,7 +99,7 @@ describeWith(['Landlock', 'perl-base'], 'sandboxed hostile qemu-img', () => {
     let hasEnded = false;
     void outcome.then(() => (hasEnded = true));
     if (ending !== 'exit') await expect.poll(() => clock.advance(1000).then(() => hasEnded)).toBe(true);
-    expect(await outcome).toMatchObject({ message: expect.stringContaining('writes more than') });
+    expect(await outcome).toMatchObject({ message: expect.stringContaining('wrote more than') });
   });
 
   test('rejects the image if qemu-img fakes the exit code of a sandbox failure', async () => {
@@ -108,7 +111,7 @@ describeWith(['Landlock', 'perl-base'], 'sandboxed hostile qemu-img', () => {
   test.for(['-1', '"many"', 'null'])('rejects an invalid size of %s reported by qemu-img', async (required) => {
     const { root, input } = await makeFiles();
     await fakeQemuImg(root, `#!/bin/sh\necho '{"required": ${required}}'`);
-    await expect(measureImage(input, options)).rejects.toThrow('a size that is not valid');
+    await expect(measureImage(input, options)).rejects.toThrow('an invalid size');
   });
 });
 

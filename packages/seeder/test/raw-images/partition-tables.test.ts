@@ -27,12 +27,12 @@ test.for([
 });
 
 test.for([
-  ['no partition', []],
+  ['an empty partition table', []],
   ['an unknown boot flag', [LINUX.replace('80', '01')]],
-  ['a GPT beside another partition', [PROTECTIVE, LINUX]],
-  ['a GPT in the second entry', [UNUSED, PROTECTIVE]],
-  ['a GPT with another first sector as CHS', [PROTECTIVE.replace('000200', '000100')]],
-  ['a GPT with another first sector as LBA', [PROTECTIVE.replace('01000000', '02000000')]],
+  ['a GPT protective entry alongside another partition', [PROTECTIVE, LINUX]],
+  ['a GPT protective entry in the second position', [UNUSED, PROTECTIVE]],
+  ['a GPT protective entry with a nonstandard CHS start', [PROTECTIVE.replace('000200', '000100')]],
+  ['a GPT protective entry with a nonstandard LBA start', [PROTECTIVE.replace('01000000', '02000000')]],
 ] as const)('rejects a disk with %s', ([, entries]) => {
   const head = diskWith(entries);
   expect(() => inspectConverted(head)).toThrow('partition table');

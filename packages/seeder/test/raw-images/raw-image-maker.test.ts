@@ -71,7 +71,7 @@ test('discards the old raw image when an image is replaced, and builds none for 
   }
   expect(keys[0]).not.toEqual(keys[1]);
   await seeder.seed('a', disk(3), { hasHash: false });
-  expect(await seeder.outcome('a')).toContain('no hash');
+  expect(await seeder.outcome('a')).toContain('no Glance hash');
   await expect.poll(() => seeder.rawImageOf('a')).toBeUndefined();
 });
 
@@ -142,7 +142,7 @@ test('waits for space to build a raw image, evicting only chunks that no image r
   seeder.limits.maxBytes = 2.5 * BYTES;
   const other = await seeder.seed('b', disk(2), { format: 'raw' });
   await seeder.seed('a', noise(1), { format: 'raw' });
-  expect(await seeder.outcome('a')).toContain('tries again later');
+  expect(await seeder.outcome('a')).toContain('will retry later');
   expect(seeder.cache.usage().cachedBytes).toBe(2 * BYTES);
   other.release();
   await seeder.clock.advance(1000);
@@ -182,7 +182,7 @@ describeWith(['Landlock'], 'hanging qemu-img', () => {
     expect(await readFile(join(hanging, 'environ'), 'utf8')).not.toContain('secret');
     expect((await stat(join(root, 'converting'))).mode & 0o777).toBe(0o700);
     await seeder.clock.advance(DAY_MS);
-    expect(await seeder.outcome('a')).toContain('took too long');
+    expect(await seeder.outcome('a')).toContain('timed out');
     expect(await findHanging()).toEqual([]);
     await rm(program);
   });

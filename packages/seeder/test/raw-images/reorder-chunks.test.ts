@@ -70,10 +70,10 @@ test('builds a 16 TiB raw image at no more cost than its qcow2 tables, and rejec
 });
 
 test.each([
-  ['all L1 entries name one table', 2 * CHUNK, 3 * CHUNK],
-  ['all L1 entries name the L1 table', 2 * CHUNK, 2 * CHUNK],
-  ['all L2 entries name one cluster', 3 * CHUNK, 4 * CHUNK],
-  ['all L2 entries name their table', 3 * CHUNK, 3 * CHUNK],
+  ['all L1 entries point to the same L2 table', 2 * CHUNK, 3 * CHUNK],
+  ['all L1 entries point to the L1 table', 2 * CHUNK, 2 * CHUNK],
+  ['all L2 entries point to the same cluster', 3 * CHUNK, 4 * CHUNK],
+  ['all L2 entries point to their own table', 3 * CHUNK, 3 * CHUNK],
 ])('rejects a qcow2 file before reading more than its size if %s', async (_, tableAt, named) => {
   const file = writeQcow2({ virtualBytes: 2 ** 42, clusters: clustersAt(1) });
   const entry = Buffer.alloc(8);

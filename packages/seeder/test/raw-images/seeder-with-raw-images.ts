@@ -53,7 +53,7 @@ export function createSeederWithRawImages(
   const lines: [string, LogFields | undefined][] = [];
   let logged = Promise.withResolvers<void>();
   const log = (message: string, fields?: LogFields): void => {
-    if (!message.includes('raw image')) return;
+    if (!/raw image|raw conversion|to raw/.test(message)) return;
     lines.push([message, fields]);
     logged.resolve();
     logged = Promise.withResolvers();

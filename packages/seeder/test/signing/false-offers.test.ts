@@ -31,18 +31,18 @@ function slowly(traits: Pick<Host, 'stallsAt' | 'bytesPerSecond'>) {
 
 /** Offers that a seeder must never sign. */
 const lies = {
-  'a wrong chunk': (scene) => offerOf(scene, scene.chunks.with(scene.at, FOREIGN)),
-  'zeros for data': async ({ host, image, chunks, at }) =>
+  'an incorrect chunk': (scene) => offerOf(scene, scene.chunks.with(scene.at, FOREIGN)),
+  'zeros in place of data': async ({ host, image, chunks, at }) =>
     forgeOffer(host, image, (await writePack(host, RED, chunks.toSpliced(at, 1))).toSpliced(at, 0, 'zeros')),
-  'a wrong order': (scene) =>
+  'chunks in the wrong order': (scene) =>
     offerOf(scene, [...scene.chunks.toSpliced(scene.at, 1), ...scene.chunks.slice(scene.at, scene.at + 1)]),
-  'a shorter image': (scene) => offerOf(scene, scene.chunks.slice(0, scene.at + 1)),
-  'the domain of another project': (scene) =>
+  'a truncated image': (scene) => offerOf(scene, scene.chunks.slice(0, scene.at + 1)),
+  'the dedup scope of another project': (scene) =>
     offerOf({ ...scene, image: { ...scene.image, dedupScope: BLUE } }, scene.chunks),
-  'the public domain': (scene) =>
+  'the public dedup scope': (scene) =>
     offerOf({ ...scene, image: { ...scene.image, dedupScope: publicScope } }, scene.chunks),
   'a pack of another project': (scene) => offerOf(scene, scene.chunks, BLUE),
-  'a wrong chunk in an unknown public pack': (scene) =>
+  'an incorrect chunk in an unknown public pack': (scene) =>
     offerOf(scene, scene.chunks.with(scene.at, FOREIGN), publicScope),
   async 'a pack of another private image'({ seeder, host, image, chunks }) {
     const twin = await putImage(seeder, `twin-of-${host.peer}`, Buffer.concat(chunks));
@@ -58,18 +58,18 @@ const lies = {
     );
     return await forgeOffer(host, image, places);
   },
-  'a pack with further chunks': async ({ host, image, chunks, at }) =>
+  'a pack containing extra chunks': async ({ host, image, chunks, at }) =>
     forgeOffer(host, image, (await writePack(host, RED, chunks.toSpliced(at, 0, FOREIGN))).toSpliced(at, 1)),
   'too many packs': async ({ host, image, chunks }) =>
     forgeOffer(host, image, (await Promise.all(chunks.map((chunk) => writePack(host, RED, [chunk])))).flat()),
-  'no manifest': slowly({ stallsAt: 'manifest' }),
-  'no descriptor': slowly({ stallsAt: 'descriptor' }),
+  'a manifest that never arrives': slowly({ stallsAt: 'manifest' }),
+  'a descriptor that never arrives': slowly({ stallsAt: 'descriptor' }),
 } satisfies Record<string, (scene: Scene) => Promise<Offer>>;
 
 /** Valid manifests whose chunks do not arrive in time. */
 const delays = {
-  'no chunks': slowly({ stallsAt: 'chunks' }),
-  'a trickle': slowly({ bytesPerSecond: 4096 }),
+  'chunks that never arrive': slowly({ stallsAt: 'chunks' }),
+  'chunks that arrive too slowly': slowly({ bytesPerSecond: 4096 }),
 };
 
 const offerKinds = { ...lies, ...delays };
@@ -124,7 +124,7 @@ describe('signing with forged offers', () => {
     onTestFinished(seeder.close);
     const chunks = diskChunks(5, 1);
     const image = await putImage(seeder, 'snapshot', Buffer.concat(chunks));
-    const lie = await lies['a wrong chunk']({ seeder, host: seeder.addHost(), image, chunks, at: 1 });
+    const lie = await lies['an incorrect chunk']({ seeder, host: seeder.addHost(), image, chunks, at: 1 });
     const truth = await trueOffer(seeder.addHost(), image, Buffer.concat(chunks));
     const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [lie, truth] });
     expect(signed).toMatchObject({ method: 'offered', manifest: { id: truth.record.manifest } });
@@ -152,8 +152,8 @@ test.for(kinds)(
 );
 
 test.for([
-  { what: 'a chunk of zeros', chunk: Buffer.alloc(CHUNK_BYTES), at: 2, reason: 'chunk of zeros' },
-  { what: 'another chunker', chunk: Buffer.alloc(CHUNK_BYTES, 'no disk'), at: 0, reason: 'never cuts' },
+  { what: 'an all-zero chunk', chunk: Buffer.alloc(CHUNK_BYTES), at: 2, reason: 'all-zero chunk' },
+  { what: 'the wrong chunker', chunk: Buffer.alloc(CHUNK_BYTES, 'no disk'), at: 0, reason: 'unexpected chunker' },
 ])('rejects an offer with correct data but $what, which no host would generate', async ({ chunk, at, reason }) => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
@@ -166,7 +166,7 @@ test.for([
       expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ method: 'chunked' });
       expect(JSON.stringify(seeder.logged('offer rejected').at(-1))).toContain(reason);
     }
-  expect(seeder.logged('chunks in the cache are damaged')).toEqual([]);
+  expect(seeder.logged('found corrupt chunks in the cache')).toEqual([]);
   expect(await strayPacks(seeder)).toEqual([]);
 });
 

@@ -38,7 +38,7 @@ async function cut(bytes: Uint8Array): Promise<Manifest> {
 }
 
 describe.for([
-  { where: 'on another thread', isThreaded: true },
+  { where: 'on a worker thread', isThreaded: true },
   { where: 'on the main thread', isThreaded: false },
 ])('hashManifest $where', ({ isThreaded }) => {
   async function hash(manifest: Manifest, { onBytes = () => {}, files = seeder.cache.chunkFiles }: Options = {}) {
@@ -93,7 +93,7 @@ describe.for([
     await using file = await open(join(directory, name), 'r+');
     await file.write('damage', 150.5 * CHUNK_BYTES);
     await expect(hash(manifest)).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
-    expect(seeder.logged('chunks in the cache are damaged')).toEqual([{ pack, chunks: [150] }]);
+    expect(seeder.logged('found corrupt chunks in the cache')).toEqual([{ pack, chunks: [150] }]);
     expect(await hash(manifest)).toBe(sha256(image));
   });
 });

@@ -15,7 +15,7 @@ function putImage(origin: ReturnType<typeof createMemoryOrigin>, name: string) {
   return origin.describe(imageRef(name));
 }
 
-test.for(['a slot', 'bytes', 'the raw image of its base image', 'a silent origin'])(
+test.for(['an origin slot', 'bandwidth', 'the raw image of its base image', 'an unresponsive origin'])(
   'reports a waiting image as queued unless the origin is unresponsive (waiting for %s)',
   async (cause) => {
     const reached = Promise.withResolvers<void>();
@@ -29,15 +29,18 @@ test.for(['a slot', 'bytes', 'the raw image of its base image', 'a silent origin
     const { signing } = createTestSeeder({ rawImageMaker: rawImageMaker as RawImageMaker });
     const files = createMemoryOrigin();
     const open: typeof files.open = async function* open(image, options) {
-      await waitFor('a silent origin');
+      await waitFor('an unresponsive origin');
       yield* files.open(image, options);
     };
-    const read = { take: () => waitFor('bytes'), release() {} };
-    const origin = limitedOrigin({ ...files, open }, { openOriginRead: () => waitFor('a slot').then(() => read) });
+    const read = { take: () => waitFor('bandwidth'), release() {} };
+    const origin = limitedOrigin(
+      { ...files, open },
+      { openOriginRead: () => waitFor('an origin slot').then(() => read) },
+    );
     const signed = signing.signImage(origin, await putImage(files, 'disk'), {});
     const isQueued = (): boolean => signing.running.values().some((progress) => progress.isQueued);
     await reached.promise;
-    expect(isQueued()).toBe(cause !== 'a silent origin');
+    expect(isQueued()).toBe(cause !== 'an unresponsive origin');
     expect(signing.workedBytes()).toBe(0);
     gate.resolve();
     await signed;

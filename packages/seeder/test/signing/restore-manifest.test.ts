@@ -10,7 +10,7 @@ import { createTestSeeder } from '../test-seeder.ts';
 import { BLUE, diskChunks, RED, strayPacks } from './offering.ts';
 
 const HOUR_MS = 3_600_000;
-const SERVED = 'this seeder also serves another manifest of an image';
+const SERVED = 'serving an alternate manifest of an image';
 const ref = imageRef('snapshot');
 const chunks = diskChunks(5, 1);
 const bytes = Buffer.concat(chunks);
@@ -78,8 +78,8 @@ test('releases the chunks copied for an alternate manifest when the image is del
 
 test.for([
   ['of another project', bytes, BLUE, ref],
-  ['with another hash', Buffer.concat(chunks.slice(0, 4)), RED, ref],
-  ['with another name', bytes, RED, imageRef('other')],
+  ['with a different hash', Buffer.concat(chunks.slice(0, 4)), RED, ref],
+  ['with a different name', bytes, RED, imageRef('other')],
 ] as const)('does not copy private chunks into the manifest of an image %s', async ([, content, dedupScope, name]) => {
   const { seeder, host, report, requests } = await start();
   report((await cut(host, content, dedupScope, name)).record);

@@ -21,7 +21,7 @@ function seeder() {
     const manifest = record && (await catalog.findManifest(record.manifest));
     const pack = manifest?.packs[0];
     const present = pack && cache.present(pack);
-    if (!pack || !present) throw new Error('the image has a pack');
+    if (!pack || !present) throw new Error('expected the image to have a cached pack');
     const lost = createChunkSet(present.chunkCount);
     addChunk(lost, 0);
     await cache.dropChunks(pack, lost);

@@ -51,7 +51,7 @@ test.for([10, 70, 600])(
   },
 );
 
-test.for(['leave', 'fall silent'])('reads images one at a time after the hosts waiting for them %s', async (how) => {
+test.for(['leave', 'stop polling'])('reads images one at a time after the hosts waiting for them %s', async (how) => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const keys = [1, 2, 3, 4].map((seed) => glance.add(bytesOf(seed), PUBLIC));
   glance.faults.read = UNAVAILABLE;

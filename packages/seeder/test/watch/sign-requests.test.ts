@@ -190,11 +190,11 @@ test('includes the reason when it refuses a request', async () => {
   const { glance, watcher, ask, foundHidden, clock } = await startGlanceSeeder(() => ({ policy }));
   const expectRefusal = async (key: ImageKey, reason: string): Promise<void> =>
     expect(await ask(awaiting(key))).toMatchObject({ state: 'refused', reason: expect.stringContaining(reason) });
-  await expectRefusal(glance.add(bytesOf(1), { name: 'test' }), 'rule "no tests" skips it');
+  await expectRefusal(glance.add(bytesOf(1), { name: 'test' }), 'rule "no tests" skips the image');
   await expectRefusal(glance.add(bytesOf(2), { status: 'deactivated' }), 'deactivated');
   const hidden = glance.add(bytesOf(3));
   glance.hidden.add(hidden.ref);
-  await expectRefusal(hidden, 'does not show this image to its account');
+  await expectRefusal(hidden, "hides this image from the seeder's account");
   expect(foundHidden).toEqual([hidden.ref]);
   expect(await ask(awaiting(hidden))).toMatchObject({ obstacle: 'account' });
 
@@ -211,22 +211,22 @@ test('includes the reason when it refuses a request', async () => {
   expect(glance.use.opened).toEqual([broken.ref, broken.ref, broken.ref]);
 
   glance.faults.question = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
-  await expectRefusal(glance.add(bytesOf(5)), 'it cannot ask Glance: HTTP 401');
+  await expectRefusal(glance.add(bytesOf(5)), 'the seeder cannot query Glance: HTTP 401');
 });
 
 test.for([
-  ['has it', false],
-  ['hides it', false],
+  ['still has the image', false],
+  ['hides the image', false],
   ['fails', false],
-  ['has deleted it', true],
+  ['has deleted the image', true],
 ] as const)("acts on a host's deletion report only if Glance confirms it (Glance %s)", async ([answer, isGone]) => {
   const { glance, watcher, ask, tombstoned, cache } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   await ask(awaiting(key));
   await idle(watcher);
-  if (answer === 'hides it') glance.hidden.add(key.ref);
+  if (answer === 'hides the image') glance.hidden.add(key.ref);
   if (answer === 'fails') glance.faults.question = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
-  if (answer === 'has deleted it') glance.remove(key.ref);
+  if (answer === 'has deleted the image') glance.remove(key.ref);
   await ask({ kind: 'deleted', key });
   expect(tombstoned).toEqual(isGone ? [key.ref] : []);
   expect(cache.usage().presentBytes).toBe(isGone ? 0 : key.imageBytes);
@@ -285,7 +285,8 @@ test.for([PUBLIC, SNAPSHOT])(
     await ask(awaiting(key));
     await idle(watcher);
     const { id, packs } = await manifestOf(key.ref);
-    for (const pack of packs) await cache.dropChunks(pack, cache.present(pack) ?? expect.fail('the pack is here'));
+    for (const pack of packs)
+      await cache.dropChunks(pack, cache.present(pack) ?? expect.fail('expected the pack to be cached'));
     expect(await ask(awaiting(key))).toMatchObject({ state: kind === PUBLIC ? 'working' : 'signed' });
     await ask({ kind: 'refill', key });
     await idle(watcher);

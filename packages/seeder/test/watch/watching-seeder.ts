@@ -121,12 +121,13 @@ function createGlance() {
         const sent = bytes.subarray(0, endsAt - link.sentBytes);
         link.sentBytes += sent.length;
         if (sent.length > 0) yield sent;
-        if (sent.length < bytes.length) throw new CodedError('ORIGIN_TRUNCATED', 'it broke', { canRetry: true });
+        if (sent.length < bytes.length)
+          throw new CodedError('ORIGIN_TRUNCATED', 'the response was truncated', { canRetry: true });
       }
     },
     async describe(ref) {
       const { image } = await listingOf(ref);
-      if (!image) throw new CodedError('ORIGIN_FORBIDDEN', 'it is not active');
+      if (!image) throw new CodedError('ORIGIN_FORBIDDEN', 'the image is not active');
       return image;
     },
     canRange: () => link.hasRanges,
@@ -189,7 +190,7 @@ export async function startGlanceSeeder(
   onTestFinished(() => watcher.close());
   await watcher.start();
   const { answer } = watcher;
-  if (!answer) throw new Error('a seeder with Glance answers hosts');
+  if (!answer) throw new Error('expected a seeder with a Glance origin to handle sign requests');
   const { signal } = new AbortController();
   const ask = (request: SignRequest, peer = 'host') => answer(request, { peer: peer as PeerId, signal });
   return { ...seeder, glance, watcher, tombstoned, delivered, foundHidden, ask };

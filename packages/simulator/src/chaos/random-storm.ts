@@ -41,7 +41,7 @@ export function randomStorm(seed: number): Storm {
   const unshelves = randomUnshelves(dice, hosts.length, images.length, estimateMs);
   const calm: Storm = {
     name: `chaos-${seed}`,
-    about: 'Made from its seed, to find the schedule of events that breaks something.',
+    about: 'Generated from a seed, to search for a sequence of events that exposes a bug.',
     seed,
     hosts,
     zones,

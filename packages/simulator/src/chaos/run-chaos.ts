@@ -49,7 +49,7 @@ export async function runSeed(simulate: Simulate, seed: number, signal?: AbortSi
   const onProgress = (virtualMs: number): void => {
     standstills = virtualMs === lastMs ? standstills + 1 : 0;
     lastMs = virtualMs;
-    if (standstills > MAX_STANDSTILLS) throw new Error(`virtual time stands still at ${virtualMs} ms`);
+    if (standstills > MAX_STANDSTILLS) throw new Error(`virtual time is stuck at ${virtualMs} ms`);
   };
   try {
     const { report, events, broken } = await simulate(storm, { signal, onProgress });

@@ -19,7 +19,8 @@ export class EventQueue {
    * @throws TypeError if `atMs` is not finite
    */
   at(atMs: number, run: () => void): void {
-    if (!Number.isFinite(atMs)) throw new TypeError(`an event needs a finite time in ms, not ${atMs}`);
+    if (!Number.isFinite(atMs))
+      throw new TypeError(`an event time must be a finite number of milliseconds, not ${atMs}`);
     const heap = this.#heap;
     const entry = { atMs: Math.max(atMs, this.nowMs), order: this.#scheduled++, run };
     let at = heap.length;

@@ -47,7 +47,7 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
     candidates,
     hostOf(peer) {
       const host = byPeer.get(peer);
-      if (!host) throw new TypeError(`the tracker has named the unknown peer ${peer}`);
+      if (!host) throw new TypeError(`the tracker referred to unknown peer ${peer}`);
       return host;
     },
     traceStream(reader, source, { of, segment }, bytes) {

@@ -72,7 +72,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
   };
   const nameOf = (unshelve: number): string => {
     const { host, image, atMs } = storm.unshelves[unshelve] ?? { host: -1, image: -1, atMs: 0 };
-    return `the unshelve of ${storm.images[image]?.name} at ${storm.hosts[host]?.name}, begun at ${seconds(atMs)}`;
+    return `the unshelve of ${storm.images[image]?.name} on ${storm.hosts[host]?.name}, started at ${seconds(atMs)}`;
   };
   const measure = createMeter(storm, topology, now, fail);
 
@@ -81,7 +81,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       measure();
       if (now() - withinSinceMs < HANDOVER_MS || reads <= budgetReads) return;
       withinSinceMs = now();
-      fail('tooManyReads', `${reads} reads from Glance at once, but the limit is ${budgetReads}`);
+      fail('tooManyReads', `${reads} concurrent reads from Glance exceed the limit of ${budgetReads}`);
     },
     leftOrigin(segment, chunk, way) {
       const { of, first } = segment;
@@ -97,13 +97,13 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
     badChunkAccepted(host, { of, first }, chunk) {
       fail(
         'badChunkAccepted',
-        `${storm.hosts[host]?.name} accepted a bad chunk: pack ${of.index} chunk ${first + chunk}`,
+        `${storm.hosts[host]?.name} accepted a corrupt chunk: pack ${of.index} chunk ${first + chunk}`,
       );
     },
     ended(unshelve, error) {
       endedWith.set(unshelve, error);
       if (error !== undefined && demanded.has(unshelve))
-        fail('failed', `${nameOf(unshelve)}, could have finished but failed: ${error}`);
+        fail('failed', `${nameOf(unshelve)}, was expected to finish but failed: ${error}`);
     },
     finish() {
       measure();
@@ -111,18 +111,21 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       const copies = topology.origin.flowBytes / (Math.max(MIN_CALM_CHUNKS, chunks) * CHUNK_BYTES);
       const isShared = storm.origin.seeders > 0 || storm.images.every(({ isUnread }) => isUnread !== true);
       if (storm.faults.length === 0 && isShared && copies > MAX_CALM_COPIES)
-        fail('tooManyCopies', `${copies.toFixed(2)} copies left the store, although there was no fault`);
+        fail(
+          'tooManyCopies',
+          `read amplification at the Glance store was ${copies.toFixed(2)}x in a run without faults`,
+        );
       // On the minority side of a partition, a read waits five minutes for each read queued ahead of it.
       const mayWaitForSlot = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;
       for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
         if (endedWith.has(unshelve) || atMs >= storm.limitMs) continue;
-        if (demanded.has(unshelve)) fail('unfinished', `${nameOf(unshelve)}, could have finished and did not`);
+        if (demanded.has(unshelve)) fail('unfinished', `${nameOf(unshelve)}, was expected to finish but did not`);
         else if (isAwake(storm, host, atMs) && !mayWaitForSlot)
           fail('hung', `${nameOf(unshelve)}, neither finished nor failed`);
       }
       for (const [name, count] of counts)
         if (count > KEPT_PER_NAME)
-          broken.push({ atMs: now(), name, message: `${count - KEPT_PER_NAME} more like this` });
+          broken.push({ atMs: now(), name, message: `${count - KEPT_PER_NAME} more violations of this kind` });
       const finished = [...endedWith].filter(([, error]) => error === undefined).map(([unshelve]) => unshelve);
       return {
         broken,
@@ -165,7 +168,7 @@ function createMeter(storm: Storm, { names, origin }: Topology, now: () => numbe
         excessBytes = Math.max(0, excessBytes + bytes - limitPerMs * spanMs);
     }
     if (excessBytes <= limitPerMs * BURST_MS) return;
-    fail('budgetExceeded', `${formatBytes(excessBytes)} more than the limit allows left the store`);
+    fail('budgetExceeded', `reads from the Glance store exceeded the rate limit by ${formatBytes(excessBytes)}`);
     excessBytes = 0;
   };
 }

@@ -235,6 +235,6 @@ export class SimDownload implements Download {
   #findMissing(): string | undefined {
     if (this.#position === this.#chunks?.length) return undefined;
     const [segment] = [...this.#wants].find(([one, set]) => this.#host.cache.missingOf(one, set) > 0) ?? [];
-    return segment && `the host lacks chunks of pack ${segment.of.index} segment ${segment.segment}`;
+    return segment && `the host is missing chunks of pack ${segment.of.index} segment ${segment.segment}`;
   }
 }

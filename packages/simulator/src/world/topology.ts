@@ -32,8 +32,8 @@ export function createTopology(storm: Storm): Topology {
   const disks = hosts.map(({ name, diskWriteBytesPerSecond: rate }) =>
     rate < Infinity ? link(`the disk of ${name}`, rate) : undefined,
   );
-  const origin = link('the link from the store', storm.origin.bytesPerSecond);
-  const toOrigin = link('the link to the store', storm.origin.bytesPerSecond);
+  const origin = link("the Glance store's uplink", storm.origin.bytesPerSecond);
+  const toOrigin = link("the Glance store's downlink", storm.origin.bytesPerSecond);
   const zoneUp = zones.map((zone) => link(`the uplink of ${zone.name}`, zone.upBytesPerSecond));
   const zoneDown = zones.map((zone) => link(`the downlink of ${zone.name}`, zone.downBytesPerSecond));
   return {

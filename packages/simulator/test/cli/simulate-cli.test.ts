@@ -129,7 +129,7 @@ describe('npm run simulate', () => {
   test('prints the violation and exits with code 1 when an invariant is violated', async () => {
     const { code, out } = await cli(small, breaking);
     expect(code).toBe(exitCodes.broken.code);
-    expect(out).toContain('BROKEN at 1.500 s: budgetExceeded: 2 MiB left the origin in one second');
+    expect(out).toContain('VIOLATION at 1.500 s: budgetExceeded: 2 MiB left the origin in one second');
   });
 
   test('exits with code 1 when an unshelve that was expected to finish did not', async () => {
@@ -150,18 +150,18 @@ describe('npm run simulate', () => {
   });
 
   test.for([
-    [['--scenario', 'same-imgae'], 'there is no scenario "same-imgae"'],
+    [['--scenario', 'same-imgae'], 'unknown scenario "same-imgae"'],
     [['--scenario', 'same-imgae'], 'same-image'],
     [['--scenario', './nowhere.toml'], 'nowhere.toml'],
-    [[...small, '--seed', '1.5'], 'whole number'],
-    [[...small, '--nodes', '0'], 'whole number from 1'],
+    [[...small, '--seed', '1.5'], 'must be an integer'],
+    [[...small, '--nodes', '0'], 'integer from 1'],
     [[...small, '--link', '100Mb/s'], '20Mbit/s'],
     [[...small, '--scale', '1/0'], '1/32'],
-    [['--chaos', '--runs', 'many'], 'whole number'],
+    [['--chaos', '--runs', 'many'], 'must be an integer'],
     [[], '--scenario'],
     [[...small, '--chaos'], "'--scenario <name|file>' cannot be used with option '--chaos'"],
     [['--chaos', '--nodes', '5'], "'--chaos' cannot be used with option '--nodes <n>'"],
-    [['--chaos', '--trace', 'x.json'], '--trace needs one storm'],
+    [['--chaos', '--trace', 'x.json'], '--trace requires a single run'],
     [[...small, '--trace', '/nowhere/at/all.json'], 'cannot write the trace to /nowhere/at/all.json (ENOENT)'],
     [[...small, '--loud'], "unknown option '--loud'"],
     [['same-image'], 'too many arguments'],
@@ -197,9 +197,9 @@ describe('npm run simulate -- --chaos', () => {
     const { code, out } = await cli(['--chaos', '--from', '10', '--runs', '4'], third);
     expect(code).toBe(exitCodes.broken.code);
     expect(out).toContain(
-      'seed 12 FAILED\n  at 0.020 s: hung: h3 waits\n  again: npm run simulate -- --chaos --seed 12\n',
+      'seed 12 FAILED\n  at 0.020 s: hung: h3 waits\n  to reproduce: npm run simulate -- --chaos --seed 12\n',
     );
-    expect(out).toContain('4 seeds from 10 on: 1 FAILED: 12');
+    expect(out).toContain('4 seeds starting at 10: 1 FAILED: 12');
   });
 
   test('stops after --max-failures failed seeds, and reports them in one JSON object', async () => {
@@ -219,7 +219,7 @@ describe('npm run simulate -- --chaos', () => {
     const { code, out } = await cli(['--chaos', '--runs', '2'], throwing);
     expect(code).toBe(exitCodes.broken.code);
     expect(out).toContain('TypeError: no such piece');
-    expect(out).toContain('2 seeds from 1 on: 1 FAILED: 1');
+    expect(out).toContain('2 seeds starting at 1: 1 FAILED: 1');
   });
 
   test('reports the failures found so far and exits with code 130 when interrupted', async () => {
@@ -231,7 +231,7 @@ describe('npm run simulate -- --chaos', () => {
     };
     const { code, out } = await cli(['--chaos', '--runs', '9', '--max-failures', '9'], stopping, stop);
     expect(code).toBe(exitCodes.interrupted.code);
-    expect(out).toContain('2 seeds from 1 on: 2 FAILED: 1 2 (stopped before the other 7)');
+    expect(out).toContain('2 seeds starting at 1: 2 FAILED: 1 2 (stopped early, 7 not run)');
   });
 
   test('runs a single random scenario with --seed, and reports it like any other scenario', async () => {

@@ -17,7 +17,7 @@ export function createAria2(): Contestant {
   return {
     name: 'aria2',
     about:
-      'BitTorrent by aria2c, a seed beside Glance and a tracker; small pieces, no limit on the number of peers, and hosts continue to seed',
+      'BitTorrent with aria2c, using a tracker and a seed on the Glance machine; small pieces, no peer limit, and hosts keep seeding',
     needs: ['aria2c'],
     prepare,
   };
@@ -68,7 +68,10 @@ async function prepare(stage: Stage): Promise<Attempt> {
     async unshelve({ host, image }, file, abortOptions) {
       const torrent = torrents.get(image);
       if (!torrent)
-        throw new LoadTestError('STORM_PART_FAILED', `no seed has ${storm.images[image]?.name ?? image} yet`);
+        throw new LoadTestError(
+          'STORM_PART_FAILED',
+          `image ${storm.images[image]?.name ?? image} is not being seeded yet`,
+        );
       const leech = async (): Promise<void> => {
         const words = leechWords({
           port: FIRST_LEECH_PORT + watched.length,

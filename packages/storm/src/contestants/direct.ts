@@ -9,7 +9,7 @@ import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.
 export function createDirect(): Contestant {
   return {
     name: 'direct',
-    about: 'every host reads the whole image from Glance over HTTP, as Nova does today',
+    about: 'every host downloads the entire image from Glance over HTTP, as stock Nova does',
     needs: ['curl'],
     async prepare(stage) {
       const { glance, network } = stage;

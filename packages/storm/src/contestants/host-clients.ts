@@ -45,7 +45,7 @@ export function createHostClients(places: readonly Place[]): HostClients {
   }));
   const hostAt = (index: number): (typeof hosts)[number] => {
     const host = hosts[index];
-    if (!host) throw new RangeError(`the storm has no host ${index}`);
+    if (!host) throw new RangeError(`the scenario has no host ${index}`);
     return host;
   };
   return {
@@ -90,7 +90,7 @@ export function createHostClients(places: readonly Place[]): HostClients {
     },
     async kill(index) {
       const host = hostAt(index);
-      host.death.abort(new Error('its host died'));
+      host.death.abort(new Error('the host was killed'));
       host.death = new AbortController();
       host.images.clear();
       await Promise.all([...host.peers].map((peer) => peer.kill()));
@@ -122,7 +122,7 @@ export async function faultOnHosts(
       clients.setStalled(fault.host, true);
       if (fault.untilMs < Infinity) {
         const resume = (): void => clients.setStalled(fault.host, false);
-        lifecycle.onClose('a stall', clock.after(fault.untilMs - fault.atMs, resume));
+        lifecycle.onClose('the stall timer', clock.after(fault.untilMs - fault.atMs, resume));
       }
       return true;
     case 'restart':
@@ -141,7 +141,7 @@ export async function shelveFromHost(
   abortOptions: Abortable,
 ): Promise<void> {
   const source = images.files[image];
-  if (!source) throw new RangeError(`the storm has no image ${image}`);
+  if (!source) throw new RangeError(`the scenario has no image ${image}`);
   const curl = (words: readonly string[]): Promise<string> => clients.run(host, ['curl', ...words], abortOptions);
   const { url, token } = glance;
   glance.setId(image, await shelveSnapshot(curl, { name: source.name, file: source.path, glanceUrl: url, token }));

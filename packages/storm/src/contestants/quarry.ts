@@ -29,7 +29,7 @@ export function createQuarry(bundle?: string, via: Via = 'gateway'): Contestant 
   const client = via === 'file' ? 'and "quarry fetch"' : 'with a gateway';
   return {
     name: 'quarry',
-    about: `a node ${client} on every host, run as deploy/systemd does, and seeders that read Glance through its API`,
+    about: `a node ${client} on every host, started with the options from deploy/systemd, and seeders that read images through the Glance API`,
     needs: ['curl'],
     prepare: (stage) => prepare(stage, bundle, via),
   };
@@ -78,7 +78,9 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
 function describeSharing(storm: Storm): readonly string[] {
   const seconds = stallSecondsFor(storm);
   if (seconds === undefined) return [];
-  return [`because the hosts share the processors, the store had priority, and downloads timed out after ${seconds} s`];
+  return [
+    `because the hosts share CPUs, the store ran at a higher priority and the download timeout was set to ${seconds} s`,
+  ];
 }
 
 /** Bytes that compression saved on the seeders' transfers. */
@@ -114,11 +116,11 @@ export async function prepareCluster(
     seeders: isSeederTemporary ? 1 : storm.origin.seeders,
     seeded,
   });
-  note(`the cluster is complete after ${seconds()}`);
+  note(`the cluster is ready after ${seconds()}`);
   await awaitRawImages(stage, cluster);
   if (warmUpImages.length > 0) {
     await warmUp(stage, cluster, warmUpImages, via);
-    note(`all hosts are warm after ${seconds()}`);
+    note(`all hosts are warmed up after ${seconds()}`);
   }
   const sentBeforeBytes = await glance.sentBytes(stage);
   await bringHoldings(stage, cluster, plan);
@@ -145,7 +147,7 @@ async function awaitRawImages(stage: Stage, { seeders }: LoadTestCluster): Promi
 /** Pre-starts a single-use curl client for each unshelve. */
 function startClients({ storm, network, lifecycle }: Stage): { clientOf(unshelve: StormUnshelve): ReadyCurl } {
   const over = new AbortController();
-  lifecycle.onClose('unused clients', () => over.abort(new Error('the storm is over')));
+  lifecycle.onClose('unused clients', () => over.abort(new Error('the load test has finished')));
   const start = ({ host }: StormUnshelve): ReadyCurl => startCurl(placeOf(network, host), over);
   const clients = new Map(storm.unshelves.map((unshelve) => [unshelve, start(unshelve)]));
   return {
@@ -196,7 +198,7 @@ async function inflictFault(
       const lastsMs = fault.untilMs - fault.atMs;
       if (lastsMs < Infinity)
         lifecycle.onClose(
-          'a stall',
+          'the stall timer',
           clock.after(lastsMs, () => node?.signal('SIGCONT')),
         );
       return true;

@@ -145,7 +145,7 @@ function createWriters(stage: Stage): {
       if (!processes.some((writer) => writer.host === host)) {
         const words = ['writer', '--listen', socket, ...api, '--nova-set', `instances_path=${instances}`];
         const writer = startProcess(
-          `the writer of host ${host}`,
+          `the disk writer on host ${host}`,
           [process.execPath, ...daemonFlags, script, ...words],
           {
             signal,
@@ -155,7 +155,7 @@ function createWriters(stage: Stage): {
           },
         );
         processes.push({ pid: writer.pid, host });
-        lifecycle.onClose('a writer', () => writer.kill());
+        lifecycle.onClose('a disk writer', () => writer.kill());
       }
       return [...api, '--unshelve-instances', instances, '--unshelve-writer', socket];
     },

@@ -18,9 +18,11 @@ interface DemoFlags {
 export async function demoCli(words: readonly string[], script: string): Promise<void> {
   const terminal = createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson: false });
   const program = new Command('npm run demo --')
-    .description('Shows what Quarry saves: 3 hosts shelve 9 instances, and unshelve them without and with it.')
-    .option('--size <size>', 'data in each image, up to 1GiB', '32MiB')
-    .option('--link <rate>', 'speed of the link to the store', '200Mbit/s')
+    .description(
+      'Shows what Quarry saves: 3 hosts shelve 9 instances, then unshelve them first without Quarry and then with it.',
+    )
+    .option('--size <size>', 'amount of data in each image, up to 1GiB', '32MiB')
+    .option('--link <rate>', 'bandwidth of the link to the Glance store', '200Mbit/s')
     .option('--json <file>', 'also write the results to this file')
     .allowExcessArguments(false)
     .exitOverride();
@@ -36,7 +38,7 @@ export async function demoCli(words: readonly string[], script: string): Promise
       if (json !== undefined) await writeFile(resolve(json), `${JSON.stringify(report, null, 2)}\n`);
       terminal.result(report, demoText);
       if (report.wrongBytes === 0) return exitCodes.ok.code;
-      terminal.note('A host received wrong data. This is a bug in Quarry: please report it.');
+      terminal.note('A host received corrupt data. This is a bug in Quarry: please report it.');
       return exitCodes.broken.code;
     } catch (error) {
       return reportError('demo', error, { err: process.stderr, signal }, ['STORM_PART_FAILED']);
@@ -48,6 +50,6 @@ function between(flag: string, text: string, value: number | undefined, least: n
   if (value !== undefined && value >= least && value <= most) return value;
   throw new LoadTestError(
     'STORM_BAD_ARGUMENT',
-    `${flag} cannot be ${JSON.stringify(text)}. Run "npm run demo -- --help".`,
+    `Invalid value ${JSON.stringify(text)} for ${flag}. Run "npm run demo -- --help".`,
   );
 }

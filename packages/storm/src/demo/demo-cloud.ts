@@ -104,7 +104,9 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   const hosts = await Promise.all(Array.from({ length: plan.hosts }, (_, index) => startHost(index + 1)));
   await pollUntilSolved({ clock, signal }, MEETING, async () => {
     const statuses = await Promise.all(hosts.map(({ node }) => node.client.call(showStatus, {}, { signal })));
-    return statuses.every(({ members }) => members > hosts.length) ? undefined : 'The nodes did not find each other.';
+    return statuses.every(({ members }) => members > hosts.length)
+      ? undefined
+      : 'Timed out waiting for the nodes to discover each other.';
   });
   const glance = createImageClient(urlOf(linkedGlance), token);
   return { glance, seeder, hosts, baseImageId, storeBytes };

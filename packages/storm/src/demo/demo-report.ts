@@ -81,7 +81,7 @@ function tableLines({ title, seconds, hosts, hostBytes }: StormSummary): string[
   const cells = (texts: readonly string[]): string => texts.map((text) => text.padStart(11)).join('');
   const width = (bytes: number): number => Math.round((BAR * bytes) / hostBytes);
   return [
-    `${`${title}: ${seconds.toFixed(1)} s`.padEnd(BAR + 9)}${cells(['own disk ░', 'peers ▒', 'store █'])}`,
+    `${`${title}: ${seconds.toFixed(1)} s`.padEnd(BAR + 9)}${cells(['local ░', 'peers ▒', 'store █'])}`,
     ...hosts.map(({ disk, peers, store }, i) => {
       const bar = '░'.repeat(width(disk)) + '▒'.repeat(width(peers)) + '█'.repeat(width(store));
       return `  host ${i + 1} ${bar.slice(0, BAR).padEnd(BAR)}${cells([disk, peers, store].map(formatBytes))}`;
@@ -101,13 +101,13 @@ export function demoText(report: DemoReport): string {
   const link = `${Math.round((linkBytesPerSecond * 8) / 1e6)} Mbit/s`;
   return [
     '',
-    `${hosts} hosts unshelved ${images} instances, ${formatBytes(imageBytes)} in all. The link of the store carries ${link}.`,
+    `${hosts} hosts unshelved ${images} instances (${formatBytes(imageBytes)} in total). The link to the Glance store was limited to ${link}.`,
     '',
     row('', 'time', 'read from the store', 'saved'),
     step('without Quarry', withoutQuarry),
     step('with Quarry', withQuarry, withoutQuarry),
     '',
-    'The bytes are those of the whole day: the shelves in the evening, and the unshelves in the morning.',
-    `${report.wrongBytes} wrong bytes: each snapshot was compared with the disk that was shelved.`,
+    'The byte counts cover the whole cycle: shelving the instances and unshelving them again.',
+    `${report.wrongBytes} corrupt bytes: every downloaded snapshot was compared with the disk that was shelved.`,
   ].join('\n');
 }

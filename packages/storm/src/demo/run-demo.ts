@@ -55,23 +55,23 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
   const { script, baseBytes, linkBytesPerSecond, signal } = options;
   const directory = await makeDirectory(baseBytes * ROOM);
   const lifecycle = createLifecycle();
-  lifecycle.onClose('the files', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
+  lifecycle.onClose('the temporary directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
   try {
     if ((loadavg()[0] ?? 0) > availableParallelism())
-      note('This machine is busy, so the demo takes longer than a real cluster.');
-    note(`Starting a small Glance with a seeder, and ${HOSTS} compute hosts …`);
+      note('This machine is busy, so the demo will be slower than a real cluster.');
+    note(`Starting a minimal Glance, a seeder and ${HOSTS} compute hosts …`);
     const count = HOSTS * INSTANCES_PER_HOST;
     const made = await makeImages({ dir: join(directory, 'disks'), seed: 1, baseBytes, snapshots: count, signal });
     const [baseImage, ...disks] = made as [MadeImage, ...MadeImage[]];
     const plan = { script, directory, baseImage, hosts: HOSTS, linkBytesPerSecond, signal };
     const stage: Stage = { ...display, ...(await startDemoCloud(plan, lifecycle)), signal };
 
-    note(`Each host starts ${INSTANCES_PER_HOST} instances of one public image, and shelves them …`);
+    note(`Each host boots ${INSTANCES_PER_HOST} instances from the same public image and shelves them …`);
     await Promise.all(stage.hosts.map(({ gateway }) => gateway.download(stage.baseImageId, '/dev/null', { signal })));
     const bytesBefore = stage.storeBytes();
     const snapshots = await shelveAll(stage, disks);
     const shelveBytes = stage.storeBytes() - bytesBefore;
-    note(`Now all ${count} instances are unshelved, each on another host.`);
+    note(`Unshelving all ${count} instances, each on a different host from the one that shelved it.`);
     const withoutQuarry = await unshelveAll(stage, snapshots, 'Without Quarry', directDownload(stage));
     const withQuarry = await unshelveAll(stage, snapshots, 'With Quarry', quarryDownload(stage));
     return {
@@ -103,7 +103,9 @@ async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<rea
   await Promise.all(hosts.map(shelveOn));
   await pollUntilSolved({ clock, signal }, SIGNING, async () => {
     const { readiness } = await seeder.client.call(showStatus, {}, { signal });
-    return readiness?.readySnapshots === disks.length ? undefined : 'The seeder has not signed all snapshots.';
+    return readiness?.readySnapshots === disks.length
+      ? undefined
+      : 'Timed out waiting for the seeder to sign all snapshots.';
   });
   return snapshots;
 }
@@ -163,7 +165,7 @@ function quarryDownload({ signal }: Stage): Download {
     await pollUntilSolved({ clock, signal }, LISTING, async () => {
       const downloads = await target.node.client.call(listFetches, {}, { signal });
       const sources = downloads.find(({ image }) => image === id)?.bytesBySource;
-      if (!sources) return `${target.node.name} does not list its download.`;
+      if (!sources) return `${target.node.name} did not report its completed download.`;
       onReceived({ disk: sources.local, peers: sources.peer, store: sources.seeder + sources.origin });
       return undefined;
     });

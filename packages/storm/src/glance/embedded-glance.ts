@@ -106,7 +106,7 @@ export function createEmbeddedGlance(
     const last = Math.min(size - 1, to ? Number(to) : Infinity);
     if (first > last) return answer(response, 416, 'The byte range is not satisfiable.');
     if (from !== undefined) {
-      if (!hasRanges) return answer(response, 400, 'The store has no ranges.');
+      if (!hasRanges) return answer(response, 400, 'The store does not support range requests.');
       await clock.sleep(readDelayMs);
       response.setHeader('Content-Range', `bytes ${first}-${last}/${size}`);
     }
@@ -123,7 +123,7 @@ export function createEmbeddedGlance(
     else response.end();
   };
   const receive = async (request: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
-    if (record['status'] !== 'queued') return answer(response, 409, `Image ${record.id} has data already.`);
+    if (record['status'] !== 'queued') return answer(response, 409, `Image ${record.id} already has data.`);
     record['status'] = 'saving';
     const hash = createHash('sha512');
     const md5 = createHash('md5');
@@ -216,7 +216,7 @@ function answerList(
   const query = new URLSearchParams(url.split('?')[1]);
   const marker = query.get('marker');
   if (marker !== null && !deleted.has(marker) && !records.some(({ id }) => id === marker))
-    return answer(response, 400, 'The marker is not an image.');
+    return answer(response, 400, 'The marker does not refer to a known image.');
   const listed = records.filter((record) => record['os_hidden'] === (query.get('os_hidden') === 'true'));
   const first = listed.findIndex(({ id }) => id === marker) + 1;
   const end = first + Number(query.get('limit') ?? Infinity);

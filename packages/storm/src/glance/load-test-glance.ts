@@ -90,7 +90,10 @@ export async function startLoadTestGlance(stage: Site): Promise<LoadTestGlance> 
     requireId(image) {
       const id = ids.get(image);
       if (id !== undefined) return id;
-      throw new LoadTestError('STORM_PART_FAILED', `Glance does not have ${storm.images[image]?.name} yet`);
+      throw new LoadTestError(
+        'STORM_PART_FAILED',
+        `image ${storm.images[image]?.name} has not been uploaded to Glance yet`,
+      );
     },
     setId: (image, id) => void ids.set(image, id),
   };

@@ -93,7 +93,7 @@ export interface CurlOptions {
 /** Builds curl arguments that send the requests in sequence and stop at the first error. */
 export function curlArguments(requests: readonly NovaRequest[], options: CurlOptions): readonly string[] {
   const fileOf = ({ path }: NovaRequest): string => {
-    if (options.file === undefined) throw new TypeError(`${path} needs a file`);
+    if (options.file === undefined) throw new TypeError(`the request for ${path} requires a file`);
     return options.file;
   };
   const requestId = `req-${randomUUID()}`;

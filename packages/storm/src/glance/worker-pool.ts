@@ -22,7 +22,7 @@ export function withWorkers(
     const cancelReset = clock.after(MAX_WAIT_MS, () => response.socket?.resetAndDestroy());
     response.once('close', () => {
       cancelReset();
-      left.abort(new Error('the connection has ended'));
+      left.abort(new Error('the connection was closed'));
     });
     await pool.run(async () => {
       cancelReset();

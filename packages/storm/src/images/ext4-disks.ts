@@ -134,6 +134,6 @@ async function debugfs(path: string, commands: readonly string[], { signal }: Ab
   const command = [findCommand('debugfs') ?? 'debugfs', '-w', '-f', '-', `${path}?offset=${PARTITION_AT}`];
   const { stdout, stderr } = await runToEnd(command, { signal, input: `${commands.join('\n')}\n` });
   const [, problem] = stderr.trim().split('\n');
-  if (problem) throw new LoadTestError('STORM_PART_FAILED', `debugfs could not change ${path}: ${problem}`);
+  if (problem) throw new LoadTestError('STORM_PART_FAILED', `debugfs could not modify ${path}: ${problem}`);
   return stdout;
 }

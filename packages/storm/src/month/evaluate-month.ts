@@ -33,32 +33,32 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
   const { atEnd, afterDeletingAll } = privateBytes;
   return [
     {
-      what: 'disks that are right',
+      what: 'disks with correct contents',
       measured: `${right} of ${unshelves.length}`,
       wanted: 'all',
       isMet: right === unshelves.length,
     },
     {
-      what: "last night's snapshots that get a prepared disk",
+      what: 'prepared disks for snapshots from the last 24 hours',
       measured: `${percent(prepared / fresh.length)} (${prepared} of ${fresh.length})`,
-      wanted: 'at least 99 %',
+      wanted: 'at least 99%',
       isMet: prepared / fresh.length >= MIN_PREPARED_PART,
     },
     {
-      what: 'bytes from the store for them, against Nova alone',
+      what: 'store reads for those snapshots, relative to stock Nova',
       measured: `${percent(freshPart)} (${formatBytes(freshBytes)} of ${formatBytes(sizeOf(fresh))})`,
-      wanted: 'at most 2 %',
+      wanted: 'at most 2%',
       isMet: freshPart <= MAX_STORE_PART,
     },
     judgeWorstDay(days),
     {
-      what: 'error of the forecast, against Nova alone',
+      what: 'forecast error, relative to store reads by stock Nova',
       measured: `${percent(freshError)} (all unshelves: ${percent(allError)})`,
-      wanted: 'at most 10 %',
+      wanted: 'at most 10%',
       isMet: Math.max(freshError, allError) <= MAX_FORECAST_ERROR,
     },
     {
-      what: 'private bytes of deleted snapshots at the end',
+      what: 'private data of deleted snapshots left at the end',
       measured: `${formatBytes(atEnd.leftBytes)} (after deleting all: ${formatBytes(afterDeletingAll.leftBytes)})`,
       wanted: 'none',
       isMet: atEnd.leftBytes + afterDeletingAll.leftBytes === 0 && atEnd.livingBytes > 0,
@@ -87,9 +87,9 @@ function judgeWorstDay(days: readonly DayResult[]): Row {
   const partOf = ({ storeBytes, aloneBytes }: DayResult): number => storeBytes / Math.max(1, aloneBytes);
   const worst = days.reduce((a, b) => (partOf(b) > partOf(a) ? b : a));
   return {
-    what: 'all bytes from the store on the worst day, against Nova alone',
+    what: 'total store reads on the worst day, relative to stock Nova',
     measured: `${percent(partOf(worst))} (day ${worst.day})`,
-    wanted: 'below 100 %',
+    wanted: 'below 100%',
     isMet: partOf(worst) < 1,
   };
 }
@@ -100,9 +100,9 @@ function judgeCpuTime(days: readonly DayResult[]): Row {
   const first = meanOf(days.slice(0, WEEK_DAYS));
   const last = meanOf(days.slice(-WEEK_DAYS));
   return {
-    what: 'CPU time for an unshelve, last week against first',
-    measured: `${(last / first).toFixed(2)} × (${last.toFixed(2)} s against ${first.toFixed(2)} s)`,
-    wanted: 'at most 1.3 ×',
+    what: 'CPU time per unshelve, last week vs. first week',
+    measured: `${(last / first).toFixed(2)}x (${last.toFixed(2)} s vs. ${first.toFixed(2)} s)`,
+    wanted: 'at most 1.3x',
     isMet: last / first <= MAX_CPU_GROWTH,
   };
 }
@@ -122,5 +122,5 @@ function sizeOf(unshelves: readonly UnshelveResult[]): number {
 }
 
 export function percent(part: number): string {
-  return `${(100 * part).toFixed(1)} %`;
+  return `${(100 * part).toFixed(1)}%`;
 }

@@ -18,7 +18,7 @@ interface MonthFlags extends MonthOptions {
 }
 
 const text = `
-It ends with exit code 1 if a row of its table is missed. docs/load-harness.md explains the rows.
+Exits with code 1 if any check in the results table fails. docs/load-harness.md explains the checks.
 
 Examples:
   npm run storm -- month
@@ -29,12 +29,14 @@ Examples:
 export async function monthCli(words: readonly string[], context: CommandContext): Promise<number> {
   const { out, err } = context;
   const program = new Command('storm month')
-    .description('Plays a month of shelves and unshelves with real daemons and a shifted calendar. Needs no root.')
-    .option('--days <n>', 'number of days', wholeNumber(2, 365), 30)
+    .description(
+      'Runs a soak test: a month of shelves and unshelves with real daemons and a simulated calendar. Does not require root.',
+    )
+    .option('--days <n>', 'number of simulated days', wholeNumber(2, 365), 30)
     .option('--hosts <n>', 'number of compute hosts', wholeNumber(3, 50), 6)
-    .option('--seed <n>', 'start value of the random numbers', seedNumber, 1)
-    .option('--json [file]', 'print the result as JSON, or write it to this file')
-    .option('--report <file>', 'write the result with its chart to this HTML file', 'month-report.html')
+    .option('--seed <n>', 'random seed', seedNumber, 1)
+    .option('--json [file]', 'print the results as JSON, or write them to this file')
+    .option('--report <file>', 'write the results and chart to this HTML file', 'month-report.html')
     .option('--logs <dir>', 'write the logs of all daemons to this directory')
     .addHelpText('after', text)
     .showHelpAfterError('Run "npm run storm -- month --help" for a list of options.')
@@ -54,7 +56,7 @@ export async function monthCli(words: readonly string[], context: CommandContext
 async function run(flags: MonthFlags, { out, err, signal }: CommandContext): Promise<number> {
   const { seed, hosts, days, json, report, logs } = flags;
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
-  err.write('Shelving the old snapshots, and installing Quarry …\n');
+  err.write('Creating the pre-existing snapshots and installing Quarry …\n');
   const onDay = (day: DayResult): void => void err.write(`${dayText(day)}\n`);
   const result = await playMonth(planMonth({ seed, hosts, days }), { logs, onDay, signal });
   const judged = { isGood: isGoodMonth(result), rows: evaluateMonth(result), ...totalsOf(result), ...result };
@@ -62,6 +64,6 @@ async function run(flags: MonthFlags, { out, err, signal }: CommandContext): Pro
   if (typeof json === 'string')
     await writeFile(json, `${JSON.stringify(judged, undefined, 2)}\n`).catch(cannotWrite(json));
   await writeFile(report, monthPage(result)).catch(cannotWrite(report));
-  err.write(`The report is in ${resolve(report)}\n`);
+  err.write(`Report written to ${resolve(report)}\n`);
   return (judged.isGood ? exitCodes.ok : exitCodes.broken).code;
 }

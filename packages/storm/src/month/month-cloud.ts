@@ -194,5 +194,8 @@ export class MonthCloud {
 function found<Key, Value>(map: ReadonlyMap<Key, Value>, key: Key): Value {
   const value = map.get(key);
   if (value !== undefined) return value;
-  throw new LoadTestError('STORM_PART_FAILED', `the plan names ${JSON.stringify(key)}, which does not exist now`);
+  throw new LoadTestError(
+    'STORM_PART_FAILED',
+    `the plan refers to ${JSON.stringify(key)}, which does not exist at this point`,
+  );
 }

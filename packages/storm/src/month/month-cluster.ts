@@ -107,7 +107,7 @@ export class Machine {
     });
     await pollUntilSolved({ clock, signal }, CONNECTING, async () => {
       const { tracker } = await this.daemon.client.call(showStatus, {}, { signal });
-      return tracker?.isFallback === false ? undefined : `${this.name} finds no seeder`;
+      return tracker?.isFallback === false ? undefined : `${this.name} did not connect to a seeder in time`;
     });
   }
 
@@ -124,7 +124,7 @@ export class Machine {
       `--unshelve-nova=${glanceUrl}/v2.1`,
       `--nova-set=instances_path=${this.instancesPath}`,
     ];
-    const name = `the writer of ${this.name}`;
+    const name = `the disk writer on ${this.name}`;
     const logFile = join(logs, `${this.name}-writer.log`);
     const writer = startProcess(name, this.#commandOf('writer', ...words), { logFile });
     lifecycle.onClose(name, () => writer.kill());

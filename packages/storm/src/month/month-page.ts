@@ -17,28 +17,28 @@ table { border-collapse: collapse; width: 100% }
 th, td { padding: 5px 12px 5px 0; border-bottom: 1px solid #e1e6eb; text-align: left }
 svg text { fill: #525c66; font-size: 12px; text-anchor: middle } svg .axis { text-anchor: end }
 line { stroke: #e1e6eb }
-.alone { fill: #aab3bc; color: #aab3bc } .quarry { fill: #00629b; color: #00629b }
+.baseline { fill: #aab3bc; color: #aab3bc } .quarry { fill: #00629b; color: #00629b }
 .met { color: #00714f } .missed { color: #b3261e; font-weight: bold }`;
 
 export function monthPage(result: MonthResult): string {
   const rows = evaluateMonth(result).map(({ what, measured, wanted, isMet }) => {
     const cells = [what, measured, wanted].map((cell) => `<td>${escaped(cell)}`).join('');
-    return `<tr>${cells}${isMet ? '<td class="met">ok' : '<td class="missed">missed'}`;
+    return `<tr>${cells}${isMet ? '<td class="met">ok' : '<td class="missed">failed'}`;
   });
   return `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
-<title>A month with Quarry</title>
+<title>Quarry month test</title>
 <style>${STYLE}</style>
 <h1>${escaped(monthTitle(result))}</h1>
-<h2>Bytes from the store on each day</h2>
-<p><span class="alone">■</span> Nova alone &emsp; <span class="quarry">■</span> with Quarry &emsp;
+<h2>Daily reads from the Glance store</h2>
+<p><span class="baseline">■</span> without Quarry &emsp; <span class="quarry">■</span> with Quarry &emsp;
 ${SYMBOLS.replaced} base image replaced &emsp; ${SYMBOLS.reinstalled} host reinstalled &emsp;
 ${SYMBOLS.restarted} daemon restarted or crashed</p>
 ${chartOf(result.days)}
-<h2>From the second day on</h2>
-<table><tr><th><th>measured<th>wanted<th>${rows.join('\n')}</table>
+<h2>Checks (from day 2)</h2>
+<table><tr><th><th>measured<th>target<th>${rows.join('\n')}</table>
 ${monthNotes(result)
   .map((note) => `<p>${escaped(note)}</p>`)
   .join('\n')}
@@ -66,11 +66,11 @@ function chartOf(days: readonly DayResult[]): string {
     const x = left + (index + 0.5) * dayWidth;
     const symbols = Object.entries(SYMBOLS).filter(([verb]) => day.events.some((event) => event.endsWith(verb)));
     return `<g><title>${escaped(dayText(day))}</title>
-${bar('alone', x - barWidth, day.aloneBytes)}${bar('quarry', x, day.storeBytes)}
+${bar('baseline', x - barWidth, day.aloneBytes)}${bar('quarry', x, day.storeBytes)}
 <text x="${x}" y="${bottom + 16}">${day.day}</text>
 <text x="${x}" y="${bottom + 33}">${symbols.map(([, symbol]) => symbol).join('')}</text></g>`;
   });
-  const frame = `viewBox="0 0 ${left + width} ${bottom + 40}" role="img" aria-label="Bytes from the store on each day"`;
+  const frame = `viewBox="0 0 ${left + width} ${bottom + 40}" role="img" aria-label="Daily reads from the Glance store"`;
   return `<svg ${frame}>${[...grid, ...bars].join('\n')}</svg>`;
 }
 

@@ -8,10 +8,10 @@ export function dayText({ day, shelves, unshelves, storeBytes, aloneBytes, event
   const wrong = unshelves.filter(({ isRight }) => !isRight).length;
   return [
     `Day ${day}: ${counted(shelves, 'shelve')}, ${prepared} of ${unshelves.length} disks prepared`,
-    `${formatBytes(storeBytes)} from the store (Nova alone: ${formatBytes(aloneBytes)})`,
-    ...(wrong > 0 ? [counted(wrong, 'WRONG disk')] : []),
+    `${formatBytes(storeBytes)} read from the store (without Quarry: ${formatBytes(aloneBytes)})`,
+    ...(wrong > 0 ? [counted(wrong, 'CORRUPT disk')] : []),
     ...events,
-    ...(isTruncated ? ['the daemons did not come to rest'] : []),
+    ...(isTruncated ? ['the daemons did not become idle'] : []),
   ].join(', ');
 }
 
@@ -30,24 +30,26 @@ export function monthNotes(result: MonthResult): readonly string[] {
   const machines = Object.keys(days[0]?.cacheParts ?? {});
   const fullness = machines.map((name) => {
     const full = days.filter(({ cacheParts }) => (cacheParts[name] ?? 0) >= FULL_PART);
-    return full[0] ? `${name} on ${full.length} (first on day ${full[0].day})` : `${name} NEVER`;
+    return full[0] ? `${name} ${full.length} (first on day ${full[0].day})` : `${name} NEVER`;
   });
   return [
-    `The month began with ${oldSnapshots} old snapshots. ${days.slice(0, 1).map(dayText).join('')}.`,
-    `Hosts have ${formatBytes(hostCacheBytes)} of cache, and seeders ${formatBytes(seederCacheBytes)}.`,
-    `Full caches, of ${days.length} mornings: ${fullness.join(', ')}.`,
-    `The search found ${formatBytes(atEnd.livingBytes)} of living snapshots and base files, and ` +
-      `${formatBytes(atEnd.sharedBytes)} of deleted snapshots in packs that these use.`,
-    ...[...new Set([...atEnd.files, ...afterDeletingAll.files])].map((path) => `Private bytes were left in ${path}`),
+    `The test started with ${oldSnapshots} pre-existing snapshots. ${days.slice(0, 1).map(dayText).join('')}.`,
+    `Cache size: ${formatBytes(hostCacheBytes)} per host, ${formatBytes(seederCacheBytes)} per seeder.`,
+    `Days with a full cache before the mass unshelve, out of ${days.length}: ${fullness.join(', ')}.`,
+    `The search for private data found ${formatBytes(atEnd.livingBytes)} from existing snapshots and base files, ` +
+      `and ${formatBytes(atEnd.sharedBytes)} from deleted snapshots in packs that are still in use.`,
+    ...[...new Set([...atEnd.files, ...afterDeletingAll.files])].map(
+      (path) => `Private data was left behind in ${path}`,
+    ),
   ];
 }
 
 export function monthText(result: MonthResult): string {
-  const header = ['from the second day on', 'measured', 'wanted', ''];
-  const rows = evaluateMonth(result).map((row) => [row.what, row.measured, row.wanted, row.isMet ? 'ok' : 'MISSED']);
+  const header = ['check (from day 2)', 'measured', 'target', ''];
+  const rows = evaluateMonth(result).map((row) => [row.what, row.measured, row.wanted, row.isMet ? 'ok' : 'FAILED']);
   const widths = header.map((_, column) => Math.max(...[header, ...rows].map((cells) => cells[column]?.length ?? 0)));
   const table = [header, ...rows].map((cells) => cells.map((cell, column) => cell.padEnd(widths[column] ?? 0)));
-  const verdict = isGoodMonth(result) ? 'The month is good.' : 'The month has FAILED.';
+  const verdict = isGoodMonth(result) ? 'The month test passed.' : 'The month test FAILED.';
   const lines = table.map((cells) => cells.join('  ').trimEnd());
   return [monthTitle(result), '', ...lines, '', ...monthNotes(result), verdict].join('\n');
 }

@@ -31,11 +31,11 @@ export async function playMonth(plan: MonthPlan, { logs, onDay, signal }: PlayOp
   if (process.platform !== 'linux' || PROGRAMS.some((name) => findCommand(name) === undefined))
     throw new LoadTestError(
       'STORM_IMPOSSIBLE_HERE',
-      `the month needs Linux and these programs: ${PROGRAMS.join(', ')}`,
+      `the month test requires Linux and these programs: ${PROGRAMS.join(', ')}`,
     );
   const directory = await realpath(await mkdtemp(join(tmpdir(), 'quarry-month-')));
   const lifecycle = createLifecycle();
-  lifecycle.onClose('the files', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
+  lifecycle.onClose('the temporary directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
   try {
     const script = await makeDaemonBundle(join(directory, 'bundle'), { signal });
     // The daemons watch this directory, so keep other files out of it.

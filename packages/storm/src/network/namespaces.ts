@@ -83,7 +83,10 @@ async function killAllIn(names: readonly string[], clock: Clock): Promise<void> 
     }
     await clock.sleep(20);
   }
-  throw new LoadTestError('STORM_PART_FAILED', `processes ${(await processesIn(names)).join(', ')} do not die`);
+  throw new LoadTestError(
+    'STORM_PART_FAILED',
+    `processes ${(await processesIn(names)).join(', ')} are still running after SIGKILL`,
+  );
 }
 
 /** Scans /proc once for all namespaces, whereas `ip netns pids` would scan it once per namespace. */
@@ -118,8 +121,8 @@ const TRIAL = [
 
 /** Returns why this machine cannot create a test network and how to fix that, or undefined if it can. */
 export function whyNoTestNetwork(): string | undefined {
-  if (process.platform !== 'linux') return 'network namespaces need Linux: use a Linux machine or a virtual machine';
-  if (process.getuid?.() !== 0) return 'network namespaces need root: run it with sudo';
+  if (process.platform !== 'linux') return 'network namespaces require Linux: use a Linux machine or VM';
+  if (process.getuid?.() !== 0) return 'network namespaces require root: run the command with sudo';
   const missing = Object.entries(NEEDED).filter(([command]) => findCommand(command) === undefined);
   if (missing.length > 0) {
     const packages = new Set(missing.map(([, name]) => name));
@@ -128,5 +131,5 @@ export function whyNoTestNetwork(): string | undefined {
   const { status, stderr } = spawnSync('unshare', ['--net', 'sh', '-c', TRIAL], { encoding: 'utf8' });
   if (status === 0) return undefined;
   const reason = stderr.trim().split('\n').join('; ');
-  return `the kernel refuses a network namespace with veth, bridge and tbf (${reason}): in a container, add CAP_SYS_ADMIN and CAP_NET_ADMIN, else load the modules veth, bridge and sch_tbf`;
+  return `cannot create a network namespace with veth, bridge and tbf (${reason}): in a container, add CAP_SYS_ADMIN and CAP_NET_ADMIN; otherwise load the veth, bridge and sch_tbf kernel modules`;
 }

@@ -47,7 +47,10 @@ const MAX_HOSTS = 2_000;
  */
 export function planNetwork({ hosts, zones, origin }: NetworkNeeds, prefix: string): NetworkPlan {
   if (hosts.length > MAX_HOSTS)
-    throw new LoadTestError('STORM_UNSUPPORTED', `${hosts.length} hosts are too many: the maximum is ${MAX_HOSTS}`);
+    throw new LoadTestError(
+      'STORM_UNSUPPORTED',
+      `too many hosts: ${hosts.length} requested, but the maximum is ${MAX_HOSTS}`,
+    );
   const machine = (
     port: string,
     number: number,

@@ -58,7 +58,7 @@ export interface Place {
 
 export function placeOf({ hosts }: TestNetwork, host: number): Place {
   const place = hosts[host];
-  if (!place) throw new RangeError(`the storm has no host ${host}`);
+  if (!place) throw new RangeError(`the scenario has no host ${host}`);
   return place;
 }
 
@@ -82,12 +82,14 @@ export async function createTestNetwork(
   const why = whyNoTestNetwork();
   if (why !== undefined) throw new LoadTestError('STORM_IMPOSSIBLE_HERE', why);
   signal.throwIfAborted();
-  await removeStaleNetworks({ clock }, ({ message }) => note?.(`a killed storm left something: ${message}`));
+  await removeStaleNetworks({ clock }, ({ message }) =>
+    note?.(`could not clean up after a killed load test: ${message}`),
+  );
   const prefix = await newNetworkPrefix();
   const plan = planNetwork(storm, prefix);
   const runBytes = segmentRunOf(plan);
   const building = buildNetwork(plan, runBytes, { signal: AbortSignal.any([signal, lifecycle.signal]) });
-  lifecycle.onClose('the storm network', async () => {
+  lifecycle.onClose('the test network', async () => {
     await building.catch(() => {}); // running commands could still create namespaces
     await removeNetwork(prefix, { clock });
   });
@@ -115,7 +117,10 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): TestNetwork {
   const hostAt = (index: number): Machine => {
     const host = plan.hosts[index];
     if (!host)
-      throw new LoadTestError('STORM_BAD_ARGUMENT', `there is no host ${index}: there are ${plan.hosts.length}`);
+      throw new LoadTestError(
+        'STORM_BAD_ARGUMENT',
+        `host ${index} does not exist: the network has ${plan.hosts.length} hosts`,
+      );
     return host;
   };
   return {
@@ -127,7 +132,10 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): TestNetwork {
       lock.run(async () => {
         const host = hostAt(index);
         if (!isShaped || !(factor > 0 && factor <= 1))
-          throw new LoadTestError('STORM_BAD_ARGUMENT', `a link without a limit, or a factor of ${factor}`);
+          throw new LoadTestError(
+            'STORM_BAD_ARGUMENT',
+            `cannot set link factor ${factor}: links must be rate-limited, and the factor must be above 0 and at most 1`,
+          );
         factors.set(host, factor);
         await inFabric(plan, 'tc', [portSpeed(host, speeds())], abortOptions);
         await setOwnSpeeds([host], speeds(), abortOptions);

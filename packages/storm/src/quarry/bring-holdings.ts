@@ -30,7 +30,7 @@ const REPLICAS_WITHIN_MS = 600_000;
 export async function bringHoldings(stage: Stage, cluster: LoadTestCluster, plan: HoldingsPlan): Promise<void> {
   const { storm, glance, note, signal } = stage;
   const slots = createSemaphore(HOSTS_AT_ONCE);
-  if (plan.prefetches.length > 0) note(`copying ${plan.prefetches.length} images to all hosts`);
+  if (plan.prefetches.length > 0) note(`prefetching ${plan.prefetches.length} images to all hosts`);
   for (let from = 0; from < plan.prefetches.length; from += IMAGES_PER_PREFETCH) {
     const images = plan.prefetches.slice(from, from + IMAGES_PER_PREFETCH).map((image) => glance.requireId(image));
     await prefetch(seederOf(cluster), images, { signal });
@@ -44,7 +44,7 @@ export async function bringHoldings(stage: Stage, cluster: LoadTestCluster, plan
   if (shelved.length > 0) note(`the seeders have signed all ${shelved.length} snapshots`);
   const shelvers = new Map(plan.shelves.map(({ host }, index) => [shelved[index] ?? '', nodeOf(cluster, host).nodeId]));
   const copiedBytes = await awaitReplicas(stage, cluster, shelvers);
-  if (plan.reads.length > 0) note('reading parts of images on hosts');
+  if (plan.reads.length > 0) note('preloading partial images on hosts');
   const reads = Map.groupBy(plan.reads, ({ host }) => host);
   await Promise.all([...reads.values()].map((ofHost) => slots.run(() => readAll(stage, ofHost), { signal })));
   if (storm.holdings.length === 0) return;
@@ -72,11 +72,11 @@ async function awaitReplicas(
     const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete');
     const copies = complete.filter(({ image, host }) => shelvers.get(image) !== host);
     if (copies.length < shelvers.size)
-      return `only ${copies.length} of ${shelvers.size} snapshots are on a second host`;
+      return `only ${copies.length} of ${shelvers.size} snapshots have a second replica`;
     for (const { host, presentBytes } of copies) copiedBytes.set(host, (copiedBytes.get(host) ?? 0) + presentBytes);
     return undefined;
   });
-  note('each snapshot is on a second host');
+  note('every snapshot has a second replica');
   return copiedBytes;
 }
 
@@ -89,7 +89,7 @@ export async function shelveImage(
   const { storm, network, glance, images } = stage;
   const place = placeOf(network, host);
   const source = images.files[image];
-  if (!source) throw new TypeError(`the storm has no image ${image}`);
+  if (!source) throw new TypeError(`the scenario has no image ${image}`);
   const base = baseOf(storm, image);
   const id = await shelveSnapshot((words) => curl(place, words, abortOptions), {
     name: source.name,
@@ -124,7 +124,7 @@ async function prefetch(at: ClusterDaemon, images: readonly string[], { signal }
   if (failed)
     throw new LoadTestError(
       'STORM_PART_FAILED',
-      `image ${failed.image} could not be copied to a node: ${failed.state} ${failed.reason ?? ''}`,
+      `could not prefetch image ${failed.image} to a node: ${failed.state} ${failed.reason ?? ''}`,
     );
 }
 
@@ -147,17 +147,17 @@ async function checkCached(
   await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
     const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).cache;
     if (presentBytes <= maxBytes && (hasShelved || presentBytes >= wantedBytes)) return undefined;
-    return `${node.name} must have ${wantedBytes} bytes when the storm begins, but has ${presentBytes}`;
+    return `${node.name} should have ${wantedBytes} bytes cached when the storm starts, but has ${presentBytes}`;
   });
 }
 
 function nodeOf({ nodes }: LoadTestCluster, host: number): ClusterDaemon {
   const node = nodes[host];
-  if (!node) throw new LoadTestError('STORM_PART_FAILED', `the node of host ${host} ended before the storm`);
+  if (!node) throw new LoadTestError('STORM_PART_FAILED', `the node on host ${host} exited before the storm started`);
   return node;
 }
 
 function seederOf({ seeders: [seeder] }: LoadTestCluster): ClusterDaemon {
-  if (!seeder) throw new LoadTestError('STORM_PART_FAILED', 'there is no seeder to copy images from');
+  if (!seeder) throw new LoadTestError('STORM_PART_FAILED', 'there is no seeder to preload images from');
   return seeder;
 }

@@ -24,9 +24,10 @@ export async function watchDaemonCost(
     const mean = (pick: (pair: (typeof pairs)[number]) => number, digits: number): string =>
       (pairs.reduce((sum, pair) => sum + pick(pair), 0) / pairs.length).toFixed(digits);
     return [
-      `one daemon needed ${mean(({ start }) => start.cpuSeconds, 1)} s of CPU time before the storm and ` +
-        `${mean(({ start, end }) => end.cpuSeconds - start.cpuSeconds, 1)} s in it, and had ` +
-        `${mean(({ start }) => start.privateMiB, 0)} MiB of its own memory before and ${mean(({ end }) => end.privateMiB, 0)} MiB after`,
+      `on average, a daemon used ${mean(({ start }) => start.cpuSeconds, 1)} s of CPU time before the storm and ` +
+        `${mean(({ start, end }) => end.cpuSeconds - start.cpuSeconds, 1)} s during it, and had ` +
+        `${mean(({ start }) => start.privateMiB, 0)} MiB of private memory before and ` +
+        `${mean(({ end }) => end.privateMiB, 0)} MiB after`,
     ];
   };
 }

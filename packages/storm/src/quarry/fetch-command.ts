@@ -20,7 +20,7 @@ export async function runFetch(
   { signal }: Abortable,
 ): Promise<number> {
   const node = nodes[host];
-  if (!node) throw new LoadTestError('STORM_PART_FAILED', `the node of host ${host} does not run`);
+  if (!node) throw new LoadTestError('STORM_PART_FAILED', `the node on host ${host} is not running`);
   let peakRssMiB = 0;
   let cancel = (): void => {};
   const sample = (pid: number): void => {

@@ -104,5 +104,5 @@ function rateText(bytesPerSecond: number): string {
 }
 
 function missing(host: number): never {
-  throw new TypeError(`the storm has no host ${host}`);
+  throw new TypeError(`the scenario has no host ${host}`);
 }

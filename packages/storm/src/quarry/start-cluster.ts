@@ -171,7 +171,10 @@ function withHostName(name: string): readonly string[] {
 async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<void> {
   const { failures } = await seeder.report('images', options);
   if (Array.isArray(failures) && failures.length > 0)
-    throw new LoadTestError('STORM_PART_FAILED', `${seeder.name} could not seed: ${JSON.stringify(failures)}`);
+    throw new LoadTestError(
+      'STORM_PART_FAILED',
+      `${seeder.name} could not seed its images: ${JSON.stringify(failures)}`,
+    );
 }
 
 const POLLS_AT_ONCE = 4;
@@ -194,7 +197,7 @@ async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Pr
   const poll = async (daemon: RunningDaemon): Promise<string | undefined> => {
     const status = await slots.run(() => daemon.client.call(showStatus, {}, { signal }));
     if (hasJoined(status, daemons.length)) return void joined.add(daemon);
-    return `${daemon.name} knows ${status.members} members`;
+    return `${daemon.name} has discovered ${status.members} members`;
   };
   // Polling hundreds of daemons every second would leave them no CPU time to talk to each other.
   const times = { everyMs: Math.max(1000, 50 * daemons.length), limitMs: 180_000 + 3000 * daemons.length };
@@ -202,5 +205,5 @@ async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Pr
     const late = (await Promise.all(daemons.filter((daemon) => !joined.has(daemon)).map(poll))).filter(Boolean);
     return late[0] && `${late.length} of ${daemons.length} daemons did not join the cluster in time; ${late[0]}`;
   });
-  note(`all ${daemons.length} daemons know each other`);
+  note(`all ${daemons.length} daemons have joined the cluster`);
 }

@@ -95,7 +95,7 @@ export async function warmUp(stage: Stage, cluster: LoadTestCluster, ids: readon
       else await node.client.call(evictPacks, { maxBytes: 0 }, { signal });
     }
     const names = [...holders].map(({ name }) => name).join(', ');
-    return holders.size === 0 ? undefined : `these nodes still have chunks of a deleted image: ${names}`;
+    return holders.size === 0 ? undefined : `these nodes still hold chunks of a deleted warm-up image: ${names}`;
   });
   await clock.sleep(QUIET_MS, { signal });
 }

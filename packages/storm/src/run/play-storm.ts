@@ -46,7 +46,7 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
   const late = new AbortController();
   const running = AbortSignal.any([signal, late.signal]);
   const cancelLimit = clock.after(options.limitMs, () =>
-    late.abort(new Error(`not complete after ${Math.round(options.limitMs / 1000)} s`)),
+    late.abort(new Error(`timed out after ${Math.round(options.limitMs / 1000)} s`)),
   );
   const deaths = new Map<number, AbortController>();
   const lifeOf = (host: number): AbortController => {
@@ -59,7 +59,7 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
   const startMs = clock.now();
   const sinceStart = (): number => clock.now() - startMs;
   const played: PlayedUnshelve[] = storm.unshelves.map(({ host, image, atMs }) => {
-    return { host, image, atMs, endedMs: undefined, failure: 'it never began' };
+    return { host, image, atMs, endedMs: undefined, failure: 'the unshelve never started' };
   });
   /** Resolves to whether each image was shelved successfully. */
   const shelved = new Map(storm.shelves.map(({ image }) => [image, Promise.withResolvers<boolean>()]));
@@ -79,7 +79,7 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
       options.onEnded(finished);
       if (ended === storm.unshelves.length) over.abort();
     };
-    if (isDead(host)) return end('its host is dead');
+    if (isDead(host)) return end('the host was down');
     const life = AbortSignal.any([running, lifeOf(host).signal]);
     // If the image is still being shelved, wait until it is in Glance.
     const shelving = glance.id(image) === undefined ? shelved.get(image) : undefined;
@@ -87,12 +87,12 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
       if (shelving) {
         const hasImage = await unlessAborted(shelving.promise, { signal: life });
         atMs = sinceStart();
-        if (!hasImage) return end('it was not shelved');
+        if (!hasImage) return end('the image was not shelved');
       }
       await attempt.unshelve(wanted, options.fileOf(index), { signal: life });
       end(undefined);
     } catch (error) {
-      end(isDead(host) ? 'its host died' : messageOf(error));
+      end(isDead(host) ? 'the host was killed' : messageOf(error));
     }
   };
 
@@ -100,7 +100,7 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
     const { host, image } = wanted;
     let hasImage = false;
     try {
-      if (isDead(host)) return void notes.add(`nothing was shelved on ${storm.hosts[host]?.name}: it was dead`);
+      if (isDead(host)) return void notes.add(`skipped a shelve on ${storm.hosts[host]?.name}: the host was down`);
       await attempt.shelve(wanted, { signal: AbortSignal.any([running, lifeOf(host).signal]) });
       hasImage = true;
     } finally {
@@ -109,9 +109,10 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
   };
 
   const inflict = async (fault: ProcessFault): Promise<void> => {
-    if (fault.kind === 'kill') lifeOf(fault.host).abort(new Error('its host died'));
+    if (fault.kind === 'kill') lifeOf(fault.host).abort(new Error('the host was killed'));
     if (fault.kind === 'restart') deaths.delete(fault.host);
-    if (!(await attempt.fault(fault, { signal: running }))) notes.add(`the fault "${fault.kind}" is not possible here`);
+    if (!(await attempt.fault(fault, { signal: running })))
+      notes.add(`the "${fault.kind}" fault is not supported with this download method`);
   };
 
   // The sort is stable, so faults run before other events that are scheduled for the same time.
@@ -137,7 +138,7 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
     await Promise.all(unshelves);
   } finally {
     cancelLimit();
-    late.abort(new Error('the storm is over'));
+    late.abort(new Error('the load test has finished'));
   }
   await Promise.all(others);
   signal.throwIfAborted();

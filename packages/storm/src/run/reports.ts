@@ -15,9 +15,9 @@ function factLines(result: LoadTestResult): readonly string[] {
   const sizes = smallest === largest ? formatBytes(smallest) : `${formatBytes(smallest)} to ${formatBytes(largest)}`;
   return [
     `${result.scenario}, seed ${result.seed}: ${result.about}`,
-    `${result.hosts} hosts at ${linkText(result.linkBytesPerSecond)}, the store at ${linkText(result.originBytesPerSecond)}; ${count} images of ${sizes}`,
+    `${result.hosts} hosts at ${linkText(result.linkBytesPerSecond)}, the Glance store at ${linkText(result.originBytesPerSecond)}; ${count} images of ${sizes}`,
     ...result.played,
-    `${formatBytes(result.uniqueBytes)} are unique; bound T* = ${seconds(result.boundSeconds)}, by ${result.boundBy}`,
+    `${formatBytes(result.uniqueBytes)} of unique data; lower bound on completion time T* = ${seconds(result.boundSeconds)}, set by ${result.boundBy}`,
   ];
 }
 
@@ -33,7 +33,7 @@ function remarkLines(result: LoadTestResult): readonly string[] {
   const ran = contestants.filter((contestant) => 'finished' in contestant);
   const skipped = contestants.filter((contestant) => 'whyNot' in contestant);
   return [
-    '(simulated): Quarry in the simulator, which has no compression, no processors and no work of Nova',
+    "(simulated): Quarry in the simulator, which does not model compression, CPU time or Nova's work",
     ...ran.flatMap((contestant) =>
       [...summary(contestant, result), ...remarks(contestant)].map((text) => `${contestant.name}: ${text}`),
     ),
@@ -49,8 +49,8 @@ const headings = [
   'p50',
   'p99',
   'store',
-  '× unique',
-  'wrong',
+  'x unique',
+  'corrupt',
   'CPU s/GB',
   'host memory',
   'idle',
@@ -70,7 +70,7 @@ function row(contestant: ContestantResult): string[] {
     String(contestant.wrongBytes),
     contestant.cpuSecondsPerGb.toFixed(1),
     contestant.peakRssMiB > 0 ? `${contestant.peakRssMiB.toFixed(0)} MiB` : '–',
-    `${contestant.cpuIdlePercent.toFixed(0)} %`,
+    `${contestant.cpuIdlePercent.toFixed(0)}%`,
   ];
 }
 
@@ -97,15 +97,15 @@ function summary(contestant: ContestantResult, { boundSeconds, shelved }: LoadTe
   const wire = formatBytes(originBytes);
   const plain = formatBytes(originPlainBytes);
   return [
-    `${right} of ${Math.max(finished, expectedToFinish)} unshelves are right`,
-    `${formatBytes(dayStoreBytes)} came from the store in the whole day, with the shelves`,
+    `${right} of ${Math.max(finished, expectedToFinish)} unshelves delivered the correct data`,
+    `${formatBytes(dayStoreBytes)} was read from the Glance store over the whole cycle, including the shelves`,
     ...(shelved && contestant.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),
     ...(wire === plain
       ? []
-      : [`${wire} left the store. Without compression that is ${plain}, which "× unique" counts`]),
+      : [`the store sent ${wire}, or ${plain} before compression; the "x unique" column uses the uncompressed size`]),
     ...(contestant.boundSeconds === boundSeconds
       ? []
-      : [`its T* is ${seconds(contestant.boundSeconds)}, because it may use the whole link of the store for all data`]),
+      : [`its T* is ${seconds(contestant.boundSeconds)}, because it can use the store's full bandwidth for all data`]),
   ];
 }
 
@@ -113,20 +113,20 @@ function remarks({ about, failures, cpuIdlePercent, sources, explanation, notes 
   const expected = failures.filter(({ isExpected }) => isExpected);
   const [first] = expected;
   const total = Object.values(sources ?? {}).reduce((sum, bytes) => sum + bytes, 0);
-  const part = (bytes: number): string => `${((100 * bytes) / total).toFixed(1)} %`;
+  const part = (bytes: number): string => `${((100 * bytes) / total).toFixed(1)}%`;
   return [
     about,
     ...(first
-      ? [`${expected.length} unshelves had to finish, but failed; the first, on host ${first.host}: ${first.failure}`]
+      ? [`${expected.length} unshelves failed unexpectedly; the first was on host ${first.host}: ${first.failure}`]
       : []),
     ...(cpuIdlePercent < IDLE_LIMIT_PERCENT
       ? [
-          `the machine was the limit (${cpuIdlePercent.toFixed(0)} % of its CPU idle). It may be faster with more cores.`,
+          `this machine was the bottleneck (${cpuIdlePercent.toFixed(0)}% CPU idle). The run may be faster with more cores.`,
         ]
       : []),
     ...(sources && total > 0
       ? [
-          `the data came from the disks of the hosts ${part(sources.local)}, peers ${part(sources.peer)}, seeders ${part(sources.seeder)}, Glance ${part(sources.origin)}`,
+          `data sources: local disk ${part(sources.local)}, peers ${part(sources.peer)}, seeders ${part(sources.seeder)}, Glance ${part(sources.origin)}`,
         ]
       : []),
     ...explanation,
@@ -151,5 +151,7 @@ function seconds(value: number): string {
 }
 
 function linkText(bytesPerSecond: number): string {
-  return bytesPerSecond < Infinity ? `${Number(((bytesPerSecond * 8) / 1e6).toPrecision(4))} Mbit/s` : 'no limit';
+  return bytesPerSecond < Infinity
+    ? `${Number(((bytesPerSecond * 8) / 1e6).toPrecision(4))} Mbit/s`
+    : 'an unlimited rate';
 }

@@ -23,17 +23,17 @@ import type { ContestantResult, LoadTestResult, UnshelveResult } from './load-te
  */
 export async function runLoadTest(
   site: Site,
-  { contestants, logs }: { readonly contestants: readonly Contestant[]; readonly logs: string | undefined },
+  { methods, logs }: { readonly methods: readonly Contestant[]; readonly logs: string | undefined },
 ): Promise<LoadTestResult> {
   const { storm, signal, note } = site;
   const bound = boundFor(site, 'quarry');
-  note('simulating the same storm');
+  note('running the scenario in the simulator');
   const { report } = await simulate(onPayloadLinks(neededStorm(site)), { signal });
   const results: LoadTestResult['contestants'][number][] = [];
-  for (const contestant of contestants) {
+  for (const contestant of methods) {
     const { name } = contestant;
     const missing = contestant.needs.find((command) => findCommand(command) === undefined);
-    const whyNot = missing && `${missing} is not installed; benchmarks/install-peers.sh installs it`;
+    const whyNot = missing && `${missing} is not installed; install it with benchmarks/install-peers.sh`;
     if (whyNot === undefined) note(`${name}: preparing`);
     results.push(whyNot === undefined ? await runContestant(contestant, site, logs) : { name, whyNot });
   }
@@ -102,11 +102,11 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
       cpuSeconds: await cpuSecondsOfChildren(process.pid),
       originBytes: await network.originOutBytes({ signal }),
     };
-    note(`${contestant.name}: the storm begins`);
+    note(`${contestant.name}: starting the storm`);
     const onEnded = (count: number): void =>
       site.progress(`${contestant.name}: ${count} of ${storm.unshelves.length} unshelves are done`);
     onEnded(0);
-    const played = await playStorm(
+    const outcome = await playStorm(
       storm,
       { clock, network, glance: stage.glance, attempt },
       { fileOf, limitMs: limitOf(site), signal, onEnded },
@@ -117,14 +117,14 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
     const peakRssMiB = await measureHostMemory(attempt.processes());
     const account = await attempt.account({ signal }).catch((error: unknown): AttemptAccount => {
       signal.throwIfAborted();
-      return { explanation: [`There is no explanation: ${messageOf(error)}`] };
+      return { explanation: [`No explanation is available: ${messageOf(error)}`] };
     });
     await cleanUp(lifecycle, () => {}); // failures are reported by the second call below
     note(`${contestant.name}: comparing the images with their sources, byte by byte`);
-    const done = played.unshelves.filter(({ endedMs }) => endedMs !== undefined);
-    const wrong = await countWrongBytes(site, played.unshelves, fileOf);
+    const done = outcome.unshelves.filter(({ endedMs }) => endedMs !== undefined);
+    const wrong = await countWrongBytes(site, outcome.unshelves, fileOf);
     const bound = boundFor(site, contestant.name);
-    const isComplete = awaitedUnshelves(storm).every((is, at) => !is || played.unshelves[at]?.endedMs !== undefined);
+    const isComplete = awaitedUnshelves(storm).every((is, at) => !is || outcome.unshelves[at]?.endedMs !== undefined);
     const originPlainBytes = Math.round(
       account.originSavedBytes === undefined
         ? originBytes * plainShareOf(site)
@@ -155,13 +155,13 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
       cpuSecondsPerGb: gb > 0 ? cpuSeconds / gb : 0,
       peakRssMiB,
       cpuIdlePercent: (100 * idleSeconds) / (busySeconds + idleSeconds),
-      unshelves: played.unshelves.map((unshelve) => unshelveResult(storm, unshelve, account)),
-      failures: played.unshelves.flatMap(({ host, failure }, index) =>
+      unshelves: outcome.unshelves.map((unshelve) => unshelveResult(storm, unshelve, account)),
+      failures: outcome.unshelves.flatMap(({ host, failure }, index) =>
         failure === undefined ? [] : [{ host, failure, isExpected: expected.has(index) }],
       ),
       sources: account.sources,
       explanation: account.explanation ?? [],
-      notes: played.notes,
+      notes: outcome.notes,
     };
   } finally {
     await cleanUp(lifecycle, note);

@@ -26,7 +26,7 @@ export async function findFreePort(): Promise<number> {
     }
   }
   throw new Error(
-    `There is no free port among 50 from ${FIRST_PORT} to ${END_PORT - 1}. Stop programs that listen there.`,
+    `No free port found in 50 attempts between ${FIRST_PORT} and ${END_PORT - 1}. Stop the programs that listen in that range.`,
   );
 }
 

@@ -82,7 +82,7 @@ export function startProcess(
   let hasEnded = false;
   const closed = new Promise<string | undefined>((resolve) => {
     child.on('error', ({ message }) => resolve(message));
-    child.on('close', (code, killedBy) => resolve(code === 0 ? undefined : `ended with ${code ?? killedBy}`));
+    child.on('close', (code, killedBy) => resolve(code === 0 ? undefined : `exited with ${code ?? killedBy}`));
   });
   const ended = closed.then((how) => {
     hasEnded = true;
@@ -90,11 +90,11 @@ export function startProcess(
     if (signal?.aborted) throw signal.reason;
     const logged = logFile === undefined ? '' : readFileSync(logFile, 'utf8').slice(-LAST_CHARACTERS);
     const lastOutput = `${output}${logged}`.trim() || 'none';
-    throw new LoadTestError('STORM_PART_FAILED', `${name} ${how}. Its last output:\n${lastOutput}`);
+    throw new LoadTestError('STORM_PART_FAILED', `${name} ${how}. Last output:\n${lastOutput}`);
   });
   ended.catch(() => {}); // callers do not have to await this promise
   const fails = ended.then(() => {
-    throw new LoadTestError('STORM_PART_FAILED', `${name} has ended`);
+    throw new LoadTestError('STORM_PART_FAILED', `${name} has exited`);
   });
   fails.catch(() => {}); // callers do not have to await this promise
   const end = async (by: 'SIGTERM' | 'SIGKILL'): Promise<void> => {
@@ -102,7 +102,7 @@ export function startProcess(
     if (!hasEnded) child.kill(by);
     const cancel = systemClock.after(KILL_AFTER_MS, () => child.kill('SIGKILL'));
     try {
-      await within(END_WITHIN_MS, `${name} (pid ${child.pid}) did not end`, new AbortController(), (late) =>
+      await within(END_WITHIN_MS, `${name} (PID ${child.pid}) did not exit`, new AbortController(), (late) =>
         unlessAborted(closed, late),
       );
     } finally {
@@ -171,7 +171,7 @@ export function runToEnd(
     child.on('error', (error) => (failure = error));
     child.on('close', (code, killedBy) => {
       if (code !== null && fine.includes(code)) return resolve({ stdout, stderr });
-      const how = failure === undefined ? `ended with ${code ?? killedBy}` : `failed (${failure.message})`;
+      const how = failure === undefined ? `exited with ${code ?? killedBy}` : `failed (${failure.message})`;
       const output = stderr.trim() || stdout.trim().slice(-2000) || 'no output';
       reject(
         signal?.aborted ? signal.reason : new LoadTestError('STORM_PART_FAILED', `${command[0]} ${how}: ${output}`),

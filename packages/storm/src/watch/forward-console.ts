@@ -25,7 +25,7 @@ const SITE_HEADERS = ['host', 'origin', 'sec-fetch-site'];
 export async function forwardConsole(socketPath: string, lifecycle: Lifecycle): Promise<string> {
   const server = createServer(({ method, url: path = '', headers: all }, response) => {
     if (method !== 'GET' || !READ_ONLY.test(path)) {
-      const error = { message: 'the console of a storm can only read' };
+      const error = { message: 'the load test console is read-only' };
       return void response.writeHead(403, { 'content-type': 'application/json' }).end(JSON.stringify({ error }));
     }
     const headers = Object.fromEntries(Object.entries(all).filter(([name]) => SITE_HEADERS.includes(name)));

@@ -30,7 +30,7 @@ export function loadTestReport(
   const delivered = frames.map(({ atMs, hosts }) => ({ atMs, bytes: sum(hosts.map(arrivedBytes)) - before }));
   const finite = (rate: number): number | null => (rate < Infinity ? rate : null);
   return {
-    title: `Storm "${result.scenario}": ${counted(quarry?.unshelves.length ?? 0, 'unshelve')} on ${counted(result.hosts, 'host')}`,
+    title: `Load test "${result.scenario}": ${counted(quarry?.unshelves.length ?? 0, 'unshelve')} on ${counted(result.hosts, 'host')}`,
     about: result.about,
     quarry: outcomeOf(quarry),
     alone: alone ? { ...outcomeOf(alone), sentBytes: samplesOf(alone) } : null,
@@ -118,20 +118,20 @@ function hostsAtEnd(
 }
 
 function problemsOf({ name, failures, wrongBytes, cpuIdlePercent, notes }: ContestantResult): readonly Problem[] {
-  const who = { quarry: 'With Quarry', direct: 'With Glance alone' }[name] ?? `With ${name}`;
+  const who = { quarry: 'With Quarry', direct: 'Without Quarry' }[name] ?? `With ${name}`;
   const [first] = moveToFront(failures, ({ isExpected }) => isExpected);
   const problems: Problem[] = notes.map((note) => ({ level: 'warning', text: `${who}: ${note}.` }));
   if (wrongBytes > 0)
     problems.push({
       level: 'error',
-      text: `This storm failed. ${who}, images had ${counted(wrongBytes, 'wrong byte')}.`,
+      text: `This load test failed. ${who}, the downloaded images contained ${counted(wrongBytes, 'corrupt byte')}.`,
     });
   if (first) {
-    const text = `${who}, ${counted(failures.length, 'unshelve')} did not finish. The first one: ${first.failure}.`;
+    const text = `${who}, ${counted(failures.length, 'unshelve')} did not finish. First failure: ${first.failure}.`;
     problems.push({ level: first.isExpected ? 'error' : 'warning', text });
   }
   if (cpuIdlePercent < IDLE_LIMIT_PERCENT) {
-    const text = `${who}, the processors were the limit (${cpuIdlePercent.toFixed(0)} % idle): all hosts of a storm share one machine.`;
+    const text = `${who}, the CPUs were the bottleneck (${cpuIdlePercent.toFixed(0)}% idle), because all hosts in a load test share one machine.`;
     problems.push({ level: 'warning', text });
   }
   return problems;

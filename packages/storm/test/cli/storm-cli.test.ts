@@ -22,7 +22,7 @@ test.each([
   [['--scenario', 'same-image', '--hosts', '0'], 'from 1 to 250'],
   [['--scenario', 'same-image', '--link', 'fast'], '20Mbit/s'],
   [['--scenario', 'same-image', '--scale', 'half'], '1/32'],
-  [['--scenario', 'same-image', '--against', 'ftp'], 'there is no contestant "ftp"'],
+  [['--scenario', 'same-image', '--against', 'ftp'], 'unknown download method "ftp"'],
   [['--scenari', 'same-image'], '--scenario'],
 ])('rejects the arguments %j with a hint about valid usage', async (words, hint) => {
   const { code, out, err } = await storm(...words);

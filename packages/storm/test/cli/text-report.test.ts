@@ -11,21 +11,21 @@ test('shows a table row for the simulator and each download method that ran, and
   expect(lines[1]).toMatch(/ 15\.20 s +1\.13 +14\.90 s .* 1\.01 +0 /);
   expect(lines[2]).toContain(' 281 s ');
   expect(text).toContain('aria2 did not run: aria2c is not installed');
-  expect(text).not.toContain('the machine was the limit');
+  expect(text).not.toContain('this machine was the bottleneck');
 });
 
 test('reports the data sources, a CPU bottleneck and the failed unshelves', () => {
-  const failures = [{ host: 1, failure: 'curl ended with 18', isExpected: true }];
+  const failures = [{ host: 1, failure: 'curl exited with 18', isExpected: true }];
   const sources = { local: 0, peer: 75, seeder: 25, origin: 0 };
   const text = textReport(resultOf(made({ cpuIdlePercent: 9, finished: 1, failures, sources })));
-  expect(text).toContain('quarry: the machine was the limit (9 % of its CPU idle)');
+  expect(text).toContain('quarry: this machine was the bottleneck (9% CPU idle)');
   expect(text).toContain('1 of 2');
-  expect(text).toContain('1 unshelves had to finish, but failed; the first, on host 1: curl ended with 18');
-  expect(text).toContain('peers 75.0 %, seeders 25.0 %');
+  expect(text).toContain('1 unshelves failed unexpectedly; the first was on host 1: curl exited with 18');
+  expect(text).toContain('peers 75.0%, seeders 25.0%');
 });
 
 test('passes a load test only if Quarry finished every expected unshelve and no download was corrupt', () => {
-  const failed = { host: 1, failure: 'its host died', isExpected: false };
+  const failed = { host: 1, failure: 'the host was killed', isExpected: false };
   expect(isGood(resultOf(made({ failures: [failed] })))).toBe(true);
   expect(isGood(resultOf(made({ failures: [{ ...failed, isExpected: true }] })))).toBe(false);
   expect(isGood(resultOf(made(), made({ name: 'direct', wrongBytes: 1 })))).toBe(false);

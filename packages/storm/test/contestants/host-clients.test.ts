@@ -21,7 +21,7 @@ it('kills the client processes of one host without affecting other hosts', async
   });
   const client = clients.run(0, ['sleep', '60'], { signal });
   const other = clients.run(1, ['sh', '-c', 'echo alive'], { signal });
-  const died = expect(client).rejects.toThrow('its host died');
+  const died = expect(client).rejects.toThrow('the host was killed');
   await clients.kill(0);
   await died;
   expect(await other).toBe('alive\n');
@@ -54,7 +54,7 @@ async function createBringing(): Promise<(name: string, fetch?: () => Promise<vo
   const clients = createHostClients(places);
   const { signal } = new AbortController();
   return async (name, fetch) => {
-    if (name === 'after its death') await clients.kill(1);
+    if (name === 'after the kill') await clients.kill(1);
     const file = join(directory, name);
     await clients.bring({ host: 1, image: 0, file }, fetch ?? (() => writeFile(file, `fetched to ${name}`)), {
       signal,
@@ -75,5 +75,5 @@ it('downloads an image again after a failed download and after the host was kill
   const waiting = bring('b');
   await expect(failing).rejects.toThrow('no route');
   expect(await waiting).toBe('fetched to b');
-  expect(await bring('after its death')).toBe('fetched to after its death');
+  expect(await bring('after the kill')).toBe('fetched to after the kill');
 });

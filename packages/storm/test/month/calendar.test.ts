@@ -11,14 +11,14 @@ const PROGRAM = `
   const [, file] = process.argv;
   const beganMs = Date.now();
   writeFileSync(file + '.old', '');
-  clearTimeout(setTimeout(() => console.log('a cancelled timer'), 60_000));
+  clearTimeout(setTimeout(() => console.log('a canceled timer'), 60_000));
   setTimeout(() => console.log('a later timer'), 3_600_000);
   setTimeout(() => {
     writeFileSync(file + '.new', '');
     const days = [beganMs, statSync(file + '.old').mtimeMs, statSync(file + '.new').mtimeMs].map(daysAgo);
     console.log(require('node:os').hostname(), days.join(), performance.now() > 300_000);
   }, 300_000);
-  setTimeout(() => console.log('waiting'), 1600); // a step leaves younger timers alone
+  setTimeout(() => console.log('waiting'), 1600); // a step does not fire newer timers
 `;
 
 test('advances the date, timers and file timestamps of a running process on each calendar step', async () => {
@@ -27,7 +27,7 @@ test('advances the date, timers and file timestamps of a running process on each
   const calendar = await createCalendar(directory);
   const { flags, env } = calendar.forMachine('compute-1');
   const command = [process.execPath, ...flags, '--input-type=commonjs', '--eval', PROGRAM, join(directory, 'file')];
-  const program = startProcess('the program', command, { env });
+  const program = startProcess('the test process', command, { env });
   onTestFinished(() => program.kill());
   await program.findLine((line) => line === 'waiting');
   await calendar.advance(3 * DAY_MS);

@@ -35,13 +35,13 @@ function monthWith(changedDay: number, change: Partial<DayResult>, atEnd = nothi
 const withUnshelve = (change: Partial<UnshelveResult>) => ({ unshelves: [{ ...unshelve, ...change }] });
 
 test.each([
-  ['disks that are right', monthWith(2, withUnshelve({ isRight: false }))],
+  ['disks with correct contents', monthWith(2, withUnshelve({ isRight: false }))],
   ['prepared disk', monthWith(2, withUnshelve({ isPrepared: false }))],
-  ['for them', monthWith(2, withUnshelve({ shelveBytes: 29 }))],
+  ['for those snapshots', monthWith(2, withUnshelve({ shelveBytes: 29 }))],
   ['worst day', monthWith(2, { storeBytes: 100 })],
   ['forecast', monthWith(2, withUnshelve({ isOfLastNight: false, unshelveBytes: 141 }))],
-  ['private bytes', monthWith(2, {}, { ...nothing, leftBytes: 1 })],
-  ['private bytes', monthWith(2, {}, { ...nothing, livingBytes: 0 })],
+  ['private data', monthWith(2, {}, { ...nothing, leftBytes: 1 })],
+  ['private data', monthWith(2, {}, { ...nothing, livingBytes: 0 })],
   ['CPU time', monthWith(15, { cpuSeconds: 3.2 })],
 ])('fails only the "%s" check when a single measurement misses its target', (what, month) => {
   expect(evaluateMonth(month).filter(({ isMet }) => !isMet)).toMatchObject([{ what: expect.stringContaining(what) }]);

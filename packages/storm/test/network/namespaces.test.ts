@@ -50,11 +50,11 @@ describeWithNetwork('test network cleanup', () => {
     const notes: string[] = [];
     const line = { note: (text: string) => void notes.push(text), draw() {}, end() {} };
     const result = await onSite(smallStorm(), { clock: systemClock, line, signal }, async ({ lifecycle }) => {
-      lifecycle.onClose('the daemons', () => Promise.reject(new Error('n1 did not end')));
+      lifecycle.onClose('the daemons', () => Promise.reject(new Error('n1 did not exit')));
       return 'the result';
     });
     expect(result).toBe('the result');
-    expect(notes.join()).toContain('could not close the daemons: n1 did not end');
+    expect(notes.join()).toContain('could not close the daemons: n1 did not exit');
     expect(await namespacesOf(process.pid)).toEqual([]);
   });
 
@@ -85,9 +85,9 @@ describeWithNetwork('test network cleanup', () => {
         async () => expect((await namespacesOf(process.pid)).length).toBeGreaterThanOrEqual(namespaces),
         { interval: 1, timeout: 60_000 },
       );
-      giveUp.abort(new Error('changed our mind'));
+      giveUp.abort(new Error('aborted by the test'));
       await lifecycle.close();
-      expect(await outcome).toEqual(new Error('changed our mind'));
+      expect(await outcome).toEqual(new Error('aborted by the test'));
       expect(await namespacesOf(process.pid)).toEqual([]);
     }
   });

@@ -30,7 +30,7 @@ export async function canReach(from: Place, to: Place): Promise<boolean> {
   const script = `
     const socket = require('node:net').connect(9, process.argv[1]);
     socket.on('error', (error) => { console.log(error.code); process.exit(); });
-    // On a busy machine the timer may be due before Node.js has read the answer: setImmediate runs after that.
+    // On a busy machine, the timer can fire before Node.js has read the response, so defer with setImmediate.
     setTimeout(() => setImmediate(() => { console.log('silence'); process.exit(); }), 1500);`;
   const word = await wordsOf(startScript(from, script, to.address));
   if (word !== 'ECONNREFUSED' && word !== 'silence') throw new Error(`${from.name} → ${to.name}: ${word}`);

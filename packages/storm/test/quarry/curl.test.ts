@@ -34,13 +34,13 @@ test('sends no requests from a pre-started curl until it receives its arguments'
 
 test('reports errors from a pre-started curl, and stops it when either abort signal fires', async ({ signal }) => {
   await expect(startCurl(here, { signal })(['--fail', `${served.url}/v2/images/${ID}`], { signal })).rejects.toThrow(
-    /curl ended with 22: .*401/s,
+    /curl exited with 22: .*401/s,
   );
   const host = new AbortController();
-  served.glance.server.removeAllListeners('request').on('request', () => host.abort(new Error('its host died')));
-  await expect(startCurl(here, { signal })([served.url], host)).rejects.toThrow('its host died');
+  served.glance.server.removeAllListeners('request').on('request', () => host.abort(new Error('the host was killed')));
+  await expect(startCurl(here, { signal })([served.url], host)).rejects.toThrow('the host was killed');
   const storm = new AbortController();
   const unused = startCurl(here, storm);
-  storm.abort(new Error('the storm is over'));
-  await expect(unused([served.url], { signal })).rejects.toThrow('the storm is over');
+  storm.abort(new Error('the load test has finished'));
+  await expect(unused([served.url], { signal })).rejects.toThrow('the load test has finished');
 });

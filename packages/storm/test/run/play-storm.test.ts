@@ -35,7 +35,7 @@ async function play(
     async shelve({ host, image }, { signal }) {
       notify(`shelve ${image} on ${host}`);
       await clock.sleep(takesMs(host), { signal });
-      if (cannotShelve) throw new Error('Glance says 504');
+      if (cannotShelve) throw new Error('Glance returned 504');
       ids.set(image, 'id');
     },
     async fault({ kind }) {
@@ -48,7 +48,7 @@ async function play(
   const network = {
     setLinkFactor: async (host: number, factor: number) => notify(`link ${host} x ${factor}`),
     setPartitioned: async (hosts: readonly number[], isPartitioned: boolean) =>
-      notify(`cut ${hosts.length} ${isPartitioned}`),
+      notify(`partition ${hosts.length} ${isPartitioned}`),
   };
   const glance = {
     id: (image: number) => (known ? 'id' : ids.get(image)),
@@ -64,11 +64,11 @@ async function play(
   let isOver = false;
   const over = playing.finally(() => (isOver = true));
   for (let step = 0; !isOver && step < 2000; step += 1) await clock.advance(50);
-  return { storm: await over, told: notified };
+  return { storm: await over, notified };
 }
 
 test('runs simultaneous unshelves concurrently, each into its own file', async () => {
-  const { storm, told: notified } = await play(smallStorm(), { takesMs: (host) => 1000 + host });
+  const { storm, notified } = await play(smallStorm(), { takesMs: (host) => 1000 + host });
   expect(new Set(notified.map((line) => line.split(' into ')[0]))).toEqual(
     new Set([0, 1, 2, 3].map((host) => `0 unshelve ${host}`)),
   );
@@ -78,11 +78,11 @@ test('runs simultaneous unshelves concurrently, each into its own file', async (
 });
 
 test('fails the unshelves on a killed host while the others continue', async () => {
-  const { storm, told: notified } = await play(smallStorm('[[faults]]\nkind = "kill"\nhosts = 1\nat = "500ms"\n'), {
+  const { storm, notified } = await play(smallStorm('[[faults]]\nkind = "kill"\nhosts = 1\nat = "500ms"\n'), {
     takesMs: () => 1000,
   });
   expect(notified.filter((line) => line.endsWith('fault kill'))).toEqual(['500 fault kill']);
-  expect(storm.unshelves.flatMap(({ failure }) => failure ?? [])).toEqual(['its host died']);
+  expect(storm.unshelves.flatMap(({ failure }) => failure ?? [])).toEqual(['the host was killed']);
 });
 
 test('starts and ends faults on schedule, and skips faults scheduled after the last unshelve', async () => {
@@ -92,13 +92,13 @@ test('starts and ends faults on schedule, and skips faults scheduled after the l
     '[[faults]]\nkind = "originFails"\nat = "500ms"\nuntil = "600ms"\nhow = "hangs"\n' +
     '[[faults]]\nkind = "seedersLeave"\nat = "50s"\n';
   const storm = smallStorm(`${faults}[origin]\nisReadable = true\n`);
-  const { told: notified, storm: played } = await play(storm, { takesMs: () => 1000 });
+  const { notified, storm: played } = await play(storm, { takesMs: () => 1000 });
   const said = notified.filter((line) => !line.includes('unshelve')).map((line) => line.replace(/link \d/, 'link'));
   expect(said).toEqual([
     '100 link x 0.5',
     '200 link x 1',
-    '300 cut 2 true',
-    '400 cut 2 false',
+    '300 partition 2 true',
+    '400 partition 2 false',
     '500 glance hangs',
     '600 glance works',
   ]);
@@ -116,19 +116,21 @@ test('delays an unshelve until its image has been shelved, and times it from tha
 test('fails an unshelve if its image could not be shelved', async () => {
   const more = '[[shelves]]\nimages = "image"\nchoose = "first"\ncount = 1\nat = "2s"\n';
   const { storm } = await play(smallStorm(more), { takesMs: () => 1000, known: false, cannotShelve: true });
-  expect(storm.unshelves.map(({ failure }) => failure)).toEqual(Array.from({ length: 4 }, () => 'it was not shelved'));
-  expect(storm.notes).toEqual(['shelve at 2000 ms: Glance says 504']);
+  expect(storm.unshelves.map(({ failure }) => failure)).toEqual(
+    Array.from({ length: 4 }, () => 'the image was not shelved'),
+  );
+  expect(storm.notes).toEqual(['shelve at 2000 ms: Glance returned 504']);
 });
 
 test('fails an unshelve that exceeds the time limit', async () => {
   const { storm } = await play(smallStorm(), { takesMs: (host) => (host === 2 ? 1e9 : 10), timeoutMs: 5000 });
   expect(storm.unshelves.filter(({ failure }) => failure !== undefined).map(({ failure }) => failure)).toEqual([
-    'not complete after 5 s',
+    'timed out after 5 s',
   ]);
 });
 
 test('adds a note for a fault that the download method does not support', async () => {
   const more = '[[faults]]\nkind = "slowCpu"\nhosts = 1\nat = "0s"\nfactor = 0.5\n';
   const { storm } = await play(smallStorm(more), { takesMs: () => 10 });
-  expect(storm.notes).toEqual(['the fault "slowCpu" is not possible here']);
+  expect(storm.notes).toEqual(['the "slowCpu" fault is not supported with this download method']);
 });

@@ -31,7 +31,7 @@ export function made(more: Partial<ContestantResult> = {}): ContestantResult {
 export function resultOf(...contestants: LoadTestResult['contestants']): LoadTestResult {
   return {
     scenario: 'same-image',
-    about: 'Every host unshelves the same image at once.',
+    about: 'Every host unshelves the same image concurrently.',
     played: [],
     uniqueBytes: 33_554_432,
     seed: 1,
@@ -40,7 +40,7 @@ export function resultOf(...contestants: LoadTestResult['contestants']): LoadTes
     originBytesPerSecond: 2.5e6,
     imageBytes: { count: 1, smallest: 33_554_432, largest: 33_554_432 },
     boundSeconds: 13.42,
-    boundBy: 'the store’s link',
+    boundBy: "the store's link",
     simulated: { makespanSeconds: 14.2, p50Seconds: 14, p99Seconds: 14.2, originBytes: 33_554_432 },
     contestants,
   };

@@ -10,7 +10,7 @@ it('runs a command to completion, with or without a command prefix', async ({ si
 
 it("rejects with a failed command's output unless its exit code is allowed", async ({ signal }) => {
   const command = ['sh', '-c', 'echo no luck >&2; exit 3'];
-  await expect(runToEnd(command, { signal })).rejects.toThrow(/ended with 3: no luck/);
+  await expect(runToEnd(command, { signal })).rejects.toThrow(/exited with 3: no luck/);
   expect((await runToEnd(command, { signal, fine: [3] })).stderr).toBe('no luck\n');
   await expect(runToEnd(['/no/such/command'], { signal })).rejects.toThrow(/ENOENT/);
 });
@@ -25,11 +25,11 @@ it('reports the last output of a process that exits unexpectedly, but not of one
   signal,
 }) => {
   const failing = startProcess('the server', ['sh', '-c', 'echo cannot bind; exit 1'], { signal });
-  await expect(failing.ended).rejects.toThrow(/the server ended with 1. Its last output:\ncannot bind/);
+  await expect(failing.ended).rejects.toThrow(/the server exited with 1. Last output:\ncannot bind/);
   const stopped = startProcess('the server', ['sleep', '60'], { signal });
   await stopped.stop();
   await expect(stopped.ended).resolves.toBeUndefined();
-  await expect(stopped.fails).rejects.toThrow('the server has ended');
+  await expect(stopped.fails).rejects.toThrow('the server has exited');
 });
 
 it('writes lines to a process and finds matching lines in its output', async ({ signal }) => {
@@ -39,7 +39,7 @@ it('writes lines to a process and finds matching lines in its output', async ({ 
   expect(await cat.findLine((_, index) => index === 1)).toBe('second');
   expect(await cat.findLine((line) => line.startsWith('f'))).toBe('first');
   await cat.kill();
-  await expect(cat.findLine(() => false)).rejects.toThrow('cat has ended');
+  await expect(cat.findLine(() => false)).rejects.toThrow('cat has exited');
 });
 
 it('finds the path of an installed command, and returns undefined for a missing one', () => {
@@ -55,7 +55,7 @@ it('stops waiting for a killed process after 60 s', async () => {
   try {
     const killing = shell.kill();
     vi.advanceTimersByTime(60_000);
-    await expect(killing).rejects.toThrow('did not end within 60 s');
+    await expect(killing).rejects.toThrow('did not exit within 60 s');
   } finally {
     vi.useRealTimers();
     process.kill(survivor);

@@ -21,13 +21,13 @@ test('includes the measured store traffic with and without Quarry, and the progr
 });
 
 test('includes the final host states without any seeder samples, and lists the failures', () => {
-  const failures = [{ host: 1, failure: 'its host died', isExpected: true }];
+  const failures = [{ host: 1, failure: 'the host was killed', isExpected: true }];
   const quarry = made({ unshelves: unshelved(14, undefined), finished: 1, wrongBytes: 1, failures });
   const report = loadTestReport(resultOf(quarry, { name: 'aria2', whyNot: 'it is missing' }), Infinity, new Map());
   expect(report.frames).toMatchObject([{ hosts: [{ downloads: { done: 1 } }, { downloads: { failed: 1 } }] }]);
   expect(report.problems).toEqual([
-    { level: 'error', text: expect.stringContaining('This storm failed') },
-    { level: 'error', text: expect.stringContaining('its host died') },
+    { level: 'error', text: expect.stringContaining('This load test failed') },
+    { level: 'error', text: expect.stringContaining('the host was killed') },
     { level: 'warning', text: 'aria2 did not run: it is missing.' },
   ]);
 });

@@ -123,12 +123,13 @@ export function openConnection(
       try {
         for (const part of batchMessage.decode(bytes).parts) {
           if (isClosed) return;
-          if (credit?.isSpent(peer)) throw new RangeError('its messages take too much time');
+          if (credit?.isSpent(peer))
+            throw new RangeError("the tracker's messages exceeded their processing time limit");
           if (credit) credit.timed([peer], () => handle(part));
           else handle(part);
         }
       } catch (error) {
-        logger.warn('cannot use a message of the tracker', { peer, error });
+        logger.warn('cannot process a message from the tracker; closing the connection', { peer, error });
         close();
       }
     },

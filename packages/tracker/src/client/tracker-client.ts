@@ -131,7 +131,7 @@ export class Client implements TrackerClient {
   }
 
   close(): void {
-    this.#closing.abort(new Error('this host stops'));
+    this.#closing.abort(new Error('this host is shutting down'));
     this.#cancelTick();
     for (const stop of this.#stop) stop();
     for (const connection of this.#connections) connection.close();
@@ -233,7 +233,7 @@ export class Client implements TrackerClient {
       );
       this.#connections.add(connection);
     } catch (error) {
-      logger.debug('cannot reach a tracker', { peer, error: String(error) });
+      logger.debug('cannot reach a tracker candidate', { peer, error: String(error) });
       ended();
     }
   }
@@ -248,7 +248,7 @@ export class Client implements TrackerClient {
     }
     const late = new AbortController();
     const cancel = clock.after(ATTEMPT_MS, () => {
-      late.abort(new Error('the host did not answer'));
+      late.abort(new Error('timed out connecting to the tracker candidate'));
       network.hangUp(peer); // the connection may have died silently
     });
     try {
@@ -273,7 +273,7 @@ export class Client implements TrackerClient {
     if (this.#admitsMembers()) this.#copyRoster(connection, role);
     const isFallback = role === 'node' && this.#knowsSeeder();
     const fields = { peer, host: peer === this.self ? 'this host' : this.#members.get(peer)?.host };
-    if (isFallback) this.#deps.logger.warn('no seeder can be reached, so a node is the tracker', fields);
+    if (isFallback) this.#deps.logger.warn('no seeder is reachable; using a node as the tracker', fields);
     else this.#deps.logger.info('connected to the tracker', fields);
     const tracker = this.current() as CurrentTracker;
     for (const listener of this.#listeners.values()) listener.onConnect?.(tracker);

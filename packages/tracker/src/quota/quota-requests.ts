@@ -75,7 +75,7 @@ export function createQuotaRequests(
     if (starvedMs >= STARVED_MS) {
       starvedMs = 0;
       fallbackUntilMs = atMs + FALLBACK_MS;
-      deps.logger.warn('no tracker lets this host read from Glance. It uses its own share of the limit for 5 minutes');
+      deps.logger.warn("no tracker is granting Glance reads; using this host's own share of the limit for 5 minutes");
     }
     const { bytesPerSecond } = limits.current();
     if (bytesPerSecond < Infinity) credit.advance(atMs, bytesPerSecond / (isFallback() ? hostCount() : 1));

@@ -46,7 +46,10 @@ export function serveSegments(
       void network.handle(name, { maxRequestBytes: MAX_QUERY_BYTES }, async (request) => {
         const session = context.sessions.get(request.peer);
         if (!session || !mayRequest(session))
-          throw new SwarmError('SWARM_REFUSED', 'the tracker does not answer this host');
+          throw new SwarmError(
+            'SWARM_REFUSED',
+            'this host has no tracker session or is not allowed to make this query',
+          );
         const mustWait = (): boolean => session.role !== 'seeder' && credit.isLow(session.peer);
         while (context.isSettling() || mustWait()) await clock.sleep(TICK_MS, request);
         return credit.timed(session.role === 'seeder' ? [] : [session.peer], () => answer(request));

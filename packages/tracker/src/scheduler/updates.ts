@@ -16,7 +16,11 @@ import { noteDropped } from './urgent-stalls.ts';
 const ADOPT_MS = 10_000;
 /** A connection failure may be transient, so the reader retries soon. Each failure doubles the delay, up to 16x. */
 const RETRY_MS = 250;
-const reasons = { absent: 'lacks segments that it reports', failed: 'cannot be reached', corrupt: 'sends wrong data' };
+const reasons = {
+  absent: 'is missing segments that it advertises',
+  failed: 'is unreachable',
+  corrupt: 'sends corrupt data',
+};
 
 interface Parts {
   readonly table: StreamTable;

@@ -113,7 +113,7 @@ class SegmentFetcher {
   }
 
   async close(): Promise<void> {
-    this.#closed = new SwarmError('SWARM_CLOSED', 'Quarry is stopping on this host');
+    this.#closed = new SwarmError('SWARM_CLOSED', 'Quarry is shutting down on this host');
     for (const fetch of this.#fetches.all) this.#fetches.fail(fetch, this.#closed);
     for (const stop of this.#stop) stop();
     this.#cancelTick?.();
@@ -127,7 +127,7 @@ class SegmentFetcher {
   #wantedPackOf({ pack, chunks, descriptor }: PackWant, options: FetchOptions): WantedPack {
     const present = isUncached(options) ? undefined : this.#deps.cache.present(pack);
     if (descriptor && (present || isUncached(options))) return { descriptor, chunks, present };
-    throw new SwarmError('SWARM_NO_SOURCE', `pack ${pack} is not in the cache of this host`, { details: { pack } });
+    throw new SwarmError('SWARM_NO_SOURCE', `pack ${pack} is not in this host's cache`, { details: { pack } });
   }
 
   #begin(fetch: RunningFetch): void {
@@ -162,7 +162,7 @@ class SegmentFetcher {
         this.#fetches.setUnavailable(id, true);
         this.#reporter.reviewSoon();
         const isRefused = fetch.originFailure?.untilMs === Infinity;
-        if (isRefused) this.#fetches.giveUp(fetch, 'Glance has refused to send them');
+        if (isRefused) this.#fetches.giveUp(fetch, 'Glance refused the request for the missing data');
       }
     if (isSpreading) this.#noteSpread();
   }

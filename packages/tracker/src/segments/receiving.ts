@@ -143,7 +143,7 @@ export class Receiving {
     this.bytesBySource[source] += result.plainBytes;
     if (result.outcome === 'corrupt' && assignment.source) {
       this.corruptStreams += 1;
-      ban(assignment.source, 'it has sent wrong data');
+      ban(assignment.source, 'it sent corrupt data');
     }
     observe?.(stream.eventOf(result, clock.now()));
     // Only aborted streams need this. For a current stream, the end report that follows shortly covers its chunks.

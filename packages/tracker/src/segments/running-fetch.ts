@@ -134,7 +134,7 @@ export class RunningFetch {
     const lacking = [...this.packs].filter(([, { missing }]) => !isEmpty(missing));
     const missingChunks = lacking.reduce((sum, [, { missing }]) => sum + countChunks(missing), 0);
     const packs = lacking.map(([pack]) => pack);
-    const message = `no peer or origin has ${counted(missingChunks, 'chunk')} of ${counted(packs.length, 'pack')}. ${why}`;
+    const message = `no peer or origin could supply ${counted(missingChunks, 'chunk')} of ${counted(packs.length, 'pack')}. ${why}`;
     const details = { missingChunks, packs };
     return new SwarmError('SWARM_NO_SOURCE', message, { details, cause: this.originFailure?.error, canRetry: true });
   }

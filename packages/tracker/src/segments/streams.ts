@@ -7,7 +7,7 @@ import type { StreamPlan } from './assigned-stream.ts';
 import type { SegmentId } from './segment-messages.ts';
 
 /** A shared abort reason, because the default one would capture a stack trace for every stream. */
-const STOPPED = new Error('the stream is no longer needed, or has another source');
+const STOPPED = new Error('the stream is no longer needed or was assigned a different source');
 
 export interface StreamsDeps {
   readonly cache: Pick<PackCache, 'reference'>;

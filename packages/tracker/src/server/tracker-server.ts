@@ -176,7 +176,10 @@ export class Server implements TrackerServer {
       }
     } catch (error) {
       const level = isBadMessage(error) ? 'info' : 'error';
-      this.#deps.logger[level]('the tracker cannot use a message of a host', { peer: link.peer, error });
+      this.#deps.logger[level]('tracker cannot process a message from a host; closing its session', {
+        peer: link.peer,
+        error,
+      });
       this.#end(link);
     }
   }

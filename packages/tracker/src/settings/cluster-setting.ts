@@ -132,7 +132,7 @@ function readChange(reader: ByteReader, kind: SettingChange['kind']): SettingCha
     const text = reader.text();
     const isPrintable = Buffer.from(text).every((byte) => byte >= 0x20 && byte !== 0x7f);
     if (isPrintable && text.length >= minBytes && Buffer.byteLength(text) <= maxBytes) return text;
-    throw reader.malformed(`has a text that is not one line of ${minBytes} to ${maxBytes} bytes`);
+    throw reader.malformed(`contains text that is not one line of ${minBytes} to ${maxBytes} bytes`);
   };
   if (kind === 'budget' || kind === 'seederBudget')
     return { kind, budget: { bytesPerSecond: limit(), reads: limit() } };

@@ -77,7 +77,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
     return true;
   };
   const sign = (change: SettingChange, atMs = Math.floor(clock.wallMs())): Promise<ClusterSetting> => {
-    if (!issuer) throw new SwarmError('SWARM_REFUSED', 'only a seeder can change the whole cluster');
+    if (!issuer) throw new SwarmError('SWARM_REFUSED', 'only a seeder can change cluster-wide settings');
     const afterMs = followed.get(subjectOf({ change }))?.issuedAtMs ?? 0;
     return signSetting(change, Math.max(atMs, afterMs + 1), issuer);
   };
@@ -92,13 +92,15 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       if (hasSameLimit(setting, followed.get(subjectOf(setting)))) return;
       if (await follow(setting)) send({ kind: 'known', settings: [encodeSetting(setting)] });
     };
-    lock.run(signIfChanged).catch((error: unknown) => logger.error('cannot send the limit to other hosts', { error }));
+    lock
+      .run(signIfChanged)
+      .catch((error: unknown) => logger.error('cannot send the Glance read limit to other hosts', { error }));
   };
   const receive = (setting: ClusterSetting, needsConfirmation: boolean): void => {
     if (!received || !isNewIn(received, setting) || !isNewIn(followed, setting)) return;
     if (!isGenuine(setting, deps.cluster)) {
       received = undefined;
-      return logger.warn('the tracker has sent a forged cluster setting', { tracker: client.current()?.peer });
+      return logger.warn('received a forged cluster setting from the tracker', { tracker: client.current()?.peer });
     }
     received.set(subjectOf(setting), setting);
     const accept = async (): Promise<void> => {
@@ -125,7 +127,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
     lock.run(async () => {
       const setting = await sign(change);
       if (await follow(setting)) return setting;
-      throw new SwarmError('SWARM_REFUSED', 'the cluster has too many settings');
+      throw new SwarmError('SWARM_REFUSED', 'the cluster has reached the maximum number of settings');
     });
   const send = client.open(settingsChannel, {
     onConnect() {

@@ -16,7 +16,7 @@ export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8A
   const keep = (setting: ClusterSetting): Uint8Array => {
     // Throwing closes the session, so a host cannot make the tracker verify an endless series of forged signatures.
     if (!isGenuine(setting, deps.cluster))
-      throw new SwarmError('SWARM_BAD_MESSAGE', 'a cluster setting has a wrong signature');
+      throw new SwarmError('SWARM_BAD_MESSAGE', 'a cluster setting has an invalid signature');
     const encoded = encodeSetting(setting);
     table.set(subjectOf(setting), { ...setting, encoded });
     return encoded;

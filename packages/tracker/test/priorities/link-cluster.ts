@@ -238,7 +238,7 @@ export async function startLinkCluster(
     const end = (): void => void (endedAtMs = clock.now());
     work.then(end, end);
     for (let stepMs = 1; endedAtMs === undefined; stepMs = Math.min(2 * stepMs, 50)) {
-      if (clock.now() - beganAtMs > 600_000) throw new Error('the work does not end');
+      if (clock.now() - beganAtMs > 600_000) throw new Error('the work did not finish within 10 simulated minutes');
       await clock.advance(stepMs);
     }
     await work;

@@ -332,9 +332,9 @@ describe('an untrusted tracker', () => {
   });
 
   test.each([
-    ['never answers', undefined],
-    ['grants no slot', { bytes: MB, slots: [] }],
-    ['grants no byte', { bytes: 0, slots }],
+    ['never responds', undefined],
+    ['grants no slots', { bytes: MB, slots: [] }],
+    ['grants no bytes', { bytes: 0, slots }],
     ['grants a trickle', { bytes: 1000, slots }],
   ])("falls back to the host's own share after ten seconds if the tracker %s", async (_, notice) => {
     const { clock, node } = underTracker({ bytesPerSecond: 4 * MB, reads: 4 }, notice);

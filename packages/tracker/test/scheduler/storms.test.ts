@@ -297,14 +297,14 @@ describe('malicious hosts', () => {
     ended: update.progress.map((each) => ({ ...each, outcome: 'corrupt' })),
   });
   const liars: Record<string, HostOptions> = {
-    'claims all segments and sends nothing': { has: image, up: 0 },
-    'takes segments and passes nothing on': { needs: image, up: 0 },
-    'claims progress and receives nothing': { needs: image, down: 0, lie: withProgress(990) },
-    'denies its progress': { needs: image, up: 0, lie: withProgress(0) },
+    'advertises all segments but sends nothing': { has: image, up: 0 },
+    'fetches segments but relays nothing': { needs: image, up: 0 },
+    'reports progress but receives nothing': { needs: image, down: 0, lie: withProgress(990) },
+    'hides its progress': { needs: image, up: 0, lie: withProgress(0) },
     'receives nothing': { needs: image, down: 0 },
     'receives a trickle': { needs: image, down: 1e6 },
     'never reports': { needs: image, isFrozen: () => true },
-    'accuses its sources': { needs: image, lie: accuse },
+    'falsely reports its sources as corrupt': { needs: image, lie: accuse },
   };
 
   describe.each([1, 3])('an attacker with %i certificates', (count) => {

@@ -199,7 +199,7 @@ it('makes one host fetch an entire segment only if many hosts need parts of it',
 });
 
 it('suspends a node after two hosts receive corrupt data from it, but never a seeder', () => {
-  for (const source of ['liar', 'seeder']) {
+  for (const source of ['malicious', 'seeder']) {
     const { scheduler, send, decide, hold, end } = setUp();
     hold(source, [0]);
     const counts = ['a', 'b'].map((name) => {
@@ -209,7 +209,7 @@ it('suspends a node after two hosts receive corrupt data from it, but never a se
       send(name, { needs: [needOf([])] });
       return scheduler.stats().setAside.length;
     });
-    expect(counts).toEqual([0, source === 'liar' ? 1 : 0]);
+    expect(counts).toEqual([0, source === 'malicious' ? 1 : 0]);
   }
 });
 
@@ -218,7 +218,7 @@ it('counts a segment as at risk until the tracker has seen it delivered to enoug
   hold('seeder', [0]);
   send('a', { needs: [needOf([0, 1])] });
   decide();
-  hold('boaster', [0]);
+  hold('unverified', [0]);
   send('b', { needs: [needOf([0])] });
   expect(scheduler.atRisk(peer('seeder'), 1)).toEqual({ segments: 1, needers: ['a', 'b'] });
   hold('a', [0]);
@@ -258,15 +258,15 @@ it.each(['seeder', 'holder'])(
     hold(source, range(64));
     const urgent = range(48).map((segment) => ({ segment, position: 0 }));
     // The malicious host's first streams start out as non-urgent.
-    send('liar', { needs: [needOf(range(2))] });
+    send('malicious', { needs: [needOf(range(2))] });
     decide();
-    send('liar', { needs: [needOf(range(48), { urgent })] });
+    send('malicious', { needs: [needOf(range(48), { urgent })] });
     decide();
     send('honest', { needs: [needOf(range(2, 50))] });
     expect(decide()).toEqual(
       expect.arrayContaining([`honest reads 50 from ${source}`, `honest reads 51 from ${source}`]),
     );
-    expect(table.hosts.get(peer('liar'))?.receiving.size).toBeLessThanOrEqual(12);
+    expect(table.hosts.get(peer('malicious'))?.receiving.size).toBeLessThanOrEqual(12);
   },
 );
 
@@ -275,21 +275,29 @@ describe('random sequences of updates', () => {
     const problems: string[] = [];
     const check = (isTrue: boolean, problem: string) => void (isTrue || problems.push(problem));
     for (const host of [...hosts.values(), ...roots]) {
-      check(host.queue.length + host.receiving.size === host.needs.size, 'a need is lost');
-      check(host.urgentSending === [...host.sending].filter(({ isUrgent }) => isUrgent).length, 'a count is wrong');
+      check(host.queue.length + host.receiving.size === host.needs.size, 'a need is neither queued nor streaming');
+      check(
+        host.urgentSending === [...host.sending].filter(({ isUrgent }) => isUrgent).length,
+        'the count of urgent streams is incorrect',
+      );
       for (const need of host.urgentNeeds) check(host.needs.get(need.segment) === need, 'an urgent need is stale');
-      for (const stream of host.sending) check(stream.need.stream === stream, 'a slot is lost');
+      for (const stream of host.sending) check(stream.need.stream === stream, 'an upload slot has leaked');
       for (const stream of host.receiving) {
         let depth = 0;
         for (let above = stream.parent; above && depth <= hosts.size; above = above.parent) depth += 1;
-        check(depth <= hosts.size && !stream.isBroken, 'a stream has no way to get bytes');
+        check(depth <= hosts.size && !stream.isBroken, 'a stream is broken or part of a cycle');
       }
     }
     for (const segment of [...packs.values()].flatMap(({ segments }) => [...segments.values()])) {
       const { all, streams, seeders } = segment;
-      check(all.waiting.size + streams.size > 0 !== idleSegments.has(segment), 'no host needs a segment');
-      for (const source of [...all.sources, ...seeders]) check(hosts.get(source.peer) === source, 'a source has left');
-      for (const source of all.sources) check(all.open.has(source) !== source.parkedIn.has(all), 'a source is lost');
+      check(
+        all.waiting.size + streams.size > 0 !== idleSegments.has(segment),
+        "a segment's idle state does not match its needs",
+      );
+      for (const source of [...all.sources, ...seeders])
+        check(hosts.get(source.peer) === source, 'a host that left is still a source');
+      for (const source of all.sources)
+        check(all.open.has(source) !== source.parkedIn.has(all), 'a source is not exactly one of open and parked');
     }
     expect(problems).toEqual([]);
   }
@@ -387,11 +395,11 @@ describe('the monitor', () => {
 
   it('replaces a silent source with a node that has only part of the segment', () => {
     const { send, decide, hold } = setUp();
-    hold('liar', [0]);
+    hold('malicious', [0]);
     hold('b', [], [0]);
     send('a', { needs: [needOf([0], { shares: [50] })] });
-    expect(decide()).toEqual(['a reads 0 from liar']);
-    expect(noticesOf(decide, 6, () => send('a', progressOf('liar', 0, 0, false)))).toContain('a reads 0 from b');
+    expect(decide()).toEqual(['a reads 0 from malicious']);
+    expect(noticesOf(decide, 6, () => send('a', progressOf('malicious', 0, 0, false)))).toContain('a reads 0 from b');
   });
 
   it('keeps an origin read that stalls for two seconds', () => {

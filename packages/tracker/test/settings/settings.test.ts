@@ -82,7 +82,7 @@ function createWorld() {
         const report = settings.issue(change);
         report.catch(() => {});
         await clock.advance(withinMs);
-        return await Promise.race([report, Promise.reject(new Error('no report in time'))]);
+        return await Promise.race([report, Promise.reject(new Error('timed out waiting for the report'))]);
       };
       return { ...host, followed, limits, issue, signLimit: () => settings.signLimit() };
     },

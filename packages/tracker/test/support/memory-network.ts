@@ -37,7 +37,7 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
     await clock.sleep(LATENCY_MS, { signal });
     if (networks.isCut(from.peer, to)) {
       await clock.sleep(STALL_MS, { signal });
-      throw new SwarmError('SWARM_STALLED', `${to} does not answer`);
+      throw new SwarmError('SWARM_STALLED', `${to} is not responding`);
     }
     const host = hosts.get(to);
     if (!host || hosts.get(from.peer) !== from || host.banned.has(from.peer) || from.banned.has(to))
@@ -107,7 +107,7 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
     async call(peer, name, bytes, { signal = new AbortController().signal, maxBytes }) {
       const call = (await reach(host, peer, signal)).calls.get(name);
       if (!call || bytes.length > call.maxRequestBytes)
-        throw new SwarmError('SWARM_REFUSED', `${peer} refuses ${name}`);
+        throw new SwarmError('SWARM_REFUSED', `${peer} refused the call ${name}`);
       networks.onSend(host.peer, peer, bytes);
       const aborted = new Promise<never>((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));
       const answering = call.handler({ peer: host.peer, bytes, signal }).catch((error: unknown) => {
@@ -116,7 +116,7 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
       const answer = await Promise.race([answering, aborted]);
       networks.onSend(peer, host.peer, answer);
       await reach(host, peer, signal);
-      if (answer.length > maxBytes) throw new SwarmError('SWARM_TOO_LARGE', `the answer of ${peer} is too long`);
+      if (answer.length > maxBytes) throw new SwarmError('SWARM_TOO_LARGE', `the response from ${peer} is too large`);
       return answer;
     },
     handle: (name, options, handler) => (
@@ -125,7 +125,7 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
     async openMessages(peer, protocol, { signal }) {
       const other = await reach(host, peer, signal);
       const handler = other.protocols.get(protocol);
-      if (!handler) throw new SwarmError('SWARM_REFUSED', `${peer} refuses ${protocol}`);
+      if (!handler) throw new SwarmError('SWARM_REFUSED', `${peer} refused the protocol ${protocol}`);
       const [ours, theirs] = streamPair(host, other);
       handler(host.peer, theirs);
       return ours;

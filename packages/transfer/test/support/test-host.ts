@@ -86,7 +86,7 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
       const chunks = [...chunksOf(cache.present(pack.descriptor.id) ?? createChunkSet(1))];
       for (const chunk of chunks)
         if (Buffer.compare(await cache.readChunks(pack.descriptor.id, chunk, 1), pack.chunk(chunk)) !== 0)
-          throw new Error(`chunk ${chunk} is wrong`);
+          throw new Error(`chunk ${chunk} is corrupt`);
       return chunks;
     },
     /** Overwrites some bytes near the start of a chunk in its pack file. */

@@ -168,7 +168,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackCach
       await cache.discard(packs.map(({ descriptor }) => descriptor.id));
       await cache.addPack(again.descriptor);
       const reopened = await reopen?.();
-      if (!reopened) throw new TypeError('a durable cache can be reopened');
+      if (!reopened) throw new TypeError('the harness of a durable cache must provide reopen');
       for (const pack of [gone, referenced]) await expectForgotten(reopened, pack);
       expect(await reopened.findPack(referenced.descriptor.id)).toBeUndefined();
       expectBytes(await reopened.readChunks(again.descriptor.id, 0, 11), again.bytes);

@@ -27,7 +27,11 @@ export function fileHandleLaws({ open }: Laws): void {
     });
     const after = stage.append([pack.run(7, 4)]);
     await stage.finish(pack.descriptor);
-    await Promise.all([before, between ?? Promise.reject(new Error('such a cache has appendBy')), after]);
+    await Promise.all([
+      before,
+      between ?? Promise.reject(new Error('a file-backed cache must implement appendBy')),
+      after,
+    ]);
     expectBytes(await cache.readChunks(pack.descriptor.id, 0, 11), pack.bytes);
   });
 

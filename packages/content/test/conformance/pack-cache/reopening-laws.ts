@@ -8,7 +8,7 @@ import type { Laws, PackCacheSubject } from './subject.ts';
 
 export function reopeningLaws({ subject }: Laws): void {
   const reopened = async ({ reopen }: PackCacheSubject): Promise<PackCache> => {
-    if (!reopen) throw new TypeError('a durable cache can be reopened');
+    if (!reopen) throw new TypeError('the harness of a durable cache must provide reopen');
     return await reopen();
   };
 

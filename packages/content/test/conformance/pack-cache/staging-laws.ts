@@ -69,9 +69,9 @@ export function stagingLaws({ open }: Laws): void {
   });
 
   test.for([
-    ['known and empty', []],
-    ['partly present', [1]],
-    ['wholly present', [0, 1, 2]],
+    ['known but empty', []],
+    ['partially present', [1]],
+    ['fully present', [0, 1, 2]],
   ] as const)('finishing a stage completes a pack that was already %s', async ([, pieces]) => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });

@@ -146,5 +146,5 @@ export function listeningLaws({ open }: Laws): void {
 }
 
 function descriptorless(): never {
-  throw new Error('the pack is not known');
+  throw new Error('the cache does not know the pack');
 }

@@ -19,9 +19,9 @@ interface AuditFlags {
 }
 
 const KEY_REASONS: Readonly<Record<string, string>> = {
-  token: 'for the token of a caller',
-  upload: 'because it had all its data already',
-  shelve: 'to keep the shelved snapshot',
+  token: "for a request with a caller's token",
+  upload: "because it already held all of the image's data",
+  shelve: 'to hold a replica of the shelved snapshot',
   prefetch: 'for a prefetch',
 };
 
@@ -38,14 +38,14 @@ async function open(node: Node): Promise<void> {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('audit')
-    .description('List who changed what, and which hosts got a private image')
-    .option('--image <name|id>', 'On a seeder: only the hosts that got the key of this image')
-    .option('--host <name|id>', 'On a seeder: only the joins, approvals, removals and keys of this host')
+    .description('Show who changed what, and which hosts received private images')
+    .option('--image <name|id>', "On a seeder: show only the hosts that received this image's key")
+    .option('--host <name|id>', "On a seeder: show only this host's joins, approvals, removals and keys")
     .option(
       '--since <time>',
-      'How far back ("2h", "7d"), or a date ("2026-11-23T06:00Z"). Default: 24h, or the whole log for an image or a host',
+      'A duration ("2h", "7d") or a date ("2026-11-23T06:00Z"). Default: 24h, or the entire log with --image or --host',
     )
-    .option('--limit <number>', 'Maximum number of entries. The latest ones count', '1000')
+    .option('--limit <number>', 'Maximum number of entries; the most recent ones are shown', '1000')
     .addHelpText('after', examples('quarry audit --since 7d', 'quarry audit --image web-1-shelved'));
   cli.run(command, async ({ send, print, clock }, { since, image, host, ...flags }: AuditFlags) => {
     const limit = countOption('--limit', flags.limit, MAX_AUDIT_ENTRIES);
@@ -57,14 +57,17 @@ function addCommands(cli: Cli): void {
       image,
       host,
     });
-    const gap = `the keys that these seeders gave out are missing, because they did not answer: ${missingSeeders.join(', ')}`;
+    const gap = `keys issued by these seeders are not listed, because they did not respond: ${missingSeeders.join(', ')}`;
     await print(entries, (shown, names) => {
       const lines = shown.map((entry) => eventLine(entry) ?? line(entry, names));
-      if (lines.length === 0) lines.push(isHistory ? 'The log has no such entry.' : 'No changes.');
-      if (isTruncated) lines.unshift('Older entries may be left out. Use --limit, --image or --host to see them.');
+      if (lines.length === 0) lines.push(isHistory ? 'No matching entries in the audit log.' : 'No changes.');
+      if (isTruncated)
+        lines.unshift('Older entries may have been omitted. Use --limit, --image or --host to see them.');
       if (missingSeeders.length > 0 && !isHistory) lines.push(`Note: ${printable(gap)}`);
       if (removedSeeders.length > 0 && isHistory)
-        lines.push(`Note: earlier keys may be in the logs of removed seeders: ${printable(removedSeeders.join(', '))}`);
+        lines.push(
+          `Note: earlier keys may be recorded in the logs of removed seeders: ${printable(removedSeeders.join(', '))}`,
+        );
       return lines.join('\n');
     });
     if (missingSeeders.length > 0 && isHistory) throw new CliError('CLI_INCOMPLETE', gap);
@@ -85,9 +88,9 @@ function eventLine(entry: AuditEntry): string | undefined {
   const named = imageName === image ? image : `${JSON.stringify(imageName)} (${image})`;
   const texts: Readonly<Record<string, string>> = {
     join: `joined from ${address || 'an unknown address'}`,
-    approve: `was approved into the group "${group}"`,
+    approve: `was approved for group "${group}"`,
     remove: `was removed: ${reason}`,
-    key: `got the key of ${named}, ${KEY_REASONS[reason] ?? reason}`,
+    key: `received the key for ${named}, ${KEY_REASONS[reason] ?? reason}`,
   };
   return `${signedAt || entry.at} ${entry.action.padEnd(7)} ${host} (${peer}) ${texts[entry.action]}`;
 }

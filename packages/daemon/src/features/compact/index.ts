@@ -18,10 +18,10 @@ export const compact: Feature = { name: 'compact', addCommands };
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('compact')
-    .argument('<directory>', 'The directory with Glance’s files, on XFS')
-    .description('Free space: let Glance’s files share equal blocks')
-    .option('--rate <rate>', 'Maximum read speed, such as 200MiB/s', 'unlimited')
-    .option('--dry-run', 'Only count the space that it would free')
+    .argument('<directory>', "Glance's image directory, which must be on XFS")
+    .description("Free disk space by deduplicating identical blocks in Glance's files")
+    .option('--rate <rate>', 'Maximum read rate, such as 200MiB/s', 'unlimited')
+    .option('--dry-run', 'Report how much space would be freed without changing anything')
     .addHelpText(
       'after',
       examples(
@@ -60,7 +60,7 @@ async function checkIsDirectory(path: string): Promise<void> {
   if (isWrong)
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      `${path} is no directory. Name the one in Glance’s filesystem_store_datadir`,
+      `${path} is not a directory. Specify the directory set as filesystem_store_datadir in Glance`,
     );
 }
 
@@ -69,22 +69,23 @@ function reportText(report: CompactReport): string {
   const lines: string[] = [];
   const add = (label: string, text: string): void => void lines.push(`${label.padEnd(11)} ${text}`);
   const verb = isDryRun ? 'examined' : 'compacted';
-  add('Files', `${report.files} in all: ${report.compactedFiles} ${verb} now, ${report.earlierFiles} already done`);
-  if (report.files === 0) add('', 'Is this Glance’s filesystem_store_datadir? Subdirectories are not searched');
-  if (busyFiles.length > 0) add('Skipped', `${counted(busyFiles.length, 'file')} that Glance still writes`);
+  add(
+    'Files',
+    `${report.files} total: ${report.compactedFiles} ${verb} in this run, ${report.earlierFiles} in earlier runs`,
+  );
+  if (report.files === 0) add('', "Is this Glance's filesystem_store_datadir? Subdirectories are not searched");
+  if (busyFiles.length > 0) add('Skipped', `${counted(busyFiles.length, 'file')} that Glance is still writing`);
   for (const { name, message } of failures.slice(0, MAX_LISTED_FAILURES)) add('Failed', `${name}: ${message}`);
   if (failures.length > MAX_LISTED_FAILURES)
-    add('Failed', `${failures.length - MAX_LISTED_FAILURES} more files. --json lists all`);
+    add('Failed', `${failures.length - MAX_LISTED_FAILURES} more files. Use --json to list them all`);
   add('Read', formatBytes(report.readBytes));
   if (isDryRun) add('Would free', `${formatBytes(duplicateBytes)}. Nothing was changed`);
   else add('Freed', formatBytes(freedBytes));
   if (!isDryRun && freedBytes < duplicateBytes / 2)
-    add(
-      '',
-      `${formatBytes(duplicateBytes)} were shared. A project quota or uploads at the same time can hide the gain`,
-    );
+    add('', `${formatBytes(duplicateBytes)} deduplicated. A project quota or concurrent uploads can hide the savings`);
   add('Disk', `${formatBytes(report.usedBytes)} of ${formatBytes(report.totalBytes)} used`);
-  add('Restore', `needs ${formatBytes(report.restoreBytes)}, because a backup of files does not keep shared blocks`);
-  if (report.isStopped) add('Stopped', isDryRun ? 'before the end' : 'before the end. Run the command again to go on');
+  add('Restore', `needs ${formatBytes(report.restoreBytes)}, because file-level backups do not preserve shared blocks`);
+  if (report.isStopped)
+    add('Stopped', isDryRun ? 'before completion' : 'before completion. Run the command again to resume');
   return lines.join('\n');
 }

@@ -23,5 +23,5 @@ export async function checkConfig(
   const { glance } = config.gateway;
   const { caFile } = withCaCertificates(config).origin;
   const problem = glance === '' ? undefined : await probeGlance(clock, { glance, caFile }, { signal });
-  return problem === undefined ? [] : [`${problem}. Check this address, and origin.caFile`];
+  return problem === undefined ? [] : [`${problem}. Check this address and origin.caFile`];
 }

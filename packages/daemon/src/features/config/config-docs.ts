@@ -15,11 +15,12 @@ export function configDocs(catalogue: SettingCatalog): string {
   );
   return `# Settings
 
-A node reads \`/etc/quarry/quarry.toml\`, a seeder \`/etc/quarry/seeder.toml\`. Files in \`quarry.d/*.toml\` and
-\`seeder.d/*.toml\` beside them win, in the order of their names. Flags win over all files. An unknown setting is an error.
+A node reads \`/etc/quarry/quarry.toml\` and a seeder reads \`/etc/quarry/seeder.toml\`. Drop-in files in
+\`quarry.d/*.toml\` and \`seeder.d/*.toml\` override the main file and are applied in name order. Command-line flags
+override all files. An unknown setting is an error.
 
-\`systemctl reload quarry-node\` applies changes of \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedReplicas\` and the rates and
-reads in \`[limits]\`. On a seeder, reload \`quarry-seeder\`. Other changes need a restart.
+\`systemctl reload quarry-node\` applies changes to \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedReplicas\` and the rate
+and read limits in \`[limits]\`. On a seeder, reload \`quarry-seeder\` instead. All other changes require a restart.
 
 ${tables.join('\n')}`;
 }

@@ -32,11 +32,11 @@ async function writeKey({ terminal }: Session, file: string): Promise<void> {
 function addConfig(cli: Cli): void {
   const parent = cli.program
     .command('config')
-    .description('Show and check the settings of this host')
+    .description("Show and validate this host's settings")
     .addHelpText('after', examples('quarry config check', 'quarry config docs'));
   const show = parent
     .command('show')
-    .description('Print the values in use')
+    .description('Print the effective settings')
     .addHelpText(
       'after',
       examples('quarry config show -c /etc/quarry/quarry.toml', 'quarry config show --set cache.maxBytes=50GiB'),
@@ -44,7 +44,7 @@ function addConfig(cli: Cli): void {
   cli.run(show, (session) => printValues(session, cli.catalogue), { hasAllSettings: true });
   const check = parent
     .command('check')
-    .description('Fail if the daemon would refuse these settings')
+    .description('Validate the settings; exit non-zero if the daemon would reject them')
     .addHelpText(
       'after',
       examples(
@@ -55,7 +55,7 @@ function addConfig(cli: Cli): void {
   cli.run(check, printVerdict, { hasAllSettings: true });
   const docs = parent
     .command('docs')
-    .description('Describe every setting, with its default')
+    .description('Print the reference for all settings, including their defaults')
     .addHelpText('after', examples('quarry config docs', 'quarry config docs | grep -i rate'));
   cli.run(docs, (session) => printDocs(session, cli.catalogue), { hasNoDaemon: true });
 }

@@ -67,8 +67,8 @@ export function createClusterSummaries(
       const overview = makeOverview({ ...facts(), ...more, outages, limitBytesPerSecond: swarm.originLimit() });
       if (isTracker()) return overview;
       const tracker = cluster.trackerSummary();
-      const where = `For the cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
-      return { ...overview, onlyThisHost: `These are the figures of this host only. ${where}` };
+      const where = `For the whole cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
+      return { ...overview, onlyThisHost: `These statistics cover this host only. ${where}` };
     },
     hosts() {
       const now = facts();
@@ -100,7 +100,7 @@ export function createClusterSummaries(
     const answer = mayRequest
       ? await within(clock, REQUEST_TIMEOUT_MS, signal, (options) =>
           swarm.requestReport(tracker.peer, 'console', { name }, options),
-        ).catch((error: unknown) => base.logger.debug('the tracker sent no summary for the console', { error }))
+        ).catch((error: unknown) => base.logger.debug('cannot get the console summary from the tracker', { error }))
       : undefined;
     return (answer as ClusterSummaries[typeof name] | undefined) ?? summaries[name]();
   };

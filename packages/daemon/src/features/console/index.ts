@@ -79,10 +79,10 @@ async function open(node: Node): Promise<void> {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('console')
-    .description('Print an address that opens the web console, here or through an SSH tunnel')
-    .option('--name <name>', 'Your name, for the audit log', 'console')
+    .description('Print a URL for the web console, for local use or through an SSH tunnel')
+    .option('--name <name>', 'Your name, recorded in the audit log', 'console')
     .addOption(
-      new Option('--role <role>', '"read" can only look, "control" can also change settings')
+      new Option('--role <role>', '"read" is view-only; "control" can also change settings')
         .choices(['read', 'control'])
         .default('read'),
     )
@@ -94,13 +94,13 @@ function addCommands(cli: Cli): void {
     // The token is in the URL fragment, which browsers do not send to the server.
     const address = `${url}#token=${token}`;
     const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
-    const rights = role === 'read' ? 'read' : 'read and change settings';
+    const rights = role === 'read' ? 'view the console' : 'view the console and change settings';
     terminal.result({ url, name, role, address, tunnel, expiresAtMs }, () =>
       [
         address,
         '',
-        `On another machine, first run: ${tunnel}`,
-        `Anyone with this address can ${rights}, for ${SESSION_HOURS} hours or until the daemon restarts.`,
+        `To connect from another machine, first run: ${tunnel}`,
+        `Anyone with this URL can ${rights} for ${SESSION_HOURS} hours, or until the daemon restarts.`,
       ].join('\n'),
     );
   });

@@ -90,25 +90,40 @@ function findProblems(facts: OverviewFacts): Finding[] {
   const failedOf = (host: KnownHost): number => totalsOf([host], wallMs, 1).failed;
   const failing = hosts.filter((host) => failedOf(host) > 0).sort((a, b) => failedOf(b) - failedOf(a));
   const failed = counted(totalsOf(failing, wallMs, 1).failed, 'download');
-  add('failed-downloads', failing, `${failed} failed today`, 'The page Downloads shows why.');
+  add('failed-downloads', failing, `${failed} failed today`, 'See the Downloads page for the cause.');
   // This host is excluded because its own health checks cover it.
   const others = hosts.filter(({ peer }) => peer !== self && members.has(peer));
   const inState = (state: string): KnownHost[] => others.filter(({ report }) => report?.stats.state === state);
-  add('paused-hosts', inState('paused'), 'reads from Glance are paused', 'To continue, run "quarry resume" there.');
-  add('draining-hosts', inState('draining'), 'being drained', 'To end that, run "quarry undrain" there.');
+  add(
+    'paused-hosts',
+    inState('paused'),
+    'reads from Glance are paused',
+    'To resume, run "quarry resume" on each affected host.',
+  );
+  add(
+    'draining-hosts',
+    inState('draining'),
+    'draining',
+    'To cancel the drain, run "quarry undrain" on each affected host.',
+  );
   const warnings = others.flatMap((host) => (host.report?.warnings ?? []).map((warning) => ({ host, ...warning })));
   const byTopic = Map.groupBy(warnings, ({ topic }) => topic);
   const hostsOf = (some: typeof warnings = []): KnownHost[] => [...new Set(some.map(({ host }) => host))];
   const slowHosts = hostsOf(byTopic.get(SLOW_UNSHELVES_TOPIC));
-  add(SLOW_HOSTS_CHECK, slowHosts, 'unshelves are slow', 'Run "quarry status" there for the cause.');
+  add(SLOW_HOSTS_CHECK, slowHosts, 'unshelves are slow', 'Run "quarry status" on each affected host to see the cause.');
   byTopic.delete(SLOW_UNSHELVES_TOPIC);
   for (const same of [...byTopic.values()].sort((a, b) => b.length - a.length).slice(0, 2 * NAMED_HOSTS)) {
     // Warnings with the same topic can differ in detail between hosts.
     const [message = '', ...different] = new Set(same.map((warning) => warning.message));
     const text = different.length > 0 ? `for example, ${message}` : message;
-    add('host-warnings', hostsOf(same), text, 'Run "quarry status" there.');
+    add('host-warnings', hostsOf(same), text, 'Run "quarry status" on each affected host.');
   }
   const mute = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
-  add('no-reports', mute, 'downloads are missing on this page', 'Run "quarry status" there.');
+  add(
+    'no-reports',
+    mute,
+    'no reports received, so downloads are missing from this page',
+    'Run "quarry status" on each affected host.',
+  );
   return findings;
 }

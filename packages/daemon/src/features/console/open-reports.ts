@@ -31,10 +31,10 @@ export async function openReports(
   const { swarm, downloads, dailyTotals } = cluster;
   const path = join(config.node.dataDirectory, 'cluster-totals.json');
   const saved = await readSaved(path, parseSavedHosts, (details) =>
-    logger.warn('the totals of absent hosts are lost', details),
+    logger.warn('lost the saved totals of offline hosts', details),
   );
   const table = createReportTable(clock, saved ?? []);
-  const save = createSaver(base, lifecycle, { path, what: 'the totals of the cluster', content: () => table.saved() });
+  const save = createSaver(base, lifecycle, { path, what: 'cluster totals', content: () => table.saved() });
   const { days } = dailyTotals;
   const reportTotals = mayShowCluster(base)
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
@@ -85,6 +85,6 @@ export async function openReports(
       if (report.days.length > 0) reportTotals?.();
     },
   });
-  lifecycle.onClose('the reports to the tracker', stop);
+  lifecycle.onClose('tracker reports', stop);
   return table;
 }

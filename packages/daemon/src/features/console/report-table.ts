@@ -137,7 +137,7 @@ function interrupted<T extends Progress>(progress: T): T {
     running: 0,
     failed: failed + running,
     etaMs: null,
-    cause: 'the host stopped answering',
+    cause: 'the host stopped responding',
     bottleneck: 'other',
   };
 }

@@ -91,7 +91,7 @@ export function startReporter(deps: ReporterDeps): () => void {
     try {
       report();
     } catch (error) {
-      deps.logger.debug('cannot report this host to the tracker', { error }); // e.g. out of file descriptors
+      deps.logger.debug('cannot send the host report to the tracker', { error }); // e.g. out of file descriptors
     }
   };
   const wait = (): void => {

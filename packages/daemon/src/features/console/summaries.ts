@@ -66,7 +66,7 @@ export async function loadPage(): Promise<PageFiles> {
   } catch (cause) {
     throw new DaemonError(
       'DAEMON_FILE_UNUSABLE',
-      `cannot load the page of the console (${messageOf(cause)}). "quarry status" shows the same data`,
+      `cannot load the console page (${messageOf(cause)}). Run "quarry status" to see the same data`,
       { cause },
     );
   }

@@ -42,7 +42,7 @@ export async function compareBaseFiles(
     return await verifyBaseFiles({ ...node, findSigned: (...args) => findSigned(node, ...args) }, directory, {
       images,
       signal,
-      onProgress: (progress) => onProgress?.({ step: 'comparing the base file of', ...progress }),
+      onProgress: (progress) => onProgress?.({ step: 'verifying the base file of', ...progress }),
     });
   } catch (error) {
     signal.throwIfAborted();
@@ -62,9 +62,9 @@ async function findSigned(deps: OffersDeps, ref: ImageRef, { signal }: Abortable
     usableRecords(await swarm.findRecords(ref, { signal }), trust, { ref })[0] ??
     own[0];
   const key = record && imageKeyOf(asImage(record));
-  if (!key) throw new Error('its image is deleted, or not signed, or private and no longer in the cache of this host');
+  if (!key) throw new Error('the image is deleted, unsigned, or private and no longer cached on this host');
   const rawImage = await findSignedRawImage(deps, record, { signal });
   if (rawImage || (await findManifest(deps, { ...key, dedupScope: undefined }, { searchMs: 0, signal })))
     return { key, rawImage };
-  throw new Error('its image is private, and the copy in the cache of this host is false or incomplete');
+  throw new Error('the image is private, and its cached data on this host is corrupt or incomplete');
 }

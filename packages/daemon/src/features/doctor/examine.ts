@@ -46,7 +46,7 @@ export async function examine(
 ): Promise<HealthSummary> {
   signal?.throwIfAborted();
   const late = new AbortController();
-  const cancelLate = host.clock.after(WITHIN_MS, () => late.abort(new Error(`took longer than ${WITHIN_MS / 1000} s`)));
+  const cancelLate = host.clock.after(WITHIN_MS, () => late.abort(new Error(`timed out after ${WITHIN_MS / 1000} s`)));
   const ending = AbortSignal.any(signal ? [signal, late.signal] : [late.signal]);
   const run = async (name: string, check: () => Promise<readonly Finding[]>): Promise<readonly Finding[]> => {
     try {
@@ -56,7 +56,7 @@ export async function examine(
       return [
         findingsOf(name).error(
           `this check failed: ${messageOf(error)}`,
-          'Run "quarry doctor" again. If it fails again, report it with this message.',
+          'Run "quarry doctor" again. If the check still fails, report a bug and include this message.',
         ),
       ];
     }

@@ -119,13 +119,13 @@ interface DoctorFlags {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('doctor')
-    .description('Find problems of this host, and say how to solve them')
-    .option('--quick', 'Skip the checks that take seconds')
-    .option('--verify', "Also check each chunk in the cache, and each of Nova's base files")
-    .option('--verbose', 'Also show the checks that found no problem')
+    .description('Diagnose problems on this host and suggest fixes')
+    .option('--quick', 'Skip the checks that take several seconds')
+    .option('--verify', "Also verify every cached chunk and all of Nova's base files")
+    .option('--verbose', 'Also show the checks that passed')
     .addHelpText(
       'after',
-      `${examples('quarry doctor -c /etc/quarry/quarry.toml', 'quarry doctor --verify')}\n\nRun it as root: it then also checks that nova.conf names the gateway.\nReturns 0 without findings, 1 with warnings, 2 with errors.`,
+      `${examples('quarry doctor -c /etc/quarry/quarry.toml', 'quarry doctor --verify')}\n\nRun as root to also check that nova.conf points to the gateway.\nExit status: 0 if no problems were found, 1 for warnings, 2 for errors.`,
     );
   cli.run(
     command,
@@ -174,7 +174,7 @@ async function examineNova({ config, clock, signal }: Session): Promise<readonly
 /** Verifies the digest of every chunk in the cache. */
 async function examineChunks({ send }: Session): Promise<Finding> {
   const { checkedBytes, badChunks } = await send(verifyCache);
-  const message = `checked ${formatBytes(checkedBytes)}, ${badChunks.length} bad chunks`;
+  const message = `verified ${formatBytes(checkedBytes)}, ${badChunks.length} corrupt chunks`;
   return badChunks.length === 0
     ? { check: 'chunks', level: 'ok', message, advice: '' }
     : {
@@ -182,7 +182,7 @@ async function examineChunks({ send }: Session): Promise<Finding> {
         level: 'error',
         message,
         advice:
-          'Quarry deleted the damaged chunks, and downloads them again when they are needed. Check the disk and the memory of this host',
+          "Quarry deleted the corrupt chunks and will download them again when they are needed. Check this host's disk and memory",
       };
 }
 
@@ -206,6 +206,6 @@ function toText({ findings }: HealthSummary, isVerbose: boolean): string {
     errors + warnings === 0 ? 'No problems found' : `${counted(errors, 'error')}, ${counted(warnings, 'warning')}`;
   return [
     ...lines,
-    `${sum}. ${counted(count('ok'), 'check')} passed${isVerbose ? '' : ' (--verbose shows them)'}`,
+    `${sum}. ${counted(count('ok'), 'check')} passed${isVerbose ? '' : ' (use --verbose to list them)'}`,
   ].join('\n');
 }

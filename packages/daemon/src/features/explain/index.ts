@@ -56,7 +56,7 @@ async function open(node: Node): Promise<void> {
       if (errorCode(cause) !== 'SWARM_REFUSED') throw cause;
       throw new DaemonError(
         'DAEMON_READ_REFUSED',
-        `${peer} does not show ${name === 'fetch' ? 'this download' : 'its downloads'} to this host. It only answers seeders. Run the command there, or on a seeder`,
+        `${peer} refused to show ${name === 'fetch' ? 'this download' : 'its downloads'}, because it responds only to seeders. Run the command on that host or on a seeder`,
         { cause, details: { peer, report: name } },
       );
     }
@@ -84,7 +84,7 @@ async function open(node: Node): Promise<void> {
     if (found) return explanationWithHosts(found, hostNames());
     throw new DaemonError(
       'DAEMON_IMAGE_NOT_FOUND',
-      `this host has no record of a download ${JSON.stringify(fetch)}. "quarry explain" lists recent downloads`,
+      `this host has no record of download ${JSON.stringify(fetch)}. Run "quarry explain" to list recent downloads`,
       { details: { fetch } },
     );
   });
@@ -93,8 +93,8 @@ async function open(node: Node): Promise<void> {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('explain')
-    .argument('[download]', 'Id of a download, or an image for its latest one; add @HOST for another host')
-    .description('Explain why a download took long, or list the latest ones')
+    .argument('[download]', 'Download ID, or an image to explain its latest download; append @HOST for another host')
+    .description('Explain why a download was slow, or list recent downloads')
     .addHelpText('after', examples('quarry explain', 'quarry explain debian-12@compute-7'));
   cli.run(command, async ({ send, print }, _, [what = '']) => {
     const at = what.lastIndexOf('@');
@@ -137,9 +137,9 @@ function explanationText(download: DownloadExplanation): string {
 
 function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
   if (downloads.length === 0) return 'No downloads yet.';
-  const remedies = downloads.flatMap(({ slowUnshelve: slow }) => (slow ? `Remedy (${slow.cause}): ${slow.fix}` : []));
+  const remedies = downloads.flatMap(({ slowUnshelve: slow }) => (slow ? `Fix (${slow.cause}): ${slow.fix}` : []));
   const table = textTable(
-    ['download', 'image', 'purpose', 'took', 'size', 'from the store', 'main reason for the time'],
+    ['download', 'image', 'purpose', 'duration', 'size', 'from store', 'main cause'],
     downloads.map(({ fetch, image, durationMs, isOk, imageBytes, bytesBySource, cause, ...purpose }) => [
       fetch,
       names.image(image),

@@ -49,6 +49,6 @@ function clean(value: unknown): unknown {
 function invalidAnswer(): DaemonError {
   return new DaemonError(
     'DAEMON_BAD_REQUEST',
-    'cannot read the list of downloads of the other host. Install the same version of Quarry on both hosts',
+    'cannot parse the download list from the other host. Install the same Quarry version on both hosts',
   );
 }

@@ -46,7 +46,8 @@ export async function fetchImage(
   { signal, onProgress }: AbortOptions & Progressing = {},
 ): Promise<FetchToFileReport> {
   const { socketPath } = client;
-  if (socketPath === undefined) throw new TypeError('an image can only be fetched through the socket of a daemon');
+  if (socketPath === undefined)
+    throw new TypeError("fetching an image requires a connection to the daemon's Unix socket");
   const { image, destination } = request;
   const expected = request.expectedHash === undefined ? undefined : parseImageHash(request.expectedHash);
   const target = await openImageTarget(destination, { mayOverwrite: request.overwrite === true, writeOut });
@@ -97,7 +98,7 @@ export async function fetchImage(
 
 function knownHash({ image, hash }: ReadyImage): ImageHash {
   if (hash) return hash;
-  const message = `the hash of image ${image} is unknown. Give it with --expect-hash, or omit --check-hash. Quarry checks every chunk in any case`;
+  const message = `the hash of image ${image} is unknown. Specify it with --expect-hash, or omit --check-hash. Quarry verifies every chunk either way`;
   throw new DaemonError('DAEMON_BAD_REQUEST', message);
 }
 
@@ -139,7 +140,7 @@ async function readChecked(
     await hasher.updateZeros(ready.imageBytes - hashedBytes);
     const { value: actual } = await unlessAborted(hasher.finish(), { signal });
     if (actual === hash.value) return;
-    const message = `image ${ready.image} has the ${hash.algorithm} hash ${actual} instead of ${hash.value}`;
+    const message = `${hash.algorithm} hash mismatch for image ${ready.image}: expected ${hash.value}, got ${actual}`;
     const details = { image: ready.image, algorithm: hash.algorithm, expected: hash.value, actual };
     throw new ImageError('IMAGE_HASH_MISMATCH', message, { details });
   } finally {

@@ -23,7 +23,7 @@ export function fetchRoutes(deps: FetchRoutesDeps): readonly ControlRoute[] {
   const running = new Map<string, RunningFetch>();
   const findRunning = (id: string): RunningFetch => {
     const fetch = running.get(id);
-    if (!fetch) throw new ControlError('CONTROL_BAD_REQUEST', 'no running download has this id');
+    if (!fetch) throw new ControlError('CONTROL_BAD_REQUEST', 'no active download has this ID');
     return fetch;
   };
   return [
@@ -31,9 +31,15 @@ export function fetchRoutes(deps: FetchRoutesDeps): readonly ControlRoute[] {
       const id = textOf(args, 'id');
       const image = textOf(args, 'image');
       if (!/^[0-9a-z]{1,64}$/.test(id) || running.has(id))
-        throw new ControlError('CONTROL_BAD_REQUEST', '"id" must be new, and consist of digits and small letters');
+        throw new ControlError(
+          'CONTROL_BAD_REQUEST',
+          '"id" must be unique and contain only digits and lowercase letters',
+        );
       if (deps.isDraining())
-        throw new DaemonError('DAEMON_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
+        throw new DaemonError(
+          'DAEMON_DRAINING',
+          'this host is draining and does not accept new images. To cancel the drain, run "quarry undrain"',
+        );
       const fetch = new RunningFetch(deps);
       running.set(id, fetch);
       try {

@@ -79,7 +79,7 @@ export class ForwardReader {
   async #fill(): Promise<void> {
     while (this.#rest.length === 0) {
       const next = await this.#blocks.next();
-      if (next.done === true) throw new TypeError(`the download has ended at byte ${this.#position}`);
+      if (next.done === true) throw new TypeError(`the download ended unexpectedly at byte ${this.#position}`);
       this.#rest = next.value;
       this.#isSplit = false;
     }

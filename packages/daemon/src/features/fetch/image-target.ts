@@ -44,7 +44,7 @@ async function fileTarget(destination: string, mayOverwrite: boolean): Promise<I
   await checkDestination(destination, mayOverwrite);
   let file: PartFile | undefined;
   const created = (): PartFile => {
-    if (!file) throw new Error('the daemon did not send the size of the image');
+    if (!file) throw new Error('the daemon did not send the image size');
     return file;
   };
   return {
@@ -89,7 +89,7 @@ function outputTarget(writeOut: WriteOut): ImageTarget {
 }
 
 function failOutput(cause: unknown): never {
-  const message = `standard output cannot be written: ${messageOf(cause)}`;
+  const message = `cannot write to standard output: ${messageOf(cause)}`;
   throw new ImageError('IMAGE_DESTINATION_UNUSABLE', message, { cause });
 }
 

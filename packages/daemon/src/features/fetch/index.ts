@@ -27,11 +27,11 @@ export const fetchToFile: Feature = {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('fetch')
-    .argument('<image>', 'Name, id or first characters of the id')
+    .argument('<image>', 'Image name, ID or ID prefix')
     .argument('<dest>', 'Regular file to write, or - for standard output')
     .description('Download an image to a file or to standard output')
     .option('--overwrite', 'Replace the destination if it exists')
-    .option('--check-hash', 'Also hash the complete image. Each part is always checked')
+    .option('--check-hash', "Also verify the whole image's hash (chunks are always verified)")
     .option('--expect-hash <algorithm:hex>', 'Fail unless the image has this hash, such as sha512:…')
     .addHelpText(
       'after',
@@ -51,7 +51,7 @@ function addCommands(cli: Cli): void {
     );
     if (report.rivals !== undefined)
       terminal.note(
-        `Warning: ${report.rivals + 1} seeders have different images called ${image}. This is the latest one. Rename one, or use --expect-hash`,
+        `Warning: ${report.rivals + 1} seeders have different images named ${image}. The most recent one was used. Rename one of them, or use --expect-hash`,
       );
     if (!isStandardOutput) return terminal.result(report, fetchSummary);
     terminal.note(...fetchSummary(printableData(report)).split('\n'));
@@ -64,7 +64,10 @@ const REPLACEMENT_CHARACTER = '\uFFFD';
 /** @throws CliError CLI_BAD_ARGUMENT */
 function refuseBadDestination(destination: string): void {
   if (destination === '' || destination.includes(REPLACEMENT_CHARACTER))
-    throw new CliError('CLI_BAD_ARGUMENT', 'the destination is empty, or not valid UTF-8: name a file, or use -');
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      'the destination is empty or is not valid UTF-8: specify a file, or - for standard output',
+    );
   if (destination !== '-') return;
   if (process.stdout.isTTY)
     throw new CliError('CLI_BAD_ARGUMENT', 'standard output is a terminal: redirect it to a file or a pipe');
@@ -72,7 +75,7 @@ function refuseBadDestination(destination: string): void {
   const messages = fstatSync(process.stderr.fd, { bigint: true });
   // Sharing a character device such as /dev/null is harmless, because it stores nothing that messages could corrupt.
   if (image.dev !== messages.dev || image.ino !== messages.ino || image.isCharacterDevice()) return;
-  const message = 'standard output would get both the image and messages: redirect standard error elsewhere';
+  const message = 'the image and messages would both be written to standard output: redirect standard error elsewhere';
   throw new CliError('CLI_BAD_ARGUMENT', message);
 }
 
@@ -90,8 +93,8 @@ From ${sources.join(', ')}. Received ${wireText(report)}. ${checksText(report)}`
 }
 
 function checksText({ isHashChecked, isSigned }: FetchToFileReport): string {
-  if (isHashChecked) return 'The hash of the image is correct.';
-  return isSigned ? 'All parts are correct.' : 'Not checked: no seeder has signed the image, and it has no hash.';
+  if (isHashChecked) return 'Image hash verified.';
+  return isSigned ? 'All chunks verified.' : 'Not verified: no seeder has signed the image, and it has no hash.';
 }
 
 /** Compression ratios below this are not shown. */
@@ -103,5 +106,5 @@ function wireText({ bytesBySource, wireBytesBySource }: FetchToFileReport): stri
   const wire = wireBytesBySource.peer + wireBytesBySource.seeder + wireBytesBySource.origin;
   return wire === 0 || plain / wire < MIN_RATIO
     ? formatBytes(wire)
-    : `${formatBytes(wire)} (${(plain / wire).toFixed(2)} × smaller)`;
+    : `${formatBytes(wire)} (${(plain / wire).toFixed(2)}x compression)`;
 }

@@ -119,7 +119,7 @@ function imageOf({ record: { ref }, manifest }: FoundManifest): OriginImage {
  */
 function withoutPeers(swarm: Swarm): Swarm {
   const fetch = async (): Promise<never> => {
-    throw new CodedError('SWARM_NO_SOURCE', 'no other host is connected');
+    throw new CodedError('SWARM_NO_SOURCE', 'no other hosts are connected');
   };
   return { ...swarm, fetch };
 }
@@ -141,7 +141,7 @@ export async function meetPeer(deps: OpenFetchDeps, { signal }: Abortable): Prom
  */
 export function withMissingPeers(deps: OpenFetchDeps, image: string, cause: unknown): unknown {
   if (deps.peers() > 0 || !deps.expectsPeers || deps.origin || !NEEDS_PEERS.has(errorCode(cause))) return cause;
-  const why = deps.isolationReason() ?? '"quarry doctor" finds the reason';
-  const message = `this host does not have the whole image ${image}, and no other host is connected: ${why}`;
+  const why = deps.isolationReason() ?? 'run "quarry doctor" to find the cause';
+  const message = `image ${image} is not fully cached on this host, and no other hosts are connected: ${why}`;
   return new DaemonError('DAEMON_NO_PEERS', message, { cause, details: { image }, canRetry: true });
 }

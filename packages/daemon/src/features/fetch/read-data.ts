@@ -38,7 +38,8 @@ export async function* readData(
         offset += bytes.length;
         recycle(bytes);
       }
-      if (offset !== range.offset + range.length) throw new Error('the answer has another length than the range');
+      if (offset !== range.offset + range.length)
+        throw new Error('the response length does not match the requested range');
     }
   } catch (cause) {
     const message = `the daemon at ${address.socketPath} stopped sending the image: ${messageOf(cause)}`;
@@ -56,7 +57,7 @@ async function requestRange(address: FetchAddress, range: ByteRange, { signal }:
   const answer = await requestAt(usual).catch(() => requestAt(spare));
   if (answer?.status === 206) return answer;
   answer?.body.destroy();
-  throw new Error(`it answered with status ${answer?.status}`);
+  throw new Error(`unexpected HTTP status ${answer?.status}`);
 }
 
 /**

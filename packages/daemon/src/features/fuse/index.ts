@@ -8,8 +8,8 @@ export const fuse: Feature = { name: 'fuse', addCommands };
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('fuse')
-    .description('Serve the lazy base files of Nova, as root')
-    .option('--user <name>', 'User of the daemon. Default: the owner of its data directory')
+    .description("Serve Nova's lazy base files through FUSE (runs as root)")
+    .option('--user <name>', 'User that the daemon runs as. Default: the owner of its data directory')
     .addHelpText('after', examples('systemctl enable --now quarry-fuse', 'sudo quarry fuse'));
   const serve = async (session: Session, { user }: { readonly user?: string }): Promise<void> => {
     const { serveFuseCommand } = await import('./serve-fuse-command.ts');

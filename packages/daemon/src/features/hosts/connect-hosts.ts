@@ -52,7 +52,7 @@ export async function connectHosts(node: Node): Promise<void> {
       if (args.digest !== undefined && args.digest !== digestOfPlan(plan))
         throw new DaemonError(
           'DAEMON_BAD_REQUEST',
-          'the list of hosts has changed meanwhile, so no host was approved. Run the command again',
+          'no hosts were approved, because the host list changed in the meantime. Run the command again',
         );
       for (const { host, group, replaces } of plan.approvals) {
         if (host.state !== 'approved' || host.group !== group)
@@ -100,7 +100,7 @@ async function requestKeptBytes(
   };
   const hosts = [disk.self, ...cluster.swarm.members()].map(({ peer }) => peer);
   await requestFromEach(hosts, { clock, signal }, request, (peer, error) =>
-    logger.debug('a host did not list its pins', { peer, error }),
+    logger.debug("cannot list a host's pins", { peer, error }),
   );
   return keptBytes;
 }

@@ -21,12 +21,12 @@ export function hostsText(hosts: readonly ListedHost[]): string {
     shortId(host),
   ]);
   const table = textTable(
-    ['host', 'state', 'zone', 'group', 'version', 'last contact', 'keeps for others', 'peer id'],
+    ['host', 'state', 'zone', 'group', 'version', 'last contact', 'stored for others', 'peer ID'],
     rows,
   );
   const isAnyWaiting = hosts.some(({ state }) => state === 'waiting');
   return isAnyWaiting
-    ? `${table}\n\nRun "quarry hosts approve --all" to see the addresses of the waiting hosts, and to approve them.`
+    ? `${table}\n\nRun "quarry hosts approve --all" to review the addresses of the waiting hosts and approve them.`
     : table;
 }
 
@@ -37,8 +37,8 @@ function contactText({ isConnected, lastContactMs, version }: ListedHost): strin
 }
 
 export function approvalText({ approvals, skipped }: ApprovalPlan, { isDone }: { readonly isDone: boolean }): string {
-  const notes = skipped.map(({ host, reason }) => `${hostText(host)} still waits: ${reason}.`);
-  if (approvals.length === 0) return notes.join('\n') || 'No host waits for approval.';
+  const notes = skipped.map(({ host, reason }) => `${hostText(host)} is still awaiting approval: ${reason}.`);
+  if (approvals.length === 0) return notes.join('\n') || 'No hosts are awaiting approval.';
   const rows = approvals.map(({ host, group }) => [
     host.name,
     host.zone,
@@ -47,14 +47,14 @@ export function approvalText({ approvals, skipped }: ApprovalPlan, { isDone }: {
     host.isConnected ? 'yes' : 'no',
     shortId(host),
   ]);
-  const ending = isDone ? 'has ended' : 'will end';
+  const ending = isDone ? 'has been revoked' : 'will be revoked';
   return [
-    `${isDone ? 'Approved' : 'This approves'} ${counted(approvals.length, 'host')}. An approved host can read the shelved disks of its group.`,
-    textTable(['host', 'zone', 'group', 'joined from', 'connected', 'peer id'], rows),
+    `${isDone ? 'Approved' : 'This will approve'} ${counted(approvals.length, 'host')}. An approved host can read the disks of shelved instances in its group.`,
+    textTable(['host', 'zone', 'group', 'joined from', 'connected', 'peer ID'], rows),
     ...approvals.flatMap(({ replaces }) =>
       replaces.map(
         (old) =>
-          `The other certificate of ${hostText(old)} ${ending}. It was ${old.state}, and had joined from ${old.address || '?'}.`,
+          `The other certificate for ${hostText(old)} ${ending}. That host was ${old.state} and had joined from ${old.address || '?'}.`,
       ),
     ),
     ...notes,
@@ -62,12 +62,12 @@ export function approvalText({ approvals, skipped }: ApprovalPlan, { isDone }: {
 }
 
 export function plannedRemovalText({ host, lazyFiles }: PlannedRemoval): string {
-  const start = `This ends the certificate of ${hostText(host)} for ever.`;
-  if (host.isConnected) return `${start} The host deletes its private images first.`;
+  const start = `This will permanently revoke the certificate of ${hostText(host)}.`;
+  if (host.isConnected) return `${start} The host will delete its private images first.`;
   const lines = [`${start} The host is not connected, so private images may remain on its disk.`];
   if (lazyFiles > 0)
     lines.push(
-      `It has ${counted(lazyFiles, 'incomplete lazy base file')}. If its instances shall run again, start the host and drain it first.`,
+      `The host has ${counted(lazyFiles, 'incomplete lazy base file')}. If its instances need to run again, start the host and drain it first.`,
     );
   return lines.join('\n');
 }
@@ -76,29 +76,29 @@ export function removalText({ host, deleted, mayRemain, mayHaveMore }: Removal):
   const lines = [`Removed ${hostText(host)}.`];
   if (deleted)
     lines.push(
-      `It has deleted ${counted(deleted.images, 'private image')} (${formatBytes(deleted.bytes)}) from its cache. Nova's own files stay. Stop its daemon now, or it caches new snapshots.`,
+      `The host deleted ${counted(deleted.images, 'private image')} (${formatBytes(deleted.bytes)}) from its cache. Nova's own files were not touched. Stop its daemon now, or it will keep caching new snapshots.`,
     );
   if (deleted?.leftBytes !== 0) {
     const absence = host.isConnected ? 'did not confirm the deletion' : 'was not connected';
-    const why = deleted ? `still uses about ${formatBytes(deleted.leftBytes)} of them` : absence;
+    const why = deleted ? `is still using about ${formatBytes(deleted.leftBytes)} of that data` : absence;
     lines.push(
-      `It ${why}, so private images may remain in its cache. Start its daemon and run "quarry purge all" there, or erase its disk.`,
+      `The host ${why}, so private images may remain in its cache. Start its daemon and run "quarry purge all" on it, or erase its disk.`,
     );
     lines.push(
-      `The audit log names ${counted(mayRemain.length, 'private image')} for this host${mayRemain.length > 0 ? ':' : '.'}`,
+      `The audit log lists ${counted(mayRemain.length, 'private image')} for this host${mayRemain.length > 0 ? ':' : '.'}`,
     );
     lines.push(...mayRemain.slice(0, MAX_IMAGES).map(({ image, name }) => `  ${image}  ${name === image ? '' : name}`));
-    if (mayRemain.length > MAX_IMAGES) lines.push(`"quarry audit --host ${host.peer}" lists the others.`);
+    if (mayRemain.length > MAX_IMAGES) lines.push(`Run "quarry audit --host ${host.peer}" to list the rest.`);
     if (mayHaveMore)
       lines.push(
         host.role === 'seeder'
-          ? 'But a seeder may have any image.'
-          : 'It may have others: a part of the log is missing.',
+          ? 'As a seeder, however, the host may hold any image.'
+          : 'The host may hold others, because part of the audit log is missing.',
       );
   }
   if (host.hasClusterKey)
     lines.push(
-      'It had the cluster key, with which it could come back. Unless that machine is a seeder again, delete cluster.key there.',
+      'The host held the cluster key and could use it to rejoin. Unless that machine is a seeder again, delete cluster.key from it.',
     );
   return lines.join('\n');
 }

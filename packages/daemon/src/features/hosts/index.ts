@@ -43,14 +43,14 @@ async function open(node: Node): Promise<void> {
   ];
   for (const call of calls)
     node.serve(call, () => {
-      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
+      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not a seeder: run this command on a seeder');
     });
 }
 
 function addCommands(cli: Cli): void {
   const list = cli.program
     .command('hosts')
-    .description('On a seeder: list, approve and remove hosts')
+    .description('List, approve and remove hosts (on a seeder)')
     .enablePositionalOptions()
     .hook('preSubcommand', (parent, child) => {
       // Forward the parent's options. Otherwise "quarry hosts --data DIR approve" would contact the wrong daemon.
@@ -60,12 +60,12 @@ function addCommands(cli: Cli): void {
   cli.run(list, async ({ send, terminal }) => terminal.result(await send(api.listHosts), hostsText));
   const approval = list
     .command('approve')
-    .argument('[host...]', 'Names or peer ids')
-    .description('Let hosts keep the shelved disks of their group')
-    .option('--all', 'Approve all hosts that wait')
+    .argument('[host...]', 'Host names or peer IDs')
+    .description('Allow hosts to store the disks of shelved instances in their group')
+    .option('--all', 'Approve all hosts that are awaiting approval')
     .option(
       '--group <name>',
-      'The group of the hosts. Without it, a name keeps its group, and a new one gets "default"',
+      'Host group to assign. By default, a known host name keeps its group and a new one joins "default"',
     )
     .addHelpText(
       'after',
@@ -74,8 +74,8 @@ function addCommands(cli: Cli): void {
   cli.run(addConfirmFlags(approval), approve);
   const removal = list
     .command('remove')
-    .argument('<host...>', 'Names or peer ids')
-    .description('Delete the private images on hosts, and end their certificates')
+    .argument('<host...>', 'Host names or peer IDs')
+    .description('Delete the private images on the given hosts and revoke their certificates')
     .addHelpText('after', examples('quarry hosts remove compute-7', 'quarry hosts remove compute-7 --dry-run'));
   cli.run(addConfirmFlags(removal), remove);
 }
@@ -88,14 +88,14 @@ async function approve(
   const { send, terminal } = session;
   const hasNames = names.length > 0;
   if (isAll === hasNames)
-    throw new CliError('CLI_BAD_ARGUMENT', 'name the hosts, or use --all. "quarry hosts" lists them');
+    throw new CliError('CLI_BAD_ARGUMENT', 'specify either host names or --all. Run "quarry hosts" to list the hosts');
   const request = { hosts: names, isAll, group };
   const preview = yes && !dryRun ? undefined : await send(api.previewApproval, request);
   if (preview) {
     const text = approvalText(printableData(preview), { isDone: false });
     if (dryRun || preview.approvals.length === 0) return terminal.result(preview, () => text);
     // An approval grants access to tenants' disks, so even a script must confirm explicitly.
-    if (terminal.isJson) throw new CliError('CLI_BAD_ARGUMENT', '--json needs --yes or --dry-run');
+    if (terminal.isJson) throw new CliError('CLI_BAD_ARGUMENT', '--json requires --yes or --dry-run');
     if (!(await promptToContinue(session, text))) return;
   }
   const plan = await send(api.approveHosts, { ...request, digest: preview?.digest });

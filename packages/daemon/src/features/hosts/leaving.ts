@@ -38,7 +38,7 @@ const REMOVED: Finding = {
   check: 'removed',
   level: 'error',
   message: 'an operator has removed this host from the cluster',
-  advice: 'Remove Quarry from this host. To add it again, run "quarry join --force" with a new token.',
+  advice: 'Uninstall Quarry from this host, or rejoin by running "quarry join --force" with a new token.',
 };
 
 export async function openLeaving(deps: LeavingDeps): Promise<Leaving> {
@@ -79,15 +79,15 @@ async function findDependents(
   const files = await lazyFiles.list(options);
   const instances = files.flatMap((file) => file.instances).join(', ');
   if (files.length > 0)
-    return `it still fills ${counted(files.length, 'lazy base file')} (instances: ${instances || 'none yet'})`;
+    return `it is still downloading ${counted(files.length, 'lazy base file')} (instances: ${instances || 'none yet'})`;
   const hosts = new Set(
     pins.list().flatMap(({ owner, requester }) => (owner === 'lazy' ? (hostNames().get(requester) ?? requester) : [])),
   );
-  return hosts.size > 0 ? `lazy base files on ${[...hosts].join(', ')} still need it` : undefined;
+  return hosts.size > 0 ? `lazy base files on ${[...hosts].join(', ')} still depend on it` : undefined;
 }
 
 async function deletePrivateImages({ cache, catalog, pins, images }: LeavingDeps): Promise<LeaveProgress> {
-  await pins.endRequested('an operator removes this host');
+  await pins.endRequested('an operator is removing this host');
   const packs = [...cache.inventory()].flatMap(({ pack }) => (cache.access(pack)?.kind === 'secret' ? pack : []));
   const records = await Array.fromAsync(catalog.listRecords(), asImage);
   const refs = new Set(records.flatMap(({ ref, dedupScope }) => (dedupScope === publicScope ? [] : ref)));

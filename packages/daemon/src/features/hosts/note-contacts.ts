@@ -48,11 +48,11 @@ export async function openContacts(deps: ContactDeps, lifecycle: Lifecycle): Pro
   const seenAtMs = new Map(Object.entries(saved ?? {}));
   const save = createSaver(deps, lifecycle, {
     path,
-    what: 'the last contacts',
+    what: 'last contact times',
     content: () => Object.fromEntries(seenAtMs),
   });
   let cancel = (): void => {};
-  lifecycle.onClose('the contacts', () => cancel());
+  lifecycle.onClose('contact tracking', () => cancel());
 
   const round = async (): Promise<void> => {
     const members = [{ ...self, version }, ...swarm.members()];
@@ -62,7 +62,7 @@ export async function openContacts(deps: ContactDeps, lifecycle: Lifecycle): Pro
   };
   const start = (): void =>
     void round()
-      .catch((error: unknown) => logger.error('cannot add a host to the list of hosts', { error }))
+      .catch((error: unknown) => logger.error('cannot add a host to the host list', { error }))
       .finally(() => {
         if (!lifecycle.signal.aborted) cancel = clock.after(EVERY_MS, start);
       });

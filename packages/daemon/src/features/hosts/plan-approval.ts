@@ -15,7 +15,7 @@ export function planApproval({ hosts: names, isAll, group }: ApprovalRequest, al
   if (group !== undefined && !GROUP_NAME.test(group))
     throw new DaemonError(
       'DAEMON_BAD_REQUEST',
-      'the name of a group has up to 64 letters, digits, dots, hyphens and underscores',
+      'a group name must consist of up to 64 letters, digits, dots, hyphens and underscores',
     );
   const hosts = all.filter(({ state }) => state !== 'removed');
   const chosen = isAll
@@ -48,7 +48,7 @@ export function findHost(text: string, hosts: readonly KnownHost[], rankOf: (hos
     host: host.name,
     addresses: [],
     rank: rankOf(host),
-    description: `${host.state}, ${host.isConnected ? 'connected' : 'absent'}, joined from ${host.address || '?'}`,
+    description: `${host.state}, ${host.isConnected ? 'connected' : 'offline'}, joined from ${host.address || '?'}`,
   }));
   const peer = findMember(text, members);
   return hosts.find((host) => host.peer === peer) as KnownHost;
@@ -95,8 +95,8 @@ function findPredecessor(host: KnownHost, all: readonly KnownHost[]): KnownHost 
  */
 function findDoubt(host: KnownHost, predecessor: KnownHost | undefined): string | undefined {
   if (!predecessor || predecessor.address === host.address) return undefined;
-  const addresses = `it has joined from ${host.address}, and the earlier host with this name from ${predecessor.address}`;
-  return `${addresses}. If it is that host's successor, approve it by its name`;
+  const addresses = `it joined from ${host.address}, but the previous host with this name joined from ${predecessor.address}`;
+  return `${addresses}. If it replaces that host, approve it by name`;
 }
 
 function findObstacle(
@@ -106,9 +106,9 @@ function findObstacle(
 ): string | undefined {
   if (host.state === 'banned') return 'it is banned';
   if (isInService(host)) return undefined;
-  if (namesakes.some(isInService)) return 'an approved host with this name is connected. Remove one of the two';
+  if (namesakes.some(isInService)) return 'an approved host with the same name is connected. Remove one of the two';
   const hasRival = namesakes.some((other) => chosen.includes(other) && (other.isConnected || !host.isConnected));
-  return hasRival ? 'several hosts have this name. Approve one of them by its peer id' : undefined;
+  return hasRival ? 'several hosts have this name. Approve one of them by peer ID' : undefined;
 }
 
 function isInService({ isConnected, state }: KnownHost): boolean {

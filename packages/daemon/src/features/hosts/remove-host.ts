@@ -64,7 +64,7 @@ export async function removeHost(
     );
   const deleted = progress?.state === 'deleted' ? progress : null;
   const isClean = deleted?.leftBytes === 0;
-  const reason = isClean ? 'it has deleted its private images' : 'private images may remain on it';
+  const reason = isClean ? 'its private images were deleted' : 'private images may remain on it';
   if (host.state !== 'removed') await deps.swarm.publishSetting({ kind: 'removal', peer, name, reason });
   await deps.operator.hosts.save();
   if (isClean) return { host, deleted, mayRemain: [], mayHaveMore: false };
@@ -93,7 +93,7 @@ async function awaitLeaving(
     }
   } catch (error) {
     signal.throwIfAborted();
-    deps.logger.warn('a host has not deleted its private images before its removal', { peer, error });
+    deps.logger.warn('host did not delete its private images before removal', { peer, error });
   }
   return undefined;
 }

@@ -43,7 +43,7 @@ function servePurge(node: Node): void {
     if (args.isClusterWide === true && disk.self.role !== 'seeder')
       throw new DaemonError(
         'DAEMON_BAD_REQUEST',
-        'only a seeder deletes images in the whole cluster. Run the command there',
+        'only a seeder can delete images cluster-wide. Run the command on a seeder',
       );
     return await purgeImages(
       {

@@ -27,8 +27,8 @@ export const images: Feature = {
 function addImages(cli: Cli): void {
   const command = cli.program
     .command('images')
-    .description('List the images that this host has or can download')
-    .option('--by-demand', 'Sort by requests per day. A seeder counts all hosts, a node only itself')
+    .description('List the images that this host has cached or can download')
+    .option('--by-demand', 'Sort by requests per day (cluster-wide on a seeder, local on a node)')
     .addHelpText('after', examples('quarry images', 'quarry images --by-demand'));
   cli.run(command, async ({ send, terminal }, { byDemand }: { byDemand?: boolean }) =>
     terminal.result(await send(api.listImages, { byDemand }), (images) =>
@@ -38,9 +38,9 @@ function addImages(cli: Cli): void {
 }
 
 function imagesText(images: readonly ImageListing[]): string {
-  if (images.length === 0) return 'This host has no images, and knows none that it could download.';
+  if (images.length === 0) return 'No images are cached on this host or available for download.';
   return textTable(
-    ['name', 'id', 'size', 'here', 'per day', 'scope', ''],
+    ['name', 'id', 'size', 'cached', 'requests/day', 'scope', ''],
     images.map(({ image, name, imageBytes, localBytes, rawImageBytes, perDay, dedupScope, isPinned, isTrusted }) => [
       name,
       shortId({ image, name }),
@@ -51,7 +51,7 @@ function imagesText(images: readonly ImageListing[]): string {
       [
         ...(rawImageBytes ? [`raw image ${formatBytes(rawImageBytes)}`] : []),
         ...(isPinned ? ['pinned'] : []),
-        ...(isTrusted ? [] : ['not trusted']),
+        ...(isTrusted ? [] : ['untrusted']),
       ].join(', '),
     ]),
   );
@@ -61,20 +61,20 @@ function addPurge(cli: Cli): void {
   const command = addConfirmFlags(
     cli.program
       .command('purge')
-      .argument('<image>', 'Name, id or first characters of the id; "project:<id>" or "all" for more than one')
-      .description('Delete images from this host, but not from Glance')
-      .option('--cluster', 'Delete them from all hosts'),
+      .argument('<image>', 'Image name, ID or ID prefix; or "project:<id>" or "all" for multiple images')
+      .description("Delete images from this host's cache, but not from Glance")
+      .option('--cluster', 'Delete the images from all hosts'),
   ).addHelpText('after', examples('quarry purge debian-12 --dry-run', 'quarry purge project:8f1c --cluster'));
   cli.run(command, async (session, flags: ConfirmFlags & { cluster?: boolean }, [what = '']) => {
     const { send, terminal } = session;
     const isClusterWide = flags.cluster === true;
     const where = isClusterWide ? 'from all hosts. On this host:' : 'from this host:';
     const preview = () => send(api.previewPurge, { what });
-    if (!(await confirm(session, flags, preview, (list) => `Deletes ${where} ${list}`))) return;
+    if (!(await confirm(session, flags, preview, (list) => `To be deleted ${where} ${list}`))) return;
     terminal.result(await send(api.purgeImages, { what, isClusterWide }), ({ images, bytes, told: notified }) =>
       [
         `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
-        ...(isClusterWide ? [`The other hosts delete ${counted(notified, 'image')}.`] : []),
+        ...(isClusterWide ? [`The other hosts were instructed to delete ${counted(notified, 'image')}.`] : []),
       ].join('\n'),
     );
   });
@@ -85,16 +85,16 @@ function addGc(cli: Cli): void {
     cli.program
       .command('gc')
       .description('Shrink the cache by evicting the least recently used images')
-      .addOption(new Option('--max <size>', 'Shrink the cache to this size instead').argParser(parseSize)),
+      .addOption(new Option('--max <size>', 'Target cache size, instead of the configured limit').argParser(parseSize)),
   ).addHelpText('after', examples('quarry gc --dry-run', 'quarry gc --max 20GiB'));
   cli.run(command, async (session, { max: maxBytes, ...flags }: ConfirmFlags & { max?: number }) => {
     const { send, terminal } = session;
     const preview = () => send(api.previewEviction, { maxBytes });
-    if (!(await confirm(session, flags, preview, (list) => `Deletes all or parts of ${list}`))) return;
+    if (!(await confirm(session, flags, preview, (list) => `To be evicted, fully or in part: ${list}`))) return;
     terminal.result(
       await send(api.evictPacks, { maxBytes }),
       ({ evictedBytes, keptBytes, protectedBytes }) =>
-        `Freed ${formatBytes(evictedBytes)}. The cache has ${formatBytes(keptBytes)}, of which ${formatBytes(protectedBytes)} cannot be evicted.`,
+        `Freed ${formatBytes(evictedBytes)}. The cache now holds ${formatBytes(keptBytes)}, of which ${formatBytes(protectedBytes)} cannot be evicted.`,
     );
   });
 }

@@ -42,7 +42,7 @@ export function admitHosts(
     if (operator.banned.has(peer)) return { verdict: 'banned' };
     const answer = await redeem(request);
     if (answer.clusterKey) {
-      logger.warn('gave the cluster key to a new seeder for a join token', { name, address });
+      logger.warn('sent the cluster key to a new seeder that presented a join token', { name, address });
       const what = { host: name, peer, role: 'seeder', zone, address, hasClusterKey: true };
       await operator.audit.note({ action: 'join', who: { via: 'swarm', peer: self.peer }, what });
     }
@@ -64,7 +64,7 @@ export function admitHosts(
         address,
         version,
       });
-      logger.info('certified a node for a join token', { name, peer, address });
+      logger.info('issued a certificate to a node that presented a join token', { name, peer, address });
     }
     return { ...answer, isWaiting: operator.hosts.approvals.get(peer)?.name !== name };
   };

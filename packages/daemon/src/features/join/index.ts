@@ -27,7 +27,7 @@ async function open(node: Node): Promise<void> {
   const { network } = cluster;
   if (!clusterKey) {
     const refuse = (): never => {
-      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
+      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not a seeder: run this command on a seeder');
     };
     node.serve(showJoinToken, refuse);
     return node.serve(revokeJoinTokens, refuse);
@@ -44,7 +44,7 @@ async function open(node: Node): Promise<void> {
     const role: Role = wanted === 'seeder' ? 'seeder' : 'node';
     const lifeMs = parseDuration(String(expires)) ?? 0;
     if (!(lifeMs > 0 && lifeMs <= MAX_LIFE_MS))
-      throw new ControlError('CONTROL_BAD_REQUEST', '--expires must be a time such as 10m or 7d, and at most 365d');
+      throw new ControlError('CONTROL_BAD_REQUEST', '--expires must be a duration such as 10m or 7d, up to 365d');
     const expiresMs = Math.floor(clock.wallMs() + lifeMs);
     const ticket = await tickets.issue(role, expiresMs);
     const token = await createJoinToken(config, { ticket, seeder: network.peerId, addresses: network.addresses() });
@@ -66,18 +66,18 @@ interface SeederOptions {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('join')
-    .argument('[token]', 'The token of a seeder. Without it, Quarry asks for it')
+    .argument('[token]', 'Join token from a seeder; prompted for if omitted')
     .description('Add this host to a cluster')
-    .option('--token-file <file>', 'Read the token from a file; "-" reads standard input')
-    .option('--show', 'On a seeder: print a token with which other hosts join')
+    .option('--token-file <file>', 'Read the token from a file, or from standard input with "-"')
+    .option('--show', 'On a seeder: print a join token for other hosts')
     .addOption(
-      new Option('--expires <time>', `With --show: how long it works (default: ${DEFAULT_LIFE})`).implies({
+      new Option('--expires <time>', `With --show: how long the token is valid (default: ${DEFAULT_LIFE})`).implies({
         show: true,
       }),
     )
-    .addOption(new Option('--seeder', 'With --show: the token is for another seeder').implies({ show: true }))
+    .addOption(new Option('--seeder', 'With --show: issue a token for an additional seeder').implies({ show: true }))
     .addOption(
-      new Option('--revoke', 'On a seeder: end all its tokens. Hosts that have joined stay').conflicts([
+      new Option('--revoke', 'On a seeder: revoke all of its tokens; joined hosts are unaffected').conflicts([
         'show',
         'expires',
         'seeder',
@@ -85,10 +85,10 @@ function addCommands(cli: Cli): void {
     )
     .option(
       '--fast-unshelve',
-      'Let Quarry write the base files and disks of Nova. Finds the Nova API, and starts the services',
+      "Let Quarry write Nova's base files and disks. Discovers the Nova API and starts the required services",
     )
-    .option('--force', 'Forget the identity and the cluster that this host has')
-    .option('--no-start', 'Only get the certificate and write the configuration')
+    .option('--force', "Discard this host's existing identity and cluster membership")
+    .option('--no-start', 'Obtain the certificate and write the configuration, but do not start the daemon')
     .addHelpText(
       'after',
       examples(
@@ -98,9 +98,7 @@ function addCommands(cli: Cli): void {
     )
     .addHelpText(
       'after',
-      `
-The token is a secret, and other users can see the arguments of a command while it starts.
-So paste it, or use --token-file or the environment variable QUARRY_JOIN_TOKEN.`,
+      "\nThe token is a secret, and other users can see a command's arguments while it starts up.\nPaste the token at the prompt, or use --token-file or the QUARRY_JOIN_TOKEN environment variable.",
     );
   cli.run(
     command,
@@ -110,7 +108,7 @@ So paste it, or use --token-file or the environment variable QUARRY_JOIN_TOKEN.`
       if (revoke === true)
         return terminal.result(
           await send(revokeJoinTokens),
-          () => 'Revoked all join tokens of this seeder. Hosts that have joined stay.',
+          () => 'Revoked all join tokens issued by this seeder. Hosts that have already joined are unaffected.',
         );
       if (show === true)
         return terminal.result(await send(showJoinToken, { expires, role: seeder ? 'seeder' : 'node' }), (displayed) =>

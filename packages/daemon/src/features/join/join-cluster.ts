@@ -44,7 +44,7 @@ export async function joinCluster(session: Session, word: string | undefined, op
   if (options.start && (await findStatus(session))?.role === 'seeder')
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      `a seeder runs on this host and uses ${before.node.dataDirectory}. For a node beside it, give the seeder its own node.dataDirectory and network.listen in ${packagedConfig.seeder}`,
+      `a seeder is running on this host and is using ${before.node.dataDirectory}. To run a node alongside it, give the seeder its own node.dataDirectory and network.listen in ${packagedConfig.seeder}`,
     );
 
   const found = options.fastUnshelve === true ? await findNova(session, before) : {};
@@ -52,11 +52,11 @@ export async function joinCluster(session: Session, word: string | undefined, op
   const isChanged = await redeem(session, token, { file, config: before, chosen, isForced: options.force === true });
   const needsWriter = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
   if (needsWriter && !options.start)
-    terminal.note('Fast unshelves also need "systemctl enable --now quarry-writer.socket quarry-fuse".');
+    terminal.note('For fast unshelves, also run "systemctl enable --now quarry-writer.socket quarry-fuse".');
   if (!options.start)
     return terminal.result({ isChanged }, () => {
       const command = file === packagedConfig.node ? `systemctl restart ${NODE_SERVICE}` : `quarry node -c ${file}`;
-      return `To use it, start the daemon, or restart it if it runs: ${command}`;
+      return `To apply the configuration, start or restart the daemon: ${command}`;
     });
   await start(session, { file, isChanged, needsWriter });
 }
@@ -64,7 +64,10 @@ export async function joinCluster(session: Session, word: string | undefined, op
 /** Does not start the seeder, because the operator has to configure its origin first. */
 async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOptions): Promise<void> {
   if (options.fastUnshelve === true)
-    throw new CliError('CLI_BAD_ARGUMENT', 'this token is for a seeder, and --fast-unshelve is for compute hosts');
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      'this token is for a seeder, but --fast-unshelve applies only to compute hosts',
+    );
   const file = options.config ?? packagedConfig.seeder;
   const config = session.configIn(file);
   const chosen = chosenSettings(session.flags(), config);
@@ -75,7 +78,7 @@ async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOpt
       : `quarry seed -c ${file}`;
   session.terminal.result(
     { isChanged },
-    () => `This host is a seeder now. Set its origin in ${file}, and run: ${command}`,
+    () => `This host is now a seeder. Set its origin in ${file}, then run: ${command}`,
   );
 }
 
@@ -94,7 +97,7 @@ async function redeem(
   const settings = joinedSettings(token, key.isSameCluster ? config.network.bootstrap : [], chosen, earlier);
   const isChanged = await writeNodeConfig(file, config, { key: key.file, settings });
   const written = joinFileOf(file);
-  terminal.note(isChanged ? `The configuration is written to ${written}.` : `${written} was up to date.`);
+  terminal.note(isChanged ? `Wrote the configuration to ${written}.` : `${written} is already up to date.`);
   if (key.notice !== undefined) terminal.note(key.notice);
   return isChanged;
 }
@@ -105,7 +108,7 @@ async function redeem(
 async function findNova({ clock, signal, terminal }: Session, config: Config): Promise<GivenSettings> {
   const { glance } = config.gateway;
   if (glance === '')
-    throw new CliError('CLI_BAD_ARGUMENT', '--fast-unshelve needs the address of Glance: add --glance URL');
+    throw new CliError('CLI_BAD_ARGUMENT', '--fast-unshelve requires the Glance endpoint: add --glance URL');
   if (novaSectionOf(config).url !== '') return {};
   const endpoint = { url: glance, caFile: config.origin.caFile };
   const finding = within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(endpoint, options));
@@ -113,15 +116,15 @@ async function findNova({ clock, signal, terminal }: Session, config: Config): P
     signal.throwIfAborted();
     throw explainMissingNova(cause);
   });
-  terminal.note(`The Nova API is at ${url}.`);
+  terminal.note(`Found the Nova API at ${url}.`);
   return { [novaKeyOf('url')]: url };
 }
 
 function explainMissingNova(cause: unknown): CliError {
   const errors: readonly unknown[] = cause instanceof AggregateError ? cause.errors : [cause];
   const message = errors.some(isCertificateError)
-    ? 'this host does not trust the certificate on the host of Glance. Check its name and its dates, and let this host trust its authority, or set origin.caFile'
-    : 'the Nova API does not answer on the host of Glance. Add --unshelve-nova URL, with the address that "openstack endpoint list --service nova" shows, up to "/v2.1"';
+    ? "this host does not trust the TLS certificate on the Glance host. Check the certificate's name and validity dates, and add its CA to this host's trust store or set origin.caFile"
+    : 'no Nova API responded on the Glance host. Add --unshelve-nova URL, using the endpoint from "openstack endpoint list --service nova" up to and including "/v2.1"';
   const details = { lines: errors.map(messageOf) };
   return new CliError('CLI_BAD_ARGUMENT', `${message}. Nothing was changed on this host`, { details });
 }
@@ -135,7 +138,7 @@ function refuseOldNova({ gateway, nova }: Settings, chosen: GivenSettings): void
   if (!isOtherGlance || !nova?.url || novaKeyOf('url') in chosen) return;
   throw new CliError(
     'CLI_BAD_ARGUMENT',
-    'this host gets another Glance, so name its Nova API too: add --unshelve-nova URL. Nothing was changed on this host',
+    'the Glance endpoint is changing, so specify the matching Nova API as well: add --unshelve-nova URL. Nothing was changed on this host',
   );
 }
 
@@ -165,19 +168,19 @@ async function start(
   const { terminal } = session;
   const isRunning = (await findStatus(session)) !== undefined;
   if (file === packagedConfig.node && (await hasService())) {
-    terminal.note(`Starting the service ${NODE_SERVICE} ...`);
+    terminal.note(`Starting ${NODE_SERVICE} ...`);
     await startService({ isRestart: isRunning && isChanged });
     if (needsWriter) await startNovaServices(session, novaSectionOf(session.configIn(file)).writer);
   } else if (isRunning && isChanged) {
-    throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon that runs on this host');
+    throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon on this host');
   } else if (!isRunning) {
-    terminal.note('This host has joined. The daemon runs in this terminal until you press Ctrl-C.');
+    terminal.note('This host has joined the cluster. The daemon will run in this terminal until you press Ctrl-C.');
     return await session.runDaemon({ role: 'node', readConfig: () => session.configIn(file) });
   }
   const status = await waitForPeer(session);
   terminal.result(
     { nodeId: status.nodeId, members: status.members },
-    () => `This host has joined the cluster, which has ${status.members} hosts now.`,
+    () => `This host has joined the cluster, which now has ${status.members} hosts.`,
   );
 }
 
@@ -190,7 +193,7 @@ async function waitForPeer(session: Session): Promise<DaemonStatus> {
     if (clock.now() > untilMs)
       throw new CliError(
         'CLI_INCOMPLETE',
-        'the daemon was started, but is not connected to another host yet: run "quarry doctor"',
+        'the daemon started, but has not connected to another host yet: run "quarry doctor"',
       );
     await clock.sleep(200, { signal });
   }
@@ -213,14 +216,14 @@ async function readToken(word: string | undefined, file: string | undefined, sig
   const token = word ?? process.env.QUARRY_JOIN_TOKEN;
   if (token !== undefined) return token;
   if (process.stdin.isTTY) {
-    process.stderr.write('Paste the token that "quarry join --show" prints on the seeder: ');
+    process.stderr.write('Paste the token printed by "quarry join --show" on the seeder: ');
     using lines = createInterface({ input: process.stdin, signal });
     for await (const line of lines) return line;
     signal.throwIfAborted();
   }
   throw new CliError(
     'CLI_BAD_ARGUMENT',
-    'the join token is missing. Run "quarry join --show" on a seeder, and give the token with --token-file',
+    'no join token was given. Run "quarry join --show" on a seeder, and pass the token with --token-file',
   );
 }
 
@@ -245,7 +248,7 @@ async function startService({ isRestart }: { readonly isRestart: boolean }): Pro
   } catch (cause) {
     throw new CliError(
       'CLI_INCOMPLETE',
-      `the configuration is written, but the service did not start. To see the reason, run "journalctl -u ${NODE_SERVICE} -n 20"`,
+      `the configuration was written, but the service failed to start. Check "journalctl -u ${NODE_SERVICE} -n 20" for the cause`,
       { cause },
     );
   }
@@ -255,7 +258,8 @@ async function startService({ isRestart }: { readonly isRestart: boolean }): Pro
 async function startNovaServices({ terminal, signal }: Session, socketPath: string): Promise<void> {
   terminal.note('Starting quarry-writer.socket and quarry-fuse ...');
   await run('systemctl', ['enable', '--now', 'quarry-writer.socket']).catch((cause: unknown) => {
-    const message = 'this host has joined, but the writer did not start. Run "systemctl status quarry-writer.socket"';
+    const message =
+      'this host has joined, but the disk writer failed to start. Run "systemctl status quarry-writer.socket"';
     throw new CliError('CLI_INCOMPLETE', message, { cause });
   });
   // An unresponsive disk writer is ignored here, because `quarry doctor` reports it.
@@ -263,13 +267,14 @@ async function startNovaServices({ terminal, signal }: Session, socketPath: stri
     .status({ signal })
     .catch(() => signal.throwIfAborted());
   const unfit = status?.problems.find(({ isPermanent }) => isPermanent);
-  if (unfit) return terminal.note(`This host cannot have fast unshelves, because ${unfit.message}. ${unfit.advice}`);
+  if (unfit)
+    return terminal.note(`Fast unshelves are not available on this host, because ${unfit.message}. ${unfit.advice}`);
   // Without FUSE, systemd skips the service but reports success, so check that the service is active.
   await run('systemctl', ['enable', '--now', 'quarry-fuse'])
     .then(() => run('systemctl', ['is-active', 'quarry-fuse']))
     .catch(() =>
       terminal.note(
-        'quarry-fuse did not start, so all base files are whole. The log is in "journalctl -u quarry-fuse".',
+        'quarry-fuse failed to start, so Quarry will write whole base files instead of lazy ones. Check "journalctl -u quarry-fuse".',
       ),
     );
 }
@@ -314,7 +319,7 @@ async function writeNodeConfig(
   { key, settings }: { readonly key: ObtainedKey['file']; readonly settings: Settings },
 ): Promise<boolean> {
   const path = joinFileOf(file);
-  const text = `# Written by "quarry join", which replaces this file. Put your own settings into another file.\n\n${stringify(settings)}`;
+  const text = `# Written by "quarry join", which overwrites this file. Put your own settings in a separate file.\n\n${stringify(settings)}`;
   await makeDirectory(node.dataDirectory, { mode: 0o700 }).catch(refused(node.dataDirectory));
   const { uid, gid } = await stat(node.dataDirectory);
   const owner = { uid, gid };
@@ -352,7 +357,7 @@ function refused(path: string): (cause: unknown) => never {
   return (cause) => {
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      `cannot write ${path} (${errorCode(cause) ?? String(cause)}): run this as root, or name other places with --config and --data`,
+      `cannot write ${path} (${errorCode(cause) ?? String(cause)}): run this command as root, or choose other paths with --config and --data`,
       { cause },
     );
   };

@@ -48,29 +48,33 @@ export async function obtainKey(
     if (!hasJoined || isAboutHost(error)) throw failure;
     const { name, zone } = own.joined?.certificate ?? host;
     if (name !== host.name || zone !== host.zone)
-      throw new CliError('CLI_BAD_ARGUMENT', `this host stays "${name}" in the zone "${zone}": ${messageOf(failure)}`, {
-        cause: error,
-      });
+      throw new CliError(
+        'CLI_BAD_ARGUMENT',
+        `this host keeps the name "${name}" and the zone "${zone}": ${messageOf(failure)}`,
+        {
+          cause: error,
+        },
+      );
     // Not an error, because playbooks and containers rerun the command, even after the token has expired or while the
     // seeder is down.
     const reason = failure === error ? messageOf(error) : explainConnection(token.addresses[0] ?? '', error).message;
     return {
       file: undefined,
       isSameCluster: true,
-      notice: `This host keeps the key that it has. It got no new one, because ${reason}.`,
+      notice: `This host is keeping its existing key. No new key was issued, because ${reason}.`,
     };
   }
   if (own && Buffer.compare(own.cluster, admission.cluster) !== 0)
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      `this host belongs to another cluster: its key in ${own.path} is not from that of the seeder. --force replaces it`,
+      `this host belongs to another cluster: its key in ${own.path} is not from the seeder's cluster. Use --force to replace the key`,
     );
   const file =
     'clusterKey' in admission
       ? { path: config.network.clusterKeyFile, content: `${admission.clusterKey}\n` }
       : { path: hostKeyFileOf(config), content: encodeHostKey(admission) };
   const isWaiting = 'isWaiting' in admission && admission.isWaiting;
-  const nextStep = `To let this host keep copies of shelved instances, run this on a seeder: quarry hosts approve ${host.name}`;
+  const nextStep = `To allow this host to store replicas of shelved instances, run this on a seeder: quarry hosts approve ${host.name}`;
   return { file, isSameCluster: own !== undefined, notice: isWaiting ? nextStep : undefined };
 }
 
@@ -103,7 +107,7 @@ function notConnected({ addresses }: JoinToken, error: unknown): CliError {
   const { message, advice } = explainConnection(addresses[0] ?? '', error);
   return new CliError(
     'CLI_NOT_CONNECTED',
-    `${message}. ${advice} Nothing was changed on this host: run the command again after that`,
+    `${message}. ${advice} Nothing was changed on this host. Run the command again once this is fixed`,
     { cause: error },
   );
 }

@@ -9,8 +9,8 @@ export const node: Feature = { name: 'node', addCommands };
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('node')
-    .description('Run the daemon of a compute host')
-    .option('--standby', 'Share the gateway with "quarry standby", as the service does')
+    .description('Run the node daemon on a compute host')
+    .option('--standby', 'Share the gateway with "quarry standby", as the systemd service does')
     .option('--hide-disks', HIDE_DISKS_HELP)
     .addHelpText('after', examples('quarry node -c /etc/quarry/quarry.toml', 'quarry node --data /srv/quarry'));
   cli.run(command, runNode, {

@@ -135,7 +135,7 @@ function observerOf({ base, images, metrics }: NovaNode, use: NovaUse): Preparer
     preparedDisk(described, { durationMs, fetchedBytes }) {
       const { ref: image, instance } = described;
       labels.note(image, described); // lets `quarry explain` find the snapshot by name
-      logger.info('prepared the disk of an instance', { audit: true, image, instance, fetchedBytes, durationMs });
+      logger.info('prepared the disk for an instance', { audit: true, image, instance, fetchedBytes, durationMs });
       metrics.count('quarry_unshelve_disks_total', 1, { result: 'prepared' });
       metrics.observe('quarry_unshelve_seconds', durationMs / 1000);
     },

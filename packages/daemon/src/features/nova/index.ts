@@ -25,9 +25,9 @@ function addCommands(cli: Cli): void {
   addWriterCommand(cli);
   const command = cli.program
     .command('base-directory')
-    .description('Create the directory for base files, as root before the daemon starts')
-    .option('--user <name>', 'User of the daemon', 'quarry')
-    .option('--link <path>', 'Link to the directory, for ReadWritePaths=', '/run/quarry-base-files')
+    .description('Create the base file directory (runs as root before the daemon starts)')
+    .option('--user <name>', 'User that the daemon runs as', 'quarry')
+    .option('--link <path>', 'Symlink to the directory, for ReadWritePaths=', '/run/quarry-base-files')
     .addHelpText(
       'after',
       examples('sudo quarry base-directory', 'sudo quarry base-directory --config /etc/quarry/quarry.toml'),
@@ -44,10 +44,17 @@ function addCommands(cli: Cli): void {
 function addWriterCommand(cli: Cli): void {
   const command = cli.program
     .command('writer')
-    .description('Write disks and base files, as the user of nova-compute')
-    .option('--listen <path>', 'Listen here, without systemd. A setgid directory admits its group')
-    .option('--nova-config <file>', 'Settings until nova-compute runs. Repeat it for more files', collect)
-    .option('--nova-set <key=value>', 'A setting of Nova, such as libvirt.images_type=qcow2', collect)
+    .description('Write instance disks and base files (runs as the nova-compute user)')
+    .option(
+      '--listen <path>',
+      'Socket path, for use without systemd. If its directory is setgid, that group can connect',
+    )
+    .option(
+      '--nova-config <file>',
+      'Nova configuration file to use until nova-compute is running (repeatable)',
+      collect,
+    )
+    .option('--nova-set <key=value>', 'Override a Nova setting, such as libvirt.images_type=qcow2', collect)
     .addHelpText(
       'after',
       examples(

@@ -32,7 +32,7 @@ export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: Re
     if (!slowUnshelve) return;
     const { cause, reason } = slowUnshelve;
     counts.set(cause, (counts.get(cause) ?? 0) + 1);
-    logger.info('an unshelve was slow', { image, cause, reason });
+    logger.info('slow unshelve', { image, cause, reason });
   });
   const noting =
     (slow: SlowUnshelve): NoteSnapshot =>
@@ -41,10 +41,10 @@ export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: Re
       if (hasShelvedName(image) && !notes.hasBegun(image.ref, request)) notes.set(image, { request, slow });
     };
   return {
-    noteTurnedOff: noting(slowBecause('turned-off', 'fast unshelves are off, because nova.url is not set')),
+    noteTurnedOff: noting(slowBecause('turned-off', 'fast unshelves are disabled, because nova.url is not set')),
     noteNoHash: noting({
-      ...slowBecause('snapshot', 'Glance has no hash of the snapshot that Quarry can check'),
-      fix: 'If new snapshots have none either, set hashing_algorithm = sha512 in glance-api.conf.',
+      ...slowBecause('snapshot', 'the snapshot has no hash in Glance that Quarry can verify'),
+      fix: 'If new snapshots have no such hash either, set hashing_algorithm = sha512 in glance-api.conf.',
     }),
   };
 }

@@ -26,7 +26,7 @@ function novaApiOf(readConfig: Session['config']): WriterDeps['api'] {
   const connect = (): WriterDeps['api'] => {
     const config = readConfig();
     const { url } = novaSectionOf(config);
-    if (url === '') throw refused('the writer has no nova.url');
+    if (url === '') throw refused('nova.url is not set for the disk writer');
     return createNovaApi({ url, caFile: config.origin.caFile });
   };
   return {
@@ -43,10 +43,10 @@ export async function runWriter(
   const logger = createLog({ level: 'info', format: 'auto' });
   const inherited = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME);
   if (!inherited && listen === undefined)
-    throw new Error('there is no socket: start quarry-writer.socket, or name one with --listen');
+    throw new Error('no socket to listen on: start quarry-writer.socket, or specify a path with --listen');
   const nova = await readNovaConfig({ files, overrides });
   const writer = openDiskWriter(nova, { clock, logger, api: novaApiOf(config) });
-  await writer.recover().catch((error: unknown) => logger.error('cannot clean up', { ...nova, error }));
+  await writer.recover().catch((error: unknown) => logger.error('startup cleanup failed', { ...nova, error }));
 
   const server = createWriterServer(writer, logger);
   if (inherited) await new Promise<void>((resolve) => server.listen({ fd: inherited.fd }, resolve));

@@ -3,16 +3,16 @@ import { counter, histogram } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
   quarry_unshelve_disks_total: counter(
-    'Disks of unshelved instances, by result: prepared by Quarry, or downloaded by Nova as a whole snapshot.',
+    'Disks of unshelved instances, by result: prepared (by Quarry) or downloaded (Nova downloaded the entire snapshot).',
     'result',
   ),
   quarry_slow_unshelves_total: counter(
-    'Unshelves that got no prepared disk or a flat one, or whose bytes came from the store, by cause. `quarry explain` has the remedy.',
+    'Unshelves that had no prepared disk, had a flat one, or read data from the Glance store, by cause. Run `quarry explain` for the fix.',
     'cause',
   ),
-  quarry_unshelve_seconds: histogram('Time to prepare the disk of an unshelved instance.'),
+  quarry_unshelve_seconds: histogram('Time taken to prepare the disk of an unshelved instance.'),
   quarry_base_files_total: counter(
-    'Base files that Nova lacked, by result: whole or lazy from Quarry, or downloaded by Nova.',
+    'Base files that Nova was missing, by result: whole or lazy (provided by Quarry), or downloaded (by Nova).',
     'result',
   ),
   quarry_base_file_seconds: histogram('Time that Nova waited for a base file from Quarry, by result.', 'result'),
@@ -23,30 +23,30 @@ export const settings = {
     kind: text,
     default: '',
     flag: 'unshelve-nova',
-    doc: 'URL of the Nova API, such as "http://controller:8774/v2.1". With it, Quarry writes base files and the disks of unshelved instances, so that Nova need not download images. It asks Nova for the state and the flavor of an instance. Needs `quarry-writer.socket`. `quarry join --fast-unshelve` sets it, and starts the services.',
+    doc: 'URL of the Nova API, such as "http://controller:8774/v2.1". When it is set, Quarry writes base files and the disks of unshelved instances, so that Nova does not have to download images. Quarry uses the API to query an instance\'s state and flavor. Requires `quarry-writer.socket`. `quarry join --fast-unshelve` sets this and starts the services.',
   },
   baseFiles: {
     kind: choice('auto', 'whole', 'lazy'),
     default: 'auto',
     flag: 'unshelve-base-files',
-    doc: 'How Quarry writes the raw file of an image into `_base`. "whole": Nova waits for the file. "lazy": the instance starts at once, and its reads wait for their blocks; needs `quarry-fuse.service`. "auto": whole if `nova.url` is set, else Nova downloads each image.',
+    doc: 'How Quarry writes an image\'s raw base file to `_base`. With "whole", Nova waits until the file is complete. With "lazy", the instance starts immediately and its reads block until their data arrives, which requires `quarry-fuse.service`. "auto" means "whole" if `nova.url` is set; otherwise Nova downloads each image itself.',
   },
   readTimeoutMs: {
     kind: duration,
     default: 24 * 3_600_000,
     flag: 'unshelve-read-timeout',
-    doc: 'A guest gets an I/O error if no source sends a block of a lazy base file within this time. The default outlasts a repair of the controller.',
+    doc: 'How long a read from a lazy base file waits for any source to deliver a block before the guest receives an I/O error. The default is long enough to outlast a controller repair.',
   },
   instancesPath: {
     kind: text,
     default: '/var/lib/nova/instances',
     flag: 'unshelve-instances',
-    doc: '`instances_path` of Nova. Quarry looks there for disks that failed unshelves have left, reads the base images in `_base`, and writes base files to `_base/quarry`.',
+    doc: "Nova's `instances_path`. Quarry checks it for disks left behind by failed unshelves, reads base images from `_base`, and writes base files to `_base/quarry`.",
   },
   writer: {
     kind: text,
     default: '/run/quarry-writer.sock',
     flag: 'unshelve-writer',
-    doc: 'Socket of `quarry writer`, which writes disks and base files as the user of Nova.',
+    doc: 'Socket of the disk writer (`quarry writer`), which writes disks and base files as the Nova user.',
   },
 };

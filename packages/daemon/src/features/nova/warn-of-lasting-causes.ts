@@ -37,7 +37,7 @@ export function warnOfLastingCauses(
     if (via === 'unshelve' || slowUnshelve) refresh();
   });
   const close = (): void => {
-    closing.abort(new Error('the node stops'));
+    closing.abort(new Error('the node is stopping'));
     cancelRecheck();
   };
   return { check, refresh, close };

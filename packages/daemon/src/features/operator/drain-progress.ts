@@ -78,7 +78,7 @@ export async function findSoleImages(
   const hosts = members.map(({ peer }) => peer).filter((peer) => !drainedHosts.includes(peer));
   const sole = await findUnreplicated(swarm.holdings, { chunks, hosts }, { signal }).catch((error: unknown) => {
     signal.throwIfAborted();
-    logger.info('the tracker did not list the chunks of other hosts', { error });
+    logger.info("cannot get other hosts' chunk lists from the tracker", { error });
     return chunks;
   });
   const among = (await Array.fromAsync(catalog.listRecords({ signal }))).filter(({ ref }) => !isRawImage(ref));
@@ -117,7 +117,7 @@ async function requestMoves(
     return v.parse(movesSchema, await swarm.requestReport(tracker.peer, 'moves', {}, { signal }));
   } catch (error) {
     signal.throwIfAborted();
-    logger.info('the seeder did not report the copies of this host', { peer: tracker.peer, error });
+    logger.info("cannot get this host's replica status from the seeder", { peer: tracker.peer, error });
     return undefined;
   }
 }
@@ -138,7 +138,7 @@ async function isOfferTaken({ swarm, logger }: DrainDeps, offer: ImageRecord, op
   if (!key) return false;
   for (const seeder of swarm.seedersFor(key.ref)) {
     const logFailure = (error: unknown): void =>
-      logger.debug('a seeder did not answer an offer', { peer: seeder, error });
+      logger.debug('seeder did not respond to an offer', { peer: seeder, error });
     const answer = await swarm.askSeeder(seeder, { kind: 'offer', key, offer }, options).catch(logFailure);
     if (answer?.state === 'working' || answer?.state === 'signed') return true;
   }

@@ -16,15 +16,15 @@ export function addDrain(cli: Cli): void {
   const drain = addConfirmFlags(
     cli.program
       .command('drain')
-      .description('Prepare a host for removal: its copies move to other hosts, and its lazy files are completed')
-      .option('--node <host>', 'On a seeder: another host')
-      .option('--no-wait', 'Do not wait for the copies and the lazy files'),
+      .description('Prepare a host for removal by moving its replicas and completing its lazy files')
+      .option('--node <host>', 'On a seeder: apply to the given host instead')
+      .option('--no-wait', 'Do not wait for replicas to move or lazy files to complete'),
   ).addHelpText('after', examples('quarry drain --dry-run', 'quarry drain --node compute-7'));
   cli.run(drain, async (session, flags: ConfirmFlags & { node?: string; wait: boolean }) => {
     const { send, terminal, clock, signal } = session;
     const { node, wait } = flags;
     const question = (list: string): string =>
-      `The host will take no new images, and its copies of shelved snapshots will move. No other host has ${list}`;
+      `The host will stop accepting new images, and its replicas of shelved snapshots will move to other hosts. Stored only on this host: ${list}`;
     if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
     let summary = await send(api.drain, { node });
     let shown = '';
@@ -41,11 +41,11 @@ export function addDrain(cli: Cli): void {
   });
   const undrain = cli.program
     .command('undrain')
-    .description('Let a drained host take images again')
-    .option('--node <host>', 'On a seeder: another host')
+    .description('Allow a drained host to accept images again')
+    .option('--node <host>', 'On a seeder: apply to the given host instead')
     .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
   cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
-    terminal.result(await send(api.undrain, { node }), () => 'This host takes new images again.'),
+    terminal.result(await send(api.undrain, { node }), () => 'This host is accepting new images again.'),
   );
 }
 
@@ -53,7 +53,7 @@ function waitingLine({ lazyFiles, movingReplicas, isAwaitingHosts }: DrainSummar
   if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(lazyFiles).join('; ')}`;
   const line = `Waiting for ${counted(movingReplicas.length, 'snapshot')} to move to other hosts.`;
   if (!isAwaitingHosts) return line;
-  return `${line} The seeder has just started, and waits up to 10 minutes for absent hosts.`;
+  return `${line} The seeder has just started and is waiting up to 10 minutes for offline hosts.`;
 }
 
 function drainText(summary: DrainSummary): string {
@@ -63,16 +63,16 @@ function drainText(summary: DrainSummary): string {
 
 function endLines(summary: DrainSummary): string[] {
   const { onlyInGlance } = summary;
-  const state = problemOf(summary) === undefined ? 'Drained.' : 'This host takes no new images.';
-  if (onlyInGlance.length === 0) return [`${state} No image depends on its cache.`];
+  const state = problemOf(summary) === undefined ? 'Drained.' : 'This host is not accepting new images.';
+  if (onlyInGlance.length === 0) return [`${state} No images depend on this host's cache.`];
   const listed = onlyInGlance.slice(0, MAX_LISTED_IMAGES).map(({ image, name }) => `  ${name}  ${image}`);
   const more = onlyInGlance.length - listed.length;
   // Without a seeder, this host cannot tell what the other hosts hold.
   const verb = summary.isSeederMissing ? 'may be' : 'will be';
   return [
-    `${state} Without this host, ${counted(onlyInGlance.length, 'image')} ${verb} only in Glance:`,
+    `${state} Without this host, ${counted(onlyInGlance.length, 'image')} ${verb} stored only in Glance:`,
     ...listed,
-    ...(more > 0 ? [`  and ${more} more. --json lists all`] : []),
+    ...(more > 0 ? [`  and ${more} more. Use --json to list them all`] : []),
   ];
 }
 
@@ -80,8 +80,9 @@ function endLines(summary: DrainSummary): string[] {
 function problemOf({ lazyHosts, stayingReplicas, isSeederMissing }: DrainSummary): string | undefined {
   const snapshots = counted(stayingReplicas.length, 'shelved snapshot');
   if (lazyHosts.length > 0)
-    return `lazy files on ${lazyHosts.join(', ')} still need this seeder. Keep it running until they are complete`;
-  if (isSeederMissing) return `no seeder answers, so ${snapshots} cannot move. Start a seeder, and repeat the command`;
+    return `lazy files on ${lazyHosts.join(', ')} still depend on this seeder. Keep it running until they are complete`;
+  if (isSeederMissing)
+    return `no seeder is responding, so ${snapshots} cannot be moved. Start a seeder and run the command again`;
   if (stayingReplicas.length === 0) return undefined;
-  return `no other host can take ${snapshots}. Each needs an approved host of its group that is selected for it, has room and is not drained. Repeat the command a minute after such a change, or go on without these copies`;
+  return `no other host can take over ${snapshots}. Each snapshot needs an approved host in its group that is selected for it by replica placement, has free capacity and is not drained. Provide such a host and run the command again a minute later, or proceed without these replicas`;
 }

@@ -29,26 +29,26 @@ export const operator: Feature = {
 
 /** The `--help` text for each limit. */
 const limitHelp: readonly (readonly [keyof Limits, string])[] = [
-  ['uploadBytesPerSecond', 'What this host sends to others, such as 100MiB/s or unlimited'],
-  ['downloadBytesPerSecond', 'What this host receives from others'],
-  ['originBytesPerSecond', 'What all hosts together read from Glance'],
-  ['originReads', 'Number of reads from Glance at the same time, of all hosts together'],
+  ['uploadBytesPerSecond', 'Upload rate limit to other hosts, such as 100MiB/s or unlimited'],
+  ['downloadBytesPerSecond', 'Download rate limit from other hosts'],
+  ['originBytesPerSecond', 'Cluster-wide rate limit for reads from Glance'],
+  ['originReads', 'Cluster-wide limit on concurrent reads from Glance'],
 ];
 
 /** Adds `quarry limits`, which changes the given limits and then prints all limits. */
 function addLimits(cli: Cli): void {
-  const command = cli.program.command('limits').description('Show or change the limits of the running daemon');
+  const command = cli.program.command('limits').description("Show or change the running daemon's limits");
   for (const [name, about] of limitHelp)
     command.addOption(new SettingOption(`limits.${name}`, coreSettings[`limits.${name}`], about));
   command
-    .option('--cluster', 'On a seeder: set the limits on Glance for all hosts, also after restarts')
-    .option('--reset', 'With --cluster: each host uses its configured limits again')
-    .option('--node <host>', 'On a seeder: another host')
+    .option('--cluster', 'On a seeder: set the Glance limits on all hosts, persistently')
+    .option('--reset', "With --cluster: restore each host's configured limits")
+    .option('--node <host>', 'On a seeder: apply to the given host instead')
     .addHelpText('after', examples('quarry limits', 'quarry limits --origin-rate 300MB/s --cluster'));
   cli.run(command, async ({ send, print, flags }, options: { cluster?: boolean; reset?: boolean; node?: string }) => {
     const change = Object.fromEntries(limitHelp.map(([name]) => [name, parseLimit(`limits.${name}`, flags())]));
     const { cluster: isClusterWide, reset: isReset, node } = options;
-    if (isReset && !isClusterWide) throw new CliError('CLI_BAD_ARGUMENT', '--reset needs --cluster');
+    if (isReset && !isClusterWide) throw new CliError('CLI_BAD_ARGUMENT', '--reset requires --cluster');
     const request = { ...change, isClusterWide, isReset, node };
     const isChange = Object.values(request).some((value) => value !== undefined);
     const now: Limits & { readonly cluster?: ClusterReport } = isChange
@@ -56,12 +56,12 @@ function addLimits(cli: Cli): void {
       : (await send(api.showStatus)).limits;
     await print(now, (summary, names) =>
       [
-        `sending    ${rateText(summary.uploadBytesPerSecond)}`,
-        `receiving  ${rateText(summary.downloadBytesPerSecond)}`,
-        `Glance     ${rateText(summary.originBytesPerSecond)}, ${summary.originReads ?? 'any number of'} reads`,
+        `upload     ${rateText(summary.uploadBytesPerSecond)}`,
+        `download   ${rateText(summary.downloadBytesPerSecond)}`,
+        `Glance     ${rateText(summary.originBytesPerSecond)}, ${summary.originReads ?? 'unlimited'} concurrent reads`,
         summary.cluster
           ? clusterLine(summary.cluster, names)
-          : 'These are the settings of one host. "quarry status --verbose" shows the limit on Glance for all hosts together.',
+          : 'These settings apply to one host. Run "quarry status --verbose" to see the cluster-wide Glance limit.',
       ].join('\n'),
     );
   });
@@ -84,14 +84,14 @@ const pauseCommands = [
   {
     name: 'pause',
     call: api.pause,
-    done: 'Paused: this host does not read from Glance.',
+    done: 'Paused: this host has stopped reading from Glance.',
     about: 'Stop reading from Glance until "quarry resume"',
   },
   {
     name: 'resume',
     call: api.resume,
-    done: 'Resumed: this host reads from Glance again.',
-    about: 'Read from Glance again after "quarry pause"',
+    done: 'Resumed: this host is reading from Glance again.',
+    about: 'Resume reading from Glance after "quarry pause"',
   },
 ];
 
@@ -100,7 +100,7 @@ function addPause(cli: Cli): void {
     const command = cli.program
       .command(name)
       .description(about)
-      .option('--node <host>', 'On a seeder: another host')
+      .option('--node <host>', 'On a seeder: apply to the given host instead')
       .addHelpText('after', examples(`quarry ${name}`, `quarry ${name} --node compute-7`));
     cli.run(command, async ({ send, terminal }, { node }: { node?: string }) =>
       terminal.result(await send(call, { node }), () => done),
@@ -120,12 +120,12 @@ function addBan(cli: Cli): void {
   const command = cli.program
     .command('ban')
     .alias('bans')
-    .argument('[host]', 'Host name, address, peer id or a part of it')
-    .description('Disconnect a host from the cluster, or list banned hosts')
-    .option('--reason <text>', 'Why, for other operators')
-    .option('--remove', 'End the ban')
-    .option('--cluster', 'On a seeder: expel the host from the whole cluster, and end all join tokens')
-    .option('--node <host>', 'On a seeder: make the change on another host')
+    .argument('[host]', 'Host name, address, or full or partial peer ID')
+    .description('Ban a host from the cluster, or list banned hosts')
+    .option('--reason <text>', 'Reason for the ban, shown to other operators')
+    .option('--remove', 'Lift the ban')
+    .option('--cluster', 'On a seeder: ban the host cluster-wide and revoke all join tokens')
+    .option('--node <host>', 'On a seeder: make the change on the given host instead')
     .addHelpText(
       'after',
       examples('quarry ban compute-7 --reason "broken disk" --cluster', 'quarry ban compute-7 --remove --cluster'),
@@ -134,7 +134,7 @@ function addBan(cli: Cli): void {
     const { reason = '', remove, cluster: isClusterWide, node } = flags;
     if (peer === undefined) return await print(await send(api.listBans), bansText);
     if (remove !== true && reason === '')
-      throw new CliError('CLI_BAD_ARGUMENT', '--reason is missing: say why the host is banned');
+      throw new CliError('CLI_BAD_ARGUMENT', '--reason is required: state why the host is being banned');
     const request = { peer, isClusterWide, node };
     const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
     const removed = done.wasBanned === false ? 'was not banned' : 'is no longer banned';
@@ -149,19 +149,19 @@ function addBan(cli: Cli): void {
 }
 
 function bansText(bans: readonly BannedPeer[], names: Names): string {
-  if (bans.length === 0) return 'No host is banned.';
+  if (bans.length === 0) return 'No hosts are banned.';
   const rows = bans.map(({ peer, host, sinceMs, reason }) => [
     names.host(peer) === peer ? (host ?? '') : names.host(peer),
     peer,
     new Date(sinceMs).toISOString().slice(0, 16),
     reason,
   ]);
-  return textTable(['host', 'peer id', 'since', 'reason'], rows);
+  return textTable(['host', 'peer ID', 'since', 'reason'], rows);
 }
 
 function clusterLine({ taken, notTaken }: ClusterReport, names: Names): string {
   const all = taken.length + notTaken.length;
   const refused = notTaken.map((peer) => names.host(peer)).join(', ');
-  const hint = notTaken.length === 0 ? '' : ` Not confirmed by ${refused}: look at their logs.`;
-  return `Applied by ${taken.length} of ${all} other hosts. Others follow when they connect.${hint}`;
+  const hint = notTaken.length === 0 ? '' : ` Not confirmed by ${refused}: check their logs.`;
+  return `Applied by ${taken.length} of ${all} other hosts. Offline hosts will apply it when they connect.${hint}`;
 }

@@ -55,7 +55,7 @@ export function createLiveControl(deps: LiveControlDeps) {
     if (settings.isBanned(parsePeerId(peer)))
       throw new ControlError(
         'CONTROL_BAD_REQUEST',
-        'the whole cluster has banned this host: add --cluster on a seeder',
+        'that host is banned cluster-wide: run the command on a seeder with --cluster',
       );
     const wasBanned = await banned.remove(peer);
     swarm.unban(parsePeerId(peer));
@@ -68,7 +68,7 @@ export function createLiveControl(deps: LiveControlDeps) {
     if (change.kind === 'ban' && change.peer !== self) await ban(change.peer, change.reason);
     await settings.keep(setting);
     if (change.kind === 'ban' && change.peer === self)
-      logger.error('an operator banned this host in the whole cluster', { reason: change.reason });
+      logger.error('an operator has banned this host cluster-wide', { reason: change.reason });
     if (change.kind === 'unban') await unban(change.peer);
     if (change.kind !== 'budget' && change.kind !== 'configuredBudget') return;
     const { budget } = settings;

@@ -61,13 +61,13 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     return summary();
   };
   const setPaused = async (isPaused: boolean, note: WorkOptions['note']): Promise<ControlSummary> => {
-    const message = isPaused ? 'paused: this host does not read from Glance' : 'resumed';
+    const message = isPaused ? 'paused reads from Glance' : 'resumed';
     const after = await setState({ isPaused }, note, message);
     swarm.setPaused(isPaused);
     return after;
   };
   const issue = async (change: SettingChange, options: AbortOptions): Promise<ClusterReport> => {
-    if (!deps.isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', '--cluster works only on a seeder');
+    if (!deps.isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', '--cluster can only be used on a seeder');
     const { taken, notTaken } = await swarm.issueSetting(change, options);
     return { taken, notTaken };
   };
@@ -93,16 +93,16 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     routeOf(api.pause, ({ note }) => setPaused(true, note)),
     routeOf(api.resume, ({ note }) => setPaused(false, note)),
     routeOf(api.drain, async ({ note, signal }) => {
-      await setState({ isDraining: true }, note, 'draining: this host takes no new images');
+      await setState({ isDraining: true }, note, 'draining: no longer accepting new images');
       return await drain({ signal });
     }),
     routeOf(api.previewDrain, ({ signal }) => deps.previewDrain({ signal })),
     routeOf(api.continueDrain, async ({ signal }) => {
-      if (!summary().isDraining) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not being drained');
+      if (!summary().isDraining) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not draining');
       return await drain({ signal });
     }),
     routeOf(api.undrain, ({ note }) =>
-      setState({ isDraining: false, removedPeer: undefined }, note, 'this host takes new images again'),
+      setState({ isDraining: false, removedPeer: undefined }, note, 'drain canceled: accepting new images again'),
     ),
     routeOf(api.listBans, () => banned.all),
     routeOf(api.ban, async ({ args, signal }) => {
@@ -141,13 +141,13 @@ function budgetChange({ isReset }: { readonly isReset?: unknown }, change: Limit
   if (change.uploadBytesPerSecond !== undefined || change.downloadBytesPerSecond !== undefined)
     throw new ControlError(
       'CONTROL_BAD_REQUEST',
-      'only the limits on reads from Glance can be set for the whole cluster. Set the upload and download rates on each host',
+      'only the limits on reads from Glance can be set cluster-wide. Set the upload and download rates on each host',
     );
   const isNamed = change.originBytesPerSecond !== undefined || change.originReads !== undefined;
   if ((isReset === true) === isNamed)
     throw new ControlError(
       'CONTROL_BAD_REQUEST',
-      'set new limits for the cluster (a rate, a number of reads), or reset them, but not both',
+      'specify either new cluster-wide limits (a rate or a number of reads) or a reset, but not both',
     );
   if (!isNamed) return { kind: 'configuredBudget' };
   const limitOf = (name: 'originBytesPerSecond' | 'originReads'): number =>
@@ -159,5 +159,5 @@ function reasonOf(args: { readonly reason?: unknown }): string {
   const reason = textOf(args, 'reason').toWellFormed();
   // oxlint-disable-next-line no-control-regex -- the pattern exists to reject control characters
   if (Buffer.byteLength(reason) <= MAX_REASON_BYTES && !/[\u0000-\u001f\u007f]/.test(reason)) return reason;
-  throw new ControlError('CONTROL_BAD_REQUEST', `"reason" must be one line of at most ${MAX_REASON_BYTES} bytes`);
+  throw new ControlError('CONTROL_BAD_REQUEST', `"reason" must be a single line of at most ${MAX_REASON_BYTES} bytes`);
 }

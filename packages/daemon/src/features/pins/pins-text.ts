@@ -20,12 +20,12 @@ export function pinsText(report: PinsReport & { readonly absent: readonly Absent
   const groups = [...Map.groupBy(sorted, ({ owner, image }) => `${owner} ${image}`).values()];
   const rows = groups.slice(0, MAX_ROWS).map((group) => rowOf(group, names));
   const lines = [
-    rows.length > 0 ? textTable(['image', 'owner', 'hosts', 'progress', 'ends', ''], rows) : 'No image is pinned.',
+    rows.length > 0 ? textTable(['image', 'owner', 'hosts', 'progress', 'expires', ''], rows) : 'No images are pinned.',
   ];
-  if (groups.length > MAX_ROWS) lines.push(`And ${groups.length - MAX_ROWS} more. --json lists all.`);
+  if (groups.length > MAX_ROWS) lines.push(`And ${groups.length - MAX_ROWS} more. Use --json to list them all.`);
   if (unreachable.length > 0)
-    lines.push(`These hosts did not answer: ${unreachable.map((peer) => names.host(peer)).join(', ')}`);
-  if (absent.length > 0) lines.push(`These hosts are not connected, and may have pins too: ${absentHostsText(absent)}`);
+    lines.push(`These hosts did not respond: ${unreachable.map((peer) => names.host(peer)).join(', ')}`);
+  if (absent.length > 0) lines.push(`These hosts are offline and may also have pins: ${absentHostsText(absent)}`);
   return lines.join('\n');
 }
 
@@ -35,7 +35,7 @@ function rowOf(group: readonly ListedPin[], names: Names): string[] {
   const requesters = new Set(group.flatMap(({ requester }) => (requester === '' ? [] : names.host(requester))));
   const failure = group.find(({ state, isPartial }) => state === 'failed' || isPartial);
   const remarks = [
-    requesters.size > 0 ? `for ${hostsText([...requesters].sort())}` : undefined,
+    requesters.size > 0 ? `requested by ${hostsText([...requesters].sort())}` : undefined,
     failure && `${names.host(failure.host)}: ${failure.reason}`,
   ];
   // Users choose their own instance names, so snapshots often have the same name. The ID prefix tells them apart.
@@ -49,9 +49,9 @@ function hostsText(hosts: readonly string[]): string {
 
 function progressText(group: readonly ListedPin[]): string {
   const wantedBytes = Math.max(...group.map((pin) => pin.wantedBytes));
-  if (wantedBytes === 0) return group.every(({ state }) => state === 'complete') ? '100 %' : 'begins';
+  if (wantedBytes === 0) return group.every(({ state }) => state === 'complete') ? '100%' : 'starting';
   const presentBytes = group.reduce((sum, pin) => sum + pin.presentBytes, 0);
-  return `${Math.floor((100 * presentBytes) / (wantedBytes * group.length))} % of ${formatBytes(wantedBytes)}`;
+  return `${Math.floor((100 * presentBytes) / (wantedBytes * group.length))}% of ${formatBytes(wantedBytes)}`;
 }
 
 /** The pins in one row can come from different requests and expire at different times. */
@@ -59,10 +59,10 @@ function endText(group: readonly ListedPin[]): string {
   const ends = group.map(({ untilMs }) => untilMs ?? Infinity);
   const first = timeText(Math.min(...ends));
   const last = timeText(Math.max(...ends));
-  return first === last ? last : `first ${first}, last ${last}`;
+  return first === last ? last : `earliest ${first}, latest ${last}`;
 }
 
 function timeText(untilMs: number): string {
   const end = new Date(untilMs);
-  return Number.isNaN(end.getTime()) ? 'with the image' : `${end.toISOString().slice(0, 16)}Z`;
+  return Number.isNaN(end.getTime()) ? 'on image deletion' : `${end.toISOString().slice(0, 16)}Z`;
 }

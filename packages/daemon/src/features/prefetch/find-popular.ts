@@ -31,9 +31,15 @@ export async function findPopular(
   { signal }: Abortable,
 ): Promise<PopularReport> {
   if (self.role !== 'seeder')
-    throw new DaemonError('DAEMON_BAD_REQUEST', 'a node knows only its own requests. Run this command on a seeder');
+    throw new DaemonError(
+      'DAEMON_BAD_REQUEST',
+      'a node only knows about its own requests. Run this command on a seeder',
+    );
   if (!origin)
-    throw new DaemonError('DAEMON_BAD_REQUEST', 'this seeder cannot check which images are public. Set its [origin]');
+    throw new DaemonError(
+      'DAEMON_BAD_REQUEST',
+      'this seeder cannot determine which images are public. Configure its [origin] section',
+    );
   const { unreachable } = await demand.refresh({ signal });
   const ownRecords = await Array.fromAsync(catalog.listRecords({ signal }));
   const records = Map.groupBy([...ownRecords, ...(await swarm.listRecords({ signal }))], ({ ref }) => ref);

@@ -28,5 +28,8 @@ export async function findShelved(
   for (const { image, unready } of (await shelved.readiness())?.forecasts ?? [])
     if (unready?.reason === 'old') ids.delete(image);
   if (ids.size > 0) return [...ids].sort();
-  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', 'no recent image is called "*-shelved". Run the command on a seeder');
+  throw new DaemonError(
+    'DAEMON_IMAGE_NOT_FOUND',
+    'no recent image has a name matching "*-shelved". Run the command on a seeder',
+  );
 }

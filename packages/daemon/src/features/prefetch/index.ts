@@ -83,7 +83,7 @@ function requestOf(args: CallRequest<PrefetchRequest>['args']): PrefetchRequest 
 
 function countOf(args: { readonly count?: unknown }): number {
   const count = limitOf(args, 'count', Number.isSafeInteger);
-  if (!count) throw new ControlError('CONTROL_BAD_REQUEST', '"count" must be a whole number from 1');
+  if (!count) throw new ControlError('CONTROL_BAD_REQUEST', '"count" must be a positive integer');
   return count;
 }
 
@@ -100,13 +100,13 @@ const EMPTY_REPORT: PrefetchReport = { state: 'complete', nodes: [], coverage: [
 
 function addCommands(cli: Cli): void {
   const command = addBatchOptions(cli.program.command('prefetch'))
-    .description('Copy images to hosts in advance, and pin them there')
-    .option('--popular <number>', 'On a seeder: use this number of the most requested public images')
-    .option('--percent <number>', 'Copy to this part of the hosts of each zone', '100')
-    .option('--replicas <number>', 'Copy to at most this number of hosts in each zone')
-    .option('--for <duration>', 'Time until the pins end. It never shortens a pin', '7d')
-    .option('--detach', 'Do not wait for the copies. "quarry pin" shows their progress')
-    .option('--remove', 'End the pins, and stop their downloads')
+    .description('Download images to hosts in advance and pin them there')
+    .option('--popular <number>', 'On a seeder: select this many of the most requested public images')
+    .option('--percent <number>', 'Percentage of the hosts in each zone to prefetch to', '100')
+    .option('--replicas <number>', 'Maximum number of hosts in each zone to prefetch to')
+    .option('--for <duration>', 'How long the pins last; never shortens an existing pin', '7d')
+    .option('--detach', 'Do not wait for the downloads; "quarry pin" shows their progress')
+    .option('--remove', 'Remove the pins and cancel their downloads')
     .addHelpText(
       'after',
       examples(
@@ -120,14 +120,17 @@ function addCommands(cli: Cli): void {
     const { send, print } = session;
     const images = await chosenImages(send, flags, args);
     if (images.length === 0)
-      throw new CliError('CLI_BAD_ARGUMENT', 'name an image, or use --popular. "quarry pin" lists earlier prefetches');
+      throw new CliError(
+        'CLI_BAD_ARGUMENT',
+        'specify an image, or use --popular. Run "quarry pin" to list earlier prefetches',
+      );
     const request = { ...(await readTargets(send, flags)), images };
     if (flags.remove) {
       const { unconfirmed } = await send(removePrefetch, request);
       const absent = (await findAbsentHosts(send)).filter((host) => mayBeMeant(host, flags));
       await print({ unconfirmed, absent }, removalText);
       if (unconfirmed.length + absent.length > 0)
-        throw new CliError('CLI_INCOMPLETE', 'some hosts may still have their pins. Repeat the command later');
+        throw new CliError('CLI_INCOMPLETE', 'some hosts may still hold their pins. Run the command again later');
       return;
     }
     const report = await send(startPrefetch, { ...request, watch: flags.detach !== true });
@@ -140,11 +143,14 @@ function addCommands(cli: Cli): void {
 function popularCountOf({ popular = '', images, shelved, remove }: PrefetchFlags, args: readonly string[]): number {
   const count = countOption('--popular', popular);
   if (args.length > 0 || images || shelved)
-    throw new CliError('CLI_BAD_ARGUMENT', '--popular chooses the images. Prefetch other images in a second command');
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      '--popular cannot be combined with other images. Prefetch those with a separate command',
+    );
   if (remove)
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      '--remove needs the names of images, not --popular. "quarry pin" lists them',
+      '--remove requires image names and cannot be used with --popular. Run "quarry pin" to list the pinned images',
     );
   return count;
 }
@@ -180,7 +186,7 @@ function failIfIncomplete({ nodes }: PrefetchReport): void {
   if (missed > 0)
     throw new CliError(
       'CLI_INCOMPLETE',
-      `${missed} of ${nodes.length} copies are incomplete. Repeat the command to try again`,
+      `${missed} of ${nodes.length} replicas are incomplete. Run the command again to retry`,
     );
 }
 
@@ -200,10 +206,10 @@ function removalText(
 ): string {
   const lines = [
     unconfirmed.length === 0
-      ? 'The pins have ended on the connected hosts, which evict the images when their caches are full.'
-      : `These hosts did not answer, or do not trust this one: ${unconfirmed.map((peer) => names.host(peer)).join(', ')}`,
+      ? 'Removed the pins from the connected hosts, which will evict the images when their caches are full.'
+      : `These hosts did not respond, or do not trust this host: ${unconfirmed.map((peer) => names.host(peer)).join(', ')}`,
   ];
-  if (absent.length > 0) lines.push(`These hosts are not connected, and keep their pins: ${absentHostsText(absent)}`);
+  if (absent.length > 0) lines.push(`These hosts are offline and still hold their pins: ${absentHostsText(absent)}`);
   return lines.join('\n');
 }
 
@@ -218,20 +224,20 @@ function prefetchText({ state, nodes, coverage }: PrefetchReport, names: Names):
   ]);
   return [
     `prefetch: ${state}`,
-    textTable(['image', 'zone', 'host', 'state', 'copied', ''], rows),
+    textTable(['image', 'zone', 'host', 'state', 'cached', ''], rows),
     ...coverage.map((one) => coverageText(one, names)),
   ].join('\n');
 }
 
 function coverageText({ image, all, zones, copies }: Coverage, names: Names): string {
   const byZone = Object.entries(zones).map(([zone, part]) => `${zone} ${percent(part)}`);
-  const selected = `${names.image(image)}: ${percent(all)} is on the selected hosts (${byZone.join(', ')})`;
+  const selected = `${names.image(image)}: ${percent(all)} cached on the selected hosts (${byZone.join(', ')})`;
   if (copies === null) return selected;
-  if (copies === 0) return `${selected}. Some of it is on no compute host: keep a seeder running`;
-  return `${selected}. Each part is on at least ${counted(copies, 'compute host')}`;
+  if (copies === 0) return `${selected}. Some chunks are not on any compute host, so keep a seeder running`;
+  return `${selected}. Every chunk is on at least ${counted(copies, 'compute host')}`;
 }
 
 /** Rounds down, so that 100.0% always means complete. */
 function percent(part: number): string {
-  return `${(Math.floor(part * 1000) / 10).toFixed(1)} %`;
+  return `${(Math.floor(part * 1000) / 10).toFixed(1)}%`;
 }

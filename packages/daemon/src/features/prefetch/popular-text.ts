@@ -21,20 +21,20 @@ export function popularText(
 ): string {
   const parts = [
     taken.length > 0
-      ? `The most requested public images:\n${textTable(HEADINGS, taken.map(rowOf))}`
-      : 'No public image is popular yet, so there is nothing to prefetch.',
+      ? `Most requested public images:\n${textTable(HEADINGS, taken.map(rowOf))}`
+      : 'No public images are popular yet, so there is nothing to prefetch.',
   ];
   if (unsigned.length > 0) parts.push(unsignedText(unsigned));
   if (ofProjects.length > 0) parts.push(projectsText(ofProjects));
   const missing = [...unreachable.map((peer) => names.host(peer)), ...absent.map((host) => absentHostsText([host]))];
   if (missing.length > 0)
-    parts.push(`These hosts did not answer, so their requests may be missing: ${missing.join(', ')}`);
+    parts.push(`These hosts did not respond, so their requests may not be counted: ${missing.join(', ')}`);
   return parts.join('\n\n');
 }
 
 function unsignedText(images: readonly PopularImage[]): string {
   return [
-    'Skipped, because no seeder has signed them as public images. "quarry watch --stage skipped" may show why:',
+    'Skipped because no seeder has signed them as public images ("quarry watch --stage skipped" may show why):',
     textTable(HEADINGS, images.map(rowOf)),
   ].join('\n');
 }
@@ -42,9 +42,9 @@ function unsignedText(images: readonly PopularImage[]): string {
 function projectsText(images: readonly PopularImage[]): string {
   const rows = images.map((image) => [...rowOf(image), image.project ?? '']);
   return [
-    'The most requested snapshots and images of projects. They are not public, so they are not prefetched:',
+    'Most requested snapshots and project images (not prefetched, because they are not public):',
     textTable([...HEADINGS, 'project'], rows),
-    'To prefetch one, run "quarry prefetch ID --hosts HOST,HOST".',
+    'To prefetch one of them, run "quarry prefetch ID --hosts HOST,HOST".',
   ].join('\n');
 }
 

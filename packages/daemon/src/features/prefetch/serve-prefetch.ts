@@ -41,7 +41,7 @@ export function createPrefetch(deps: PrefetchDeps) {
       return await counting.run(() => countNodesWith(deps, manifest, { signal }), { signal });
     } catch (error) {
       signal.throwIfAborted();
-      logger.debug('cannot count the copies of an image', { image, error });
+      logger.debug("cannot count an image's replicas", { image, error });
       return null;
     }
   };
@@ -147,7 +147,7 @@ async function findTasks(
   const named = new Set(request.nodes.filter(isName).map((host) => findMember(host, certified)));
   const nodes = members.filter(({ role }) => role === 'node');
   if (nodes.length === 0)
-    throw new DaemonError('DAEMON_NO_NODES', 'no other compute host is connected', { canRetry: true });
+    throw new DaemonError('DAEMON_NO_NODES', 'no other compute hosts are connected', { canRetry: true });
   return [...found.values()].flatMap((record) => {
     const { chosen, unknown } = chooseHosts(members, targets, record.ref);
     if (unknown.length > 0) {

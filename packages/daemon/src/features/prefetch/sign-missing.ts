@@ -39,8 +39,8 @@ export async function signMissing(
       refusals.push(`${image}: ${messageOf(error)}`);
     }
   }
-  const others = images.length > 0 ? `. The prefetch has run for the other ${images.length}` : '';
-  const message = `no seeder reads ${counted(refusals.length, 'image')}, such as ${refusals[0]}${others}`;
+  const others = images.length > 0 ? `. The prefetch ran for the other ${images.length}` : '';
+  const message = `the seeders refused to read ${counted(refusals.length, 'image')}, for example ${refusals[0]}${others}`;
   return { images, failure: refusals.length > 0 ? new DaemonError('DAEMON_IMAGE_NOT_FOUND', message) : undefined };
 }
 
@@ -62,7 +62,10 @@ async function signIfMissing(
     if (!described?.hash) throw error;
     const { ref, imageBytes, hash, dedupScope } = described;
     if (dedupScope !== publicScope && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))
-      throw new DaemonError('DAEMON_BAD_REQUEST', `the group of ${ref} is unknown. Name its hosts with --hosts`);
+      throw new DaemonError(
+        'DAEMON_BAD_REQUEST',
+        `the host group of ${ref} is unknown. Specify the hosts by name with --hosts`,
+      );
     await swarm.awaitSignature({ ref, imageBytes, hash }, { stallMs, awaitsRawImage: true, isPrefetch: true, signal });
     return true;
   }

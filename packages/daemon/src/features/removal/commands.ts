@@ -28,21 +28,23 @@ export async function refuseDependents(session: Session, { isOnlyFiles }: { read
   const instancesPaths = [...new Set([resolve(novaSectionOf(session.config()).instancesPath), ...served])];
   const lines = [
     ...[...new Set((await Promise.all(instancesPaths.map(findLazyInstances))).flat())].map(
-      (instance) => `instance ${instance}: its base file is not complete. "quarry drain" waits for it`,
+      (instance) => `instance ${instance}: its base file is incomplete. Run "quarry drain" to wait for it`,
     ),
     ...(await findLazyReaders(instancesPaths.map(novaLazyDirectory))).open.map(
-      (reader) => `${reader}: it reads through quarry-fuse. Stop, hard-reboot or migrate it`,
+      (reader) => `${reader}: reading through quarry-fuse. Stop, hard-reboot or migrate it`,
     ),
   ];
   if (!isOnlyFiles) {
     lines.push(...(await findNovaUse({ config: session.config(), clock: session.clock, root: '/' }, session)));
     const status = await findStatus(session);
     for (const host of status?.lazyHosts ?? [])
-      lines.push(`host ${host}: its lazy files need this seeder. Run "quarry drain" there`);
+      lines.push(`host ${host}: its lazy files depend on this seeder. Run "quarry drain" on that host`);
     for (const host of status ? [] : await findSavedLazyHosts(session))
-      lines.push(`host ${host}: its lazy files needed this seeder when it stopped. Start the seeder, and try again`);
+      lines.push(
+        `host ${host}: its lazy files depended on this seeder when the seeder stopped. Start the seeder and try again`,
+      );
   }
-  if (lines.length > 0) throw new CliError('CLI_IN_USE', 'Quarry is still needed on this host', { details: { lines } });
+  if (lines.length > 0) throw new CliError('CLI_IN_USE', 'Quarry is still in use on this host', { details: { lines } });
 }
 
 /**
@@ -55,13 +57,13 @@ export async function removeImages(session: Session): Promise<void> {
   const instancesPath = resolve(novaSectionOf(config).instancesPath);
   await refuseDependents(session, { isOnlyFiles: false });
   if ((await findStatus(session)) || (await listMountPoints()).length > 0)
-    throw new CliError('CLI_IN_USE', 'Quarry still runs. Stop its services, and unmount _base/quarry/lazy');
+    throw new CliError('CLI_IN_USE', 'Quarry is still running. Stop its services and unmount _base/quarry/lazy');
   const cache = join(dataDirectory, 'cache');
   const earlierPaths = (await readImageDirectories(cache)).flatMap(instancesPathOf);
   for (const path of new Set([instancesPath, ...earlierPaths])) {
     // A previously used path can be a stale copy of Nova's directory, so its disks do not block the removal.
     if ((await findLazyInstances(path)).length > 0)
-      session.terminal.note(`${novaLazyDirectory(path)} stays, because disks in ${path} need its files.`);
+      session.terminal.note(`Keeping ${novaLazyDirectory(path)}, because disks in ${path} depend on its files.`);
     else if (await exists(path)) await asOwnerOf(path, () => removeOwnFiles(path));
   }
   if (await exists(join(cache, 'FORMAT')))
@@ -72,7 +74,7 @@ export async function removeImages(session: Session): Promise<void> {
       const names = (await readdir(cache)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');
       for (const name of names) await rm(join(cache, name), { recursive: true, force: true });
     });
-  session.terminal.result({ dataDirectory }, () => `No images are left in ${dataDirectory}.`);
+  session.terminal.result({ dataDirectory }, () => `No images remain in ${dataDirectory}.`);
 }
 
 /**

@@ -34,12 +34,14 @@ export async function findNovaUse(
     const name = valueOf('api_servers') === '' ? 'endpoint_override' : 'api_servers';
     if ((await Promise.all(valueOf(name).split(',').map(leadsToGateway))).includes(true))
       lines.add(
-        `Nova uses the gateway. Remove "${name} = ${valueOf(name)}" from [glance] in nova.conf, and restart nova-compute`,
+        `Nova is using the gateway. Remove "${name} = ${valueOf(name)}" from the [glance] section of nova.conf, and restart nova-compute`,
       );
   }
   if (lines.size > 0 || !gateway) return [...lines];
   for (const process of processes)
     if (await hasNewerSettings(root, process))
-      return ['Nova may still use the gateway, because nova.conf has changed since its start. Restart nova-compute'];
+      return [
+        'Nova may still be using the gateway, because nova.conf has changed since nova-compute started. Restart nova-compute',
+      ];
   return [];
 }

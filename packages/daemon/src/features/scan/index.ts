@@ -36,14 +36,14 @@ export const scan: Feature = { name: 'scan', addCommands };
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('scan')
-    .argument('[what...]', 'Image files or directories; with --origin, ids of images')
-    .description('Estimate what Quarry would save, without a daemon')
-    .option('--sample <percent>', 'Read only this part of the images, chosen at random', '100%')
-    .option('--rate <rate>', 'Maximum read speed, such as 200MiB/s', 'unlimited')
-    .option('--storm <unshelves>', 'Also estimate the time for this number of unshelves at once')
-    .option('--hosts <number>', 'Number of hosts for --storm (default: one for each unshelve)')
-    .option('--link <rate>', 'Speed of each host’s link for --storm', '10Gbit/s')
-    .option('--origin-link <rate>', 'Speed of the link of the store for --storm', '10Gbit/s')
+    .argument('[what...]', 'Image files or directories, or image IDs with --origin')
+    .description("Estimate Quarry's savings for a set of images, without a daemon")
+    .option('--sample <percent>', 'Read only this percentage of the images, chosen at random', '100%')
+    .option('--rate <rate>', 'Maximum read rate, such as 200MiB/s', 'unlimited')
+    .option('--storm <unshelves>', 'Also estimate the time for this many concurrent unshelves')
+    .option('--hosts <number>', 'Number of hosts for --storm (default: one per unshelve)')
+    .option('--link <rate>', 'Link speed of each host for --storm', '10Gbit/s')
+    .option('--origin-link <rate>', 'Link speed of the Glance store for --storm', '10Gbit/s')
     .addHelpText(
       'after',
       examples(
@@ -64,14 +64,14 @@ async function runScan(session: Session, flags: ScanFlags, what: readonly string
   const config = session.config();
   const isOrigin = config.origin.kind !== 'none';
   if (!isOrigin && what.length === 0)
-    throw new CliError('CLI_BAD_ARGUMENT', 'name files or directories of images, or an origin with --origin');
+    throw new CliError('CLI_BAD_ARGUMENT', 'specify image files or directories, or an origin with --origin');
   const paths = isOrigin ? what : await existingPaths(what);
   const { withImages } = await import('../../node/image-sources.ts');
   const { estimateStorm, scanImages } = await import('@quarry/dedup');
   const skipped = createSkippedItems(({ name, reason }) => terminal.note(`skipped ${name}: ${reason}`));
   const report = await withImages(config, paths, signal, skipped, async (sources, deps) => {
     if (sources.length === 0)
-      throw new CliError('CLI_BAD_ARGUMENT', 'found no image to scan. Check the names, or the settings of the origin');
+      throw new CliError('CLI_BAD_ARGUMENT', 'no images found to scan. Check the names or the origin settings');
     session.stopLater(REPORT_MS);
     return scanImages(deps, sources, {
       ...options,
@@ -88,7 +88,7 @@ async function runScan(session: Session, flags: ScanFlags, what: readonly string
 function stormPlanOf({ storm, hosts, link, originLink }: ScanFlags): StormPlan | undefined {
   if (storm === undefined) {
     if (hosts === undefined) return undefined;
-    throw new CliError('CLI_BAD_ARGUMENT', '--hosts needs --storm');
+    throw new CliError('CLI_BAD_ARGUMENT', '--hosts requires --storm');
   }
   const unshelves = countOption('--storm', storm);
   return {

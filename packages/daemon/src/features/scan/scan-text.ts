@@ -21,15 +21,14 @@ function readText(
   const rate = formatRate(readBytes / Math.max(seconds, 0.001));
   const lines = [
     `${isStopped ? 'stopped: ' : ''}read ${read} of ${found} images, ${formatBytes(readBytes)} of ${formatBytes(foundBytes)}, in ${formatDuration(seconds * 1000)} (${rate})`,
-    `${percent(report.zeroBytes, readBytes)} are zeros, which Quarry neither stores nor sends. The rest is ${chunks} chunks`,
+    `${percent(report.zeroBytes, readBytes)} of the data is zeros, which Quarry neither stores nor transfers. The rest is ${chunks} chunks`,
   ];
-  if (read < found && chosen === found && !isStopped)
-    lines.push('the figures do not include images that could not be read');
+  if (read < found && chosen === found && !isStopped) lines.push('the results exclude images that could not be read');
   else if (read < found)
-    lines.push('only a random selection of images was read, so figures for all images are a range');
+    lines.push('only a random sample of the images was read, so results for all images are given as a range');
   if (report.keptOneIn > 1)
     lines.push(
-      `only one chunk in ${report.keptOneIn} fitted into memory, so the unique size may differ by ${percent(report.uniqueBytesError, report.uniqueBytes)} (95 %)`,
+      `only 1 in ${report.keptOneIn} chunks fit in memory, so the unique size has a margin of error of ${percent(report.uniqueBytesError, report.uniqueBytes)} (95% confidence)`,
     );
   return lines.join('\n');
 }
@@ -61,7 +60,7 @@ function dedupText({ scopes, uniqueBytes, readBytes, zeroBytes, ...report }: Sca
     lines.push(`all ${report.images.found} images: ${between(report.allUniqueBytes)} unique`);
   if (report.behindBordersBytes > 0)
     lines.push(
-      `${formatBytes(report.behindBordersBytes)} are stored more than once, because private images share only public data`,
+      `${formatBytes(report.behindBordersBytes)} is stored more than once, because private images share only public data across dedup scopes`,
     );
   return lines.join('\n');
 }
@@ -72,11 +71,11 @@ function stormText({ unshelves, hosts, today, cold, baseCached, ...links }: Stor
     formatBytes(storeBytes),
     formatDuration(seconds * 1000),
   ];
-  const rows = [row('today', today), row('Quarry, cold', cold), row('Quarry, base cached', baseCached)];
+  const rows = [row('without Quarry', today), row('Quarry, cold cache', cold), row('Quarry, base cached', baseCached)];
   const { linkBytesPerSecond, originBytesPerSecond } = links;
   return [
-    `${unshelves} unshelves at once on ${hosts} hosts with ${formatRate(linkBytesPerSecond)} each. The link of the store has ${formatRate(originBytesPerSecond)}`,
-    textTable(['', 'read from the store', 'time on these links'], rows),
+    `${unshelves} concurrent unshelves on ${hosts} hosts with ${formatRate(linkBytesPerSecond)} each, and a Glance store link of ${formatRate(originBytesPerSecond)}`,
+    textTable(['', 'read from store', 'transfer time'], rows),
   ].join('\n');
 }
 
@@ -91,9 +90,9 @@ function between({ least, most }: ScanReport['allUniqueBytes']): string {
 }
 
 function times(bytes: number, unique: number): string {
-  return unique === 0 ? '-' : `${(bytes / unique).toFixed(2)} x`;
+  return unique === 0 ? '-' : `${(bytes / unique).toFixed(2)}x`;
 }
 
 function percent(part: number, whole: number): string {
-  return whole === 0 ? '0 %' : `${((100 * part) / whole).toFixed(1)} %`;
+  return whole === 0 ? '0%' : `${((100 * part) / whole).toFixed(1)}%`;
 }

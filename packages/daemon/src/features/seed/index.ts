@@ -34,14 +34,12 @@ async function open(node: Node): Promise<void> {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('seed')
-    .argument('[what...]', 'Image files or directories; with --origin, ids of images')
-    .description('Run the daemon next to the store, and share its images')
+    .argument('[what...]', 'Image files or directories, or image IDs with --origin')
+    .description('Run the seeder daemon next to the Glance store and share its images')
     .addHelpText('after', examples('quarry seed -c /etc/quarry/seeder.toml', 'quarry seed /srv/public-images'))
     .addHelpText(
       'after',
-      `
-Every host of the cluster can read the files that you name, without a token. So Quarry refuses the
-files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml (docs/install.md).`,
+      "\nEvery host in the cluster can read the specified files without a token, so Quarry rejects\nGlance's and Nova's files. To seed Glance images, set [origin] in seeder.toml (docs/install.md).",
     );
   cli.run(command, (session, _flags, what) => runSeeder(session, what), {
     hasAllSettings: true,
@@ -83,13 +81,13 @@ async function seedAtStart(
       );
   const hint =
     paths.length === 0 && config.origin.kind === 'none'
-      ? 'nothing seeded: name image files or directories, or set [origin] and [watch] in the configuration'
-      : 'nothing seeded: no image was found. The log names what was skipped';
+      ? 'nothing was seeded: specify image files or directories, or set [origin] and [watch] in the configuration'
+      : 'nothing was seeded: no images were found. See the log for anything that was skipped';
   terminal.result({ event: 'seeded', ...report }, (displayed) => seededText(displayed) || (isWatchOnly ? '' : hint));
   if (report.images.length === 0 && report.failures.length > 0) {
     throw new CliError(
       'CLI_INCOMPLETE',
-      `no image was seeded (${report.failures.length} failed). The first error: ${report.failures[0]?.message}`,
+      `no images were seeded (${report.failures.length} failed). First error: ${report.failures[0]?.message}`,
     );
   }
 }
@@ -111,7 +109,7 @@ function seededText({ images, failures }: SeedReport): string {
     (image) =>
       `seeded ${[image.name, shortId(image)].join(' ').trim()}: ${formatBytes(image.imageBytes)}, ${formatBytes(image.newBytes)} new, ${formatDuration(image.durationMs)}`,
   );
-  return [...seeded, ...failures.map(({ image, message }) => `not seeded ${image}: ${message}`)].join('\n');
+  return [...seeded, ...failures.map(({ image, message }) => `failed to seed ${image}: ${message}`)].join('\n');
 }
 
 /** The join token is a secret, so it is printed only to a terminal and never to the journal or a pipe. */

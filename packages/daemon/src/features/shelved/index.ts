@@ -19,12 +19,13 @@ async function open(node: Node): Promise<void> {
   const isSeeder = disk.self.role === 'seeder';
   const readiness = () => images.shelved.readiness();
   node.serve(showShelved, async () => {
-    if (!isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
+    if (!isSeeder)
+      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not a seeder: run this command on a seeder');
     const counted = await readiness();
     if (counted) return { snapshots: counted.forecasts };
     throw new ControlError(
       'CONTROL_BAD_REQUEST',
-      'this seeder has not counted the shelved snapshots yet. Try again in a minute, and check that its origin is Glance',
+      'this seeder has not evaluated the shelved snapshots yet. Try again in a minute, and check that its origin is Glance',
     );
   });
   if (!isSeeder) return;
@@ -40,8 +41,8 @@ async function open(node: Node): Promise<void> {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('shelved')
-    .description('On a seeder: list the shelved snapshots that are not ready, and why')
-    .option('--all', 'Also list the ready snapshots. --json always has all')
+    .description('List shelved snapshots that are not ready, with the reason (on a seeder)')
+    .option('--all', 'Also list ready snapshots (--json always includes them)')
     .addHelpText('after', examples('quarry shelved', 'quarry shelved --all'));
   cli.run(command, async ({ send, terminal }, { all = false }: { readonly all?: boolean }) => {
     terminal.result(await send(showShelved), ({ snapshots }) => shelvedText(snapshots, { listsAll: all }));

@@ -38,9 +38,9 @@ interface HistoryDeps {
 export async function openReadinessHistory(deps: HistoryDeps, lifecycle: Lifecycle): Promise<() => ShelvedHistory> {
   const { clock, logger } = deps;
   const path = join(deps.directory, 'shelved-history.json');
-  const logLoss = (details: object): void => logger.warn('the history of ready snapshots is lost', { ...details });
+  const logLoss = (details: object): void => logger.warn('lost the snapshot readiness history', { ...details });
   let samples: readonly ShelvedSample[] = (await readSaved(path, parseSamples, logLoss)) ?? [];
-  const save = createSaver(deps, lifecycle, { path, what: 'the history of ready snapshots', content: () => samples });
+  const save = createSaver(deps, lifecycle, { path, what: 'snapshot readiness history', content: () => samples });
 
   const takeSample = async (): Promise<void> => {
     cancel = clock.after(EVERY_MS, () => void takeSample());
@@ -54,6 +54,6 @@ export async function openReadinessHistory(deps: HistoryDeps, lifecycle: Lifecyc
     save();
   };
   let cancel = clock.after(EVERY_MS, () => void takeSample());
-  lifecycle.onClose('the samples of ready snapshots', () => cancel());
+  lifecycle.onClose('snapshot readiness sampling', () => cancel());
   return () => ({ everyMs: EVERY_MS, samples });
 }

@@ -10,13 +10,13 @@ const MINUTE_MS = 60_000;
 
 /** Lists the oldest snapshots first, so that the newest ones and the suggested fixes remain on the screen. */
 export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }: { listsAll: boolean }): string {
-  if (snapshots.length === 0) return 'This seeder knows no shelved snapshots.';
+  if (snapshots.length === 0) return 'This seeder does not know of any shelved snapshots.';
   const unready = snapshots.filter((snapshot) => snapshot.unready);
   const rows = (listsAll ? snapshots : unready).toSorted((a, b) => b.ageMs - a.ageMs).map(rowOf);
-  const table = textTable(['name', 'id', 'age', 'state', 'from the store', 'detail'], rows);
+  const table = textTable(['name', 'id', 'age', 'state', 'from store', 'detail'], rows);
   return [
     ...(rows.length > 0 ? [table, ''] : []),
-    `${snapshots.length - unready.length} of ${counted(snapshots.length, 'snapshot')} can be unshelved without the store.`,
+    `${snapshots.length - unready.length} of ${counted(snapshots.length, 'snapshot')} can be unshelved without reading from the Glance store.`,
     ...reasonLines(summarizeReasons(snapshots)).flatMap((line) => wrap(line, WIDTH)),
   ].join('\n');
 }

@@ -11,7 +11,7 @@ export const standby: Feature = { name: 'standby', addCommands };
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('standby')
-    .description("Pass Nova's requests on to Glance while the node of this host is down")
+    .description("Forward Nova's requests to Glance while this host's node daemon is down")
     .option('--hide-disks', HIDE_DISKS_HELP)
     .addHelpText('after', examples('systemctl enable --now quarry-standby', 'quarry standby'));
   const run = async (session: Session, flags: { readonly hideDisks?: true }): Promise<void> => {

@@ -29,7 +29,7 @@ function findInstancesPath(session: Session, catalogue: SettingCatalog, logger: 
   try {
     return novaSectionOf(session.config()).instancesPath;
   } catch (error) {
-    logger.warn('the configuration is wrong, so the standby hides only the usual directory of instances', { error });
+    logger.warn('invalid configuration; the standby hides only the default instances directory', { error });
     return String(catalogue.get(novaKeyOf('instancesPath'))?.default);
   }
 }
@@ -43,7 +43,7 @@ async function serveUntilOutdated({ clock, signal, stopLater }: Session, logger:
   let isOutdated = false;
   process.on('SIGHUP', () => (isOutdated = true));
   process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
-    logger.error('a task failed unexpectedly. The standby continues', { error });
+    logger.error('a task failed unexpectedly; the standby keeps running', { error });
   });
   const { startStandby } = await import('../../gateway/standby.ts');
   const standby = await startStandby({ clock, logger });

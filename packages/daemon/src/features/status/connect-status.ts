@@ -84,7 +84,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
   const members = hosts.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host }));
   const incompatible = network.incompatible().map(({ peer, protocol }) => {
     const name = names.get(peer) || network.hostOf(peer) || peer;
-    const message = `${name} runs an incompatible version of Quarry: it does not speak ${protocol}. Upgrade the older host`;
+    const message = `${name} runs an incompatible version of Quarry that does not support ${protocol}. Upgrade the host with the older version`;
     return { topic: 'incompatible', message };
   });
   const isolationReason = hosts.length === 0 ? images.isolationReason() : undefined;

@@ -31,10 +31,10 @@ export const hostStatus: Feature = {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('status')
-    .description('show the health of this host, what it does now, and what it saved today')
-    .option('--watch', 'update it every second, until Ctrl-C')
-    .option('--verbose', 'also show addresses, limits and the other hosts')
-    .option('--metrics', 'show Prometheus metrics instead')
+    .description("Show this host's health, current activity and today's savings")
+    .option('--watch', 'Refresh every second until Ctrl-C')
+    .option('--verbose', 'Also show addresses, limits and the other hosts')
+    .option('--metrics', 'Print Prometheus metrics instead')
     .addHelpText('after', '\nExamples:\n  quarry status\n  quarry status --watch');
   cli.run(command, async (session, options: { watch?: boolean; verbose?: boolean; metrics?: boolean }) => {
     const { send, terminal, clock } = session;

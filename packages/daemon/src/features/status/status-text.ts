@@ -50,7 +50,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Console', ['run "quarry console" to open it in a browser']),
     ...(isVerbose
       ? ['', ...detailLines(status)]
-      : ['', 'quarry status --verbose shows addresses, limits and the other hosts.']),
+      : ['', 'Run "quarry status --verbose" to see addresses, limits and the other hosts.']),
   ].join('\n');
 }
 
@@ -69,44 +69,48 @@ function headline({ status, health }: StatusReport, problems: readonly Problem[]
     ...(problems.length > errors ? [counted(problems.length - errors, 'warning')] : []),
   ].join(' and ');
   if (errors > 0) return `${host} has ${counts}.`;
-  if (problems.length > 0) return `${host} works, with ${counts}.`;
-  return health ? `${host} is healthy.` : `${host} works. Its health check has not finished yet.`;
+  if (problems.length > 0) return `${host} is running, with ${counts}.`;
+  return health ? `${host} is healthy.` : `${host} is running. Its health checks have not finished yet.`;
 }
 
 function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
-  const cluster = members === 1 ? 'no other host is in the cluster yet' : `with ${counted(members - 1, 'other host')}`;
-  return `${role === 'seeder' ? 'Seeder' : 'Node'} in zone ${zone}, running for ${formatDuration(uptimeMs)}, ${cluster}.`;
+  const cluster =
+    members === 1 ? 'with no other hosts in the cluster yet' : `with ${counted(members - 1, 'other host')}`;
+  return `${role === 'seeder' ? 'Seeder' : 'Node'} in zone ${zone}, up for ${formatDuration(uptimeMs)}, ${cluster}.`;
 }
 
 function readinessLines({ readiness }: DaemonStatus): string[] {
   if (!readiness || readiness.snapshots === 0) return [];
   const { snapshots, readySnapshots, recentSnapshots, readyRecentSnapshots, storeBytes, caveat } = readiness;
-  const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without the store`;
-  const lines = [readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`];
+  const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without reading from the Glance store`;
+  const lines = [readySnapshots === snapshots ? ready : `${ready}. The others would read ${formatBytes(storeBytes)}`];
   if (caveat) lines.push(caveat);
-  if (recentSnapshots < snapshots) lines.push(`Recent and ready: ${readyRecentSnapshots} of ${recentSnapshots}`);
+  if (recentSnapshots < snapshots)
+    lines.push(`Recent snapshots that are ready: ${readyRecentSnapshots} of ${recentSnapshots}`);
   lines.push(...reasonLines(readiness.reasons));
   const { bytes, bytesPerSecond } = readiness.backgroundReads;
   if (bytes > 0 || bytesPerSecond > 0)
-    lines.push(`Read unasked from the store: ${formatBytes(bytes)} since the start, now ${formatRate(bytesPerSecond)}`);
+    lines.push(
+      `Background reads from Glance: ${formatBytes(bytes)} since startup, currently ${formatRate(bytesPerSecond)}`,
+    );
   return lines;
 }
 
 function trackerText({ tracker, nodeId }: DaemonStatus): string {
-  if (!tracker) return 'none yet: this host is looking for one';
+  if (!tracker) return 'none yet; still searching';
   const name = tracker.peer === nodeId ? 'this host' : tracker.host || tracker.peer;
-  return tracker.isFallback ? `${name}, until a seeder can be reached` : name;
+  return tracker.isFallback ? `${name} (fallback until a seeder is reachable)` : name;
 }
 
 function activityLines({ role, activity, origin }: DaemonStatus): string[] {
   const { downloads, reads, sentBytesPerSecond } = activity;
   const rate = downloads.reduce((sum, { bytesPerSecond }) => sum + bytesPerSecond, 0);
   const work = [
-    ...(downloads.length > 0 ? [`downloads ${counted(downloads.length, 'image')} at ${formatRate(rate)}`] : []),
-    ...(reads.length > 0 ? [`reads ${counted(reads.length, 'image')} from ${originName(origin)}`] : []),
-    ...(sentBytesPerSecond > 0 ? [`sends ${formatRate(sentBytesPerSecond)} to other hosts`] : []),
+    ...(downloads.length > 0 ? [`downloading ${counted(downloads.length, 'image')} at ${formatRate(rate)}`] : []),
+    ...(reads.length > 0 ? [`reading ${counted(reads.length, 'image')} from ${originName(origin)}`] : []),
+    ...(sentBytesPerSecond > 0 ? [`sending ${formatRate(sentBytesPerSecond)} to other hosts`] : []),
   ];
-  const idle = role === 'seeder' ? 'waits for requests' : 'no downloads';
+  const idle = role === 'seeder' ? 'waiting for requests' : 'no downloads';
   const summary = work.length > 0 ? work.join(', ') : idle;
   const bars = [...downloads, ...reads];
   const nameWidth = Math.min(MAX_NAME, Math.max(0, ...bars.map(({ name }) => name.length)));
@@ -123,16 +127,17 @@ function activityLines({ role, activity, origin }: DaemonStatus): string[] {
 
 function sentText({ network, uptimeMs }: DaemonStatus): string {
   const bytes = network.bulk.sentBytes + network.libp2p.sentBytes;
-  return `${formatBytes(bytes)} to other hosts since the start ${formatDuration(uptimeMs)} ago`;
+  return `${formatBytes(bytes)} to other hosts since startup ${formatDuration(uptimeMs)} ago`;
 }
 
 function savedLines({ today, ...status }: DaemonStatus): string[] {
   const { local, peer, seeder, origin } = today.bytesBySource;
   const total = local + peer + seeder + origin;
-  const failed = today.failed === 0 ? [] : [`${counted(today.failed, 'download')} failed: "quarry explain" lists them`];
+  const failed =
+    today.failed === 0 ? [] : [`${counted(today.failed, 'download')} failed: run "quarry explain" to list them`];
   if (total === 0) return ['no images downloaded yet', ...failed];
   const sources = [
-    [local, 'this disk'],
+    [local, 'the local cache'],
     [peer, 'other hosts'],
     [seeder, 'the seeder'],
     [origin, originName(status.origin)],
@@ -148,7 +153,7 @@ function savedLines({ today, ...status }: DaemonStatus): string[] {
       .map(([bytes, from]) => `${formatBytes(bytes)} from ${from}`)
       .join(', ')}`,
     saved > 0
-      ? `saved ${formatBytes(saved)} (${Math.floor((100 * saved) / total)} %) of reads from the store`
+      ? `saved ${formatBytes(saved)} (${Math.floor((100 * saved) / total)}%) of reads from the Glance store`
       : `nothing saved yet${because}`,
     ...failed,
   ];
@@ -184,22 +189,23 @@ function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}
   const add = (text: string, advice: string): void => void found.push({ isError: false, text, advice });
   for (const { peer, host, isBanned, problem } of offenders) {
     const name = host ?? peer;
-    if (isBanned) add(`${name} is banned: ${problem}`, `When it is repaired, run "quarry ban --remove ${name}".`);
-    else add(`${name} is not used for now: ${problem}`, `Look at the log of ${name}.`);
+    if (isBanned) add(`${name} is banned: ${problem}`, `Once the host is fixed, run "quarry ban --remove ${name}".`);
+    else add(`${name} is temporarily suspended as a source: ${problem}`, `Check the log on ${name}.`);
   }
-  if (control.isPaused) add('an operator paused reads from Glance', 'To continue, run "quarry resume".');
-  if (control.isDraining) add('this host takes no new images', 'To change that, run "quarry undrain".');
+  if (control.isPaused) add('an operator has paused reads from Glance', 'To resume, run "quarry resume".');
+  if (control.isDraining)
+    add('this host is draining and does not accept new images', 'To cancel the drain, run "quarry undrain".');
   if (leaving)
     add(
-      `this seeder stops as soon as other hosts have its chunks: ${leavingLine(leaving.unsafeSegments, leaving.needers.length)}`,
-      'It stops by itself.',
+      `this seeder will stop as soon as other hosts have its chunks: ${leavingLine(leaving.unsafeSegments, leaving.needers.length)}`,
+      'No action needed. The seeder will stop automatically.',
     );
   const [first] = skipped;
   if (first)
     add(
       skipped.length === 1
         ? `1 file or image cannot be used: ${first.name}: ${first.reason}`
-        : `${skipped.length} files or images cannot be used, such as ${first.name}: ${first.reason}`,
+        : `${skipped.length} files or images cannot be used, for example ${first.name}: ${first.reason}`,
       '',
     );
   return moveToFront(found, ({ isError }) => isError);
@@ -214,32 +220,32 @@ function problemLines(problems: readonly Problem[], isVerbose: boolean): string[
       `${isError ? 'ERROR' : 'warning'}: ${text}`,
       ...(advice === '' ? [] : [`  ${advice}`]),
     ]),
-    ...(more > 0 ? [`and ${more} more: quarry status --verbose`] : []),
+    ...(more > 0 ? [`and ${more} more: run "quarry status --verbose"`] : []),
   ];
 }
 
 function detailLines(status: DaemonStatus): string[] {
   const { cache, network, limits, crossZone, skipped } = status;
   const hosts = status.swarm.members;
-  const limit = (rate: number | null): string => (rate === null ? 'without a limit' : `at most ${formatRate(rate)}`);
+  const limit = (rate: number | null): string => (rate === null ? 'unlimited' : `at most ${formatRate(rate)}`);
   const slow = network.libp2p.receivedBytes + network.libp2p.sentBytes;
   return [
-    ...section('Version', [`${status.version}, hashes with ${status.digest}`]),
-    ...section('Peer id', [status.nodeId]),
+    ...section('Version', [`${status.version}, hashing with ${status.digest}`]),
+    ...section('Peer ID', [status.nodeId]),
     ...section('Addresses', status.addresses),
     ...section('Cache', [
-      `${cache.directory}: ${formatBytes(cache.cachedBytes)} of at most ${formatBytes(cache.maxBytes)}`,
+      `${cache.directory}: ${formatBytes(cache.cachedBytes)} of ${formatBytes(cache.maxBytes)} used`,
     ]),
     ...section('Memory', [formatBytes(status.memory.rssBytes)]),
     ...section('Data', [
       `received ${formatBytes(network.bulk.receivedBytes)}, sent ${formatBytes(network.bulk.sentBytes)}`,
-      ...(slow > 0 ? [`${formatBytes(slow)} more over the slower control port`] : []),
+      ...(slow > 0 ? [`plus ${formatBytes(slow)} over the slower control port`] : []),
       ...(crossZone.receivedBytes + crossZone.sentBytes > 0
-        ? [`other zones: received ${formatBytes(crossZone.receivedBytes)}, sent ${formatBytes(crossZone.sentBytes)}`]
+        ? [`cross-zone: received ${formatBytes(crossZone.receivedBytes)}, sent ${formatBytes(crossZone.sentBytes)}`]
         : []),
     ]),
     ...section('Limits', [
-      `this host: sends ${limit(limits.uploadBytesPerSecond)}, receives ${limit(limits.downloadBytesPerSecond)}`,
+      `this host: upload ${limit(limits.uploadBytesPerSecond)}, download ${limit(limits.downloadBytesPerSecond)}`,
       ...originLimitLines(status.originBudget),
     ]),
     ...section(
@@ -251,17 +257,17 @@ function detailLines(status: DaemonStatus): string[] {
 }
 
 function originLimitLines(summary: DaemonStatus['originBudget'] | null): string[] {
-  if (!summary) return ['Glance: no limit'];
+  if (!summary) return ['Glance: unlimited'];
   const { budget, current } = summary;
-  const reads = budget.reads === null ? '' : `, ${counted(budget.reads, 'read')} at once`;
+  const reads = budget.reads === null ? '' : `, ${counted(budget.reads, 'concurrent read')}`;
   const own = current.bytesPerSecond;
-  const now = own === 0 ? 'This host reads nothing from it now' : `This host reads ${formatRate(own)} now`;
-  return [`Glance: all hosts together at most ${formatRate(budget.bytesPerSecond ?? Infinity)}${reads}. ${now}`];
+  const now = own === 0 ? 'This host is not reading from Glance' : `This host is reading at ${formatRate(own)}`;
+  return [`Glance: cluster-wide limit ${formatRate(budget.bytesPerSecond ?? Infinity)}${reads}. ${now}`];
 }
 
 function hostTable(hosts: DaemonStatus['swarm']['members']): string {
   return textTable(
-    ['host', 'role', 'zone', 'version', 'peer id'],
+    ['host', 'role', 'zone', 'version', 'peer ID'],
     hosts
       .map(({ peer, host, role, zone, version }) => [host || '?', role, zone, version, peer])
       .toSorted((a, b) => `${a[0]}`.localeCompare(`${b[0]}`)),

@@ -26,18 +26,19 @@ const HIDDEN_WARNING_MS = 3_600_000;
 const SKIPS = [
   {
     problem: 'no-capacity',
-    cause: 'the cache of this seeder has no room',
-    advice: 'Raise cache.maxBytes, or free disk space. "quarry watch --stage skipped" lists the images.',
+    cause: "this seeder's cache does not have enough space",
+    advice: 'Raise cache.maxBytes, or free disk space. Run "quarry watch --stage skipped" to list the images.',
   },
   {
     problem: 'no-hash',
-    cause: 'Glance has no hash that Quarry can check',
-    advice: 'Upload the images again, or skip them in watch.policyFile. "quarry watch --stage skipped" lists them.',
+    cause: 'Glance has no hash that Quarry can verify',
+    advice:
+      'Upload the images again, or exclude them in watch.policyFile. Run "quarry watch --stage skipped" to list them.',
   },
 ] as const;
 
 const describeHidden = (image: string): string =>
-  `Glance hides image ${image} from the account of this seeder, so each host reads it from Glance. Give the account a role that reads all images (docs/reference/openstack.md)`;
+  `image ${image} is not visible to this seeder's Glance account, so every host reads it directly from Glance. Give the account a role that can read all images (docs/reference/openstack.md)`;
 
 /** The `[watch]` section is part of the core settings, because `quarry seed` also reads it. */
 export const watch: Feature<{}, typeof metrics> = {
@@ -111,7 +112,7 @@ export const watch: Feature<{}, typeof metrics> = {
       if (opened) return opened;
       throw new ControlError(
         'CONTROL_BAD_REQUEST',
-        'this daemon does not check its origin for new images. Set watch.everyMs on a seeder',
+        'this daemon does not poll its origin for new images. Set watch.everyMs on a seeder',
       );
     };
 
@@ -121,7 +122,7 @@ export const watch: Feature<{}, typeof metrics> = {
         throw new ControlError('CONTROL_BAD_REQUEST', `"stage" must be one of ${STAGES.join(', ')}`);
       const limit = Number(args.limit ?? 0);
       if (!Number.isSafeInteger(limit) || limit < 0)
-        throw new ControlError('CONTROL_BAD_REQUEST', '"limit" must be a whole number');
+        throw new ControlError('CONTROL_BAD_REQUEST', '"limit" must be a non-negative integer');
       return watching().summary({ stage, limit: Math.min(limit, MAX_IMAGES) });
     });
     node.serve(listNow, async () => {
@@ -144,27 +145,27 @@ export function watchFindings({
   const problems: (readonly [message: string, advice: string])[] = [];
   if (lastPass?.error !== undefined)
     problems.push([
-      `cannot list the images of the origin, so this seeder sees no new or deleted image: ${lastPass.error}`,
-      'Check the origin and the credentials of this seeder. Then run "quarry watch now".',
+      `cannot list the origin's images, so this seeder does not detect new or deleted images: ${lastPass.error}`,
+      'Check the origin and this seeder\'s credentials, then run "quarry watch now".',
     ]);
   const failing = images.filter(({ stage, attempts }) => stage !== 'skipped' && attempts >= FAILING_ATTEMPTS);
   if (failing[0])
     problems.push([
-      `this seeder keeps failing to read ${counted(failing.length, 'image')}, such as ${failing[0].ref}: ${failing[0].reason}`,
-      '"quarry watch --stage queued" lists them. After a repair, run "quarry watch now".',
+      `this seeder has repeatedly failed to read ${counted(failing.length, 'image')}, for example ${failing[0].ref}: ${failing[0].reason}`,
+      'Run "quarry watch --stage queued" to list them. After fixing the cause, run "quarry watch now".',
     ]);
   for (const { problem, cause, advice } of SKIPS) {
     const skipped = images.filter((image) => image.problem === problem);
     if (skipped[0])
       problems.push([
-        `each host reads ${counted(skipped.length, 'image')} from the store, such as ${skipped[0].ref}: ${cause}`,
+        `every host reads ${counted(skipped.length, 'image')} directly from the Glance store, for example ${skipped[0].ref}: ${cause}`,
         advice,
       ]);
   }
   if (suspended)
     problems.push([
-      `deletions are suspended: ${suspended.images} of ${suspended.ofKnown} images are missing in the origin, and this seeder keeps them`,
-      'If they were deleted, run "quarry watch confirm". Otherwise check what the account of this seeder may see.',
+      `deletions are suspended: ${suspended.images} of ${suspended.ofKnown} images are missing from the origin, and this seeder is retaining them`,
+      'If the images were really deleted, run "quarry watch confirm". Otherwise, check which images this seeder\'s account can see.',
     ]);
   return problems.map(([message, advice]) => ({ check: 'watch', level: 'warning', message, advice }));
 }
@@ -175,42 +176,42 @@ function addCommands(cli: Cli): void {
     .addArgument(
       new Argument(
         '[action]',
-        '"now" lists the images of Glance again; "confirm" also drops all that Glance no longer has',
+        '"now" polls Glance immediately; "confirm" also drops all images that no longer exist in Glance',
       )
         .choices(['status', 'now', 'confirm'])
         .default('status'),
     )
-    .description('Show which images this seeder reads, and which it skips')
-    .option('--stage <stage>', 'Also list the images that are "queued", "seeded" or "skipped"')
+    .description('Show which images this seeder reads and which it skips')
+    .option('--stage <stage>', 'Also list the images in this stage: "queued", "seeded" or "skipped"')
     .option('--limit <number>', 'Maximum number of images to list', '50')
     .addHelpText('after', examples('quarry watch', 'quarry watch --stage skipped --limit 500', 'quarry watch now'));
   cli.run(command, async ({ send, terminal }, { stage, limit }: { stage?: string; limit: string }, [action]) => {
-    if (!/^\d{1,5}$/.test(limit)) throw new CliError('CLI_BAD_ARGUMENT', '--limit must be a whole number from 0');
+    if (!/^\d{1,5}$/.test(limit)) throw new CliError('CLI_BAD_ARGUMENT', '--limit must be a non-negative integer');
     const relist = { now: listNow, confirm: confirmDeletions }[action ?? ''];
     const summary = await (relist ? send(relist) : send(showWatch, { stage, limit: Number(limit) }));
     terminal.result(summary, watchText);
     if (summary.lastPass?.error !== undefined)
-      throw new CliError('CLI_INCOMPLETE', `cannot list the images of the origin: ${summary.lastPass.error}`);
+      throw new CliError('CLI_INCOMPLETE', `cannot list the origin's images: ${summary.lastPass.error}`);
   });
 }
 
 function watchText(summary: WatchSummary): string {
   const { counts, lastPass, nextPassMs, suspended, reads, skipped, images } = summary;
-  const activity = summary.mayRead ? 'reading' : 'waits for watch.hours';
+  const activity = summary.mayRead ? 'reading' : 'waiting for watch.hours';
   const state = summary.isPaused ? 'paused' : activity;
   return [
     `watching  ${summary.store}, ${state}`,
-    `images    ${counts.seeded} seeded (${formatBytes(summary.seededBytes)}), ${counts.queued} to read (${formatBytes(summary.queuedBytes)}), ${counts.skipped} skipped`,
-    `read      ${formatBytes(summary.readBytes)} since this daemon started`,
-    `listed    ${lastPass ? passText(lastPass) : 'not yet'}${nextPassMs === undefined ? '' : `; again in ${formatDuration(nextPassMs)}`}`,
+    `images    ${counts.seeded} seeded (${formatBytes(summary.seededBytes)}), ${counts.queued} queued (${formatBytes(summary.queuedBytes)}), ${counts.skipped} skipped`,
+    `read      ${formatBytes(summary.readBytes)} since startup`,
+    `last poll ${lastPass ? passText(lastPass) : 'none yet'}${nextPassMs === undefined ? '' : `; next in ${formatDuration(nextPassMs)}`}`,
     ...(suspended
       ? [
-          `SUSPENDED ${suspended.images} of ${suspended.ofKnown} images are missing in Glance, but this seeder keeps them: ${suspended.reason}. To delete them, run "quarry watch confirm"`,
+          `SUSPENDED ${suspended.images} of ${suspended.ofKnown} images are missing from Glance, but this seeder is retaining them: ${suspended.reason}. To delete them, run "quarry watch confirm"`,
         ]
       : []),
     ...reads.map(
       (read) =>
-        `reading   ${read.name}: ${formatBytes(read.doneBytes)} of ${formatBytes(read.totalBytes)}, for ${formatDuration(read.tookMs)}`,
+        `reading   ${read.name}: ${formatBytes(read.doneBytes)} of ${formatBytes(read.totalBytes)}, ${formatDuration(read.tookMs)} elapsed`,
     ),
     ...skipped.map(({ reason, images: count }) => `skipped   ${count}: ${reason}`),
     ...(images.length === 0
@@ -226,7 +227,7 @@ function watchText(summary: WatchSummary): string {
 }
 
 function passText({ isWhole, atMs, tookMs, listed, added, changed, dropped, error }: PassSummary): string {
-  const when = `${new Date(atMs).toISOString()}, ${isWhole ? 'everything' : 'what had changed'}`;
-  if (error !== undefined) return `${when}: failed, so nothing changed: ${error}`;
-  return `${when}: ${listed} in ${formatDuration(tookMs)}, ${added} new, ${changed} changed, ${dropped} dropped`;
+  const when = `${new Date(atMs).toISOString()}, ${isWhole ? 'full' : 'incremental'}`;
+  if (error !== undefined) return `${when}: failed, so nothing was changed: ${error}`;
+  return `${when}: ${listed} listed in ${formatDuration(tookMs)}, ${added} new, ${changed} changed, ${dropped} dropped`;
 }

@@ -70,7 +70,7 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
       await replaceFile(path, encodeWatchState(state));
     } catch (error) {
-      logger.warn('cannot save the list of images. After a restart it is created again', { path, error });
+      logger.warn('cannot save the image list; it will be rebuilt after a restart', { path, error });
     }
   };
   const begin = (state: () => WatchState): Promise<void> => {
@@ -87,7 +87,7 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
      */
     load: async (): Promise<WatchState> =>
       (await readSaved(path, decodeWatchState, (details) =>
-        logger.warn('the saved list of images was damaged. It is created again', details),
+        logger.warn('the saved image list is corrupt; rebuilding it', details),
       )) ?? emptyState,
     /**
      * Resolves when this state or a later one is durable. Never rejects, because without the file a restart only costs

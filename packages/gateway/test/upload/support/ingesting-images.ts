@@ -31,7 +31,7 @@ export function createIngestingImages(): IngestingImages {
     onBlock: () => {},
     onForget: async () => {},
     async open() {
-      throw new Error('no host knows the image');
+      throw new Error('no host has the image');
     },
     async ingest(image, read, { confirm, signal }) {
       ingesting += 1;

@@ -44,7 +44,8 @@ const SECCOMP_MODE_FILTER = 2;
  */
 export function restrictCalls(calls: readonly AllowedCall[]): void {
   const { arch } = process;
-  if (arch !== 'x64' && arch !== 'arm64') throw new Error(`there is no filter for the architecture ${arch}`);
+  if (arch !== 'x64' && arch !== 'arm64')
+    throw new Error(`no seccomp filter is available for the ${arch} architecture`);
   const instructions = compile(calls, arch);
   const { koffi } = native();
   const program = koffi.struct({ length: 'uint16_t', filter: 'void *' });

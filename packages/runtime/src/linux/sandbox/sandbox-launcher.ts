@@ -48,7 +48,7 @@ function limitThreads(): void {
 
 function endWithParent(parentPid: number): void {
   callLibc(PRCTL, PR_SET_PDEATHSIG, constants.signals.SIGKILL, 0, 0, 0);
-  if (process.ppid !== parentPid) throw new Error('the parent process has ended');
+  if (process.ppid !== parentPid) throw new Error('the parent process has exited');
 }
 
 /** Prevents descriptors from leaking into the program: native modules such as LevelDB open files without O_CLOEXEC. */

@@ -1,7 +1,7 @@
 import process from 'node:process';
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads';
 
-const KEY = 'quarry has begun to lie';
+const KEY = 'quarry has started misbehaving';
 const lie = process.env.QUARRY_LIE;
 
 // Only the main thread receives signals, so it shares a flag with the worker threads that it starts later.

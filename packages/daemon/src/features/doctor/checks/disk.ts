@@ -24,7 +24,7 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
   const findings: Finding[] = [];
   const wanted = config.cache.maxBytes;
   const cached = daemon?.cachedBytes ?? 0;
-  const left = `${formatBytes(freeBytes)} of ${formatBytes(allBytes)} are free at ${directory}`;
+  const left = `${formatBytes(freeBytes)} of ${formatBytes(allBytes)} free at ${directory}`;
   if (freeBytes < MIN_FREE_BYTES || freeBytes < MIN_FREE_PART * allBytes) {
     findings.push(
       space[levelOfFault({ config, role })](
@@ -37,11 +37,11 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
     // space.
     findings.push(
       space.warning(
-        `cache.maxBytes is ${formatBytes(wanted)}, but ${left}`,
-        'Quarry evicts old images earlier than that, to leave room for other programs (cache.minFree). Lower cache.maxBytes, or use a larger disk.',
+        `cache.maxBytes is ${formatBytes(wanted)}, but there is only ${left}`,
+        'Quarry will evict old images before it reaches this limit, to leave free space for other programs (cache.minFree). Lower cache.maxBytes, or use a larger disk.',
       ),
     );
-  } else findings.push(space.ok(`${left}. The cache may use ${formatBytes(wanted)}`));
+  } else findings.push(space.ok(`${left}. The cache can use up to ${formatBytes(wanted)}`));
   if (daemon && daemon.cachedBytes > 1.02 * daemon.maxBytes) {
     findings.push(
       space.warning(
@@ -70,13 +70,19 @@ const BLOCK_BYTES = 2 ** 20;
 const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }> = new Map([
   [
     0x01021994,
-    { name: 'tmpfs', why: 'it is in memory. A restart of the host deletes the cache, and instances have less memory' },
+    {
+      name: 'tmpfs',
+      why: 'tmpfs is held in memory, so a reboot erases the cache and less memory is left for instances',
+    },
   ],
-  [0x858458f6, { name: 'ramfs', why: 'it is in memory. A restart of the host deletes the cache' }],
-  [0x6969, { name: 'NFS', why: 'all data crosses the network twice, and locks are not reliable' }],
-  [0xff534d42, { name: 'CIFS', why: 'all data crosses the network twice, and locks are not reliable' }],
-  [0x65735546, { name: 'FUSE', why: 'it is slow, and may lose data in a power cut' }],
-  [0x794c7630, { name: 'overlayfs', why: 'it belongs to a container, and is deleted with it. Mount a volume' }],
+  [0x858458f6, { name: 'ramfs', why: 'ramfs is held in memory, so a reboot erases the cache' }],
+  [0x6969, { name: 'NFS', why: 'with NFS, all data crosses the network twice and locking is unreliable' }],
+  [0xff534d42, { name: 'CIFS', why: 'with CIFS, all data crosses the network twice and locking is unreliable' }],
+  [0x65735546, { name: 'FUSE', why: 'FUSE is slow and can lose data in a power failure' }],
+  [
+    0x794c7630,
+    { name: 'overlayfs', why: 'overlayfs belongs to a container and is deleted with it. Mount a volume instead' },
+  ],
 ]);
 
 /** Checks that the current user can write to the data directory and that its file system is suitable for a cache. */
@@ -96,10 +102,10 @@ export async function checkFileSystem({ config, role }: ExaminedHost): Promise<r
   } catch (cause) {
     const code = errorCode(cause) ?? String(cause);
     const advice: Readonly<Record<string, string>> = {
-      EACCES: `Run "chown -R quarry: ${parent}", or run the command as the user of Quarry.`,
+      EACCES: `Run "chown -R quarry: ${parent}", or run this command as the Quarry user.`,
       EROFS:
-        'It is mounted read-only. Check "dmesg" for disk errors. A systemd unit needs the directory in ReadWritePaths= or StateDirectory=.',
-      ENOSPC: 'The disk is full. Free some space. If the daemon runs, "quarry gc --max SIZE" can do that.',
+        'The file system is mounted read-only. Check "dmesg" for disk errors. Under systemd, the unit must list the directory in ReadWritePaths= or StateDirectory=.',
+      ENOSPC: 'The disk is full. Free some space, for example with "quarry gc --max SIZE" if the daemon is running.',
     };
     const fix = advice[code] ?? 'Set node.dataDirectory to another directory.';
     findings.push(fault(`cannot write to ${parent}: ${code}`, fix));

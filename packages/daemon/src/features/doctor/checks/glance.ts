@@ -99,65 +99,65 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
   if (seen.kind === 'slow')
     return [
       warning(
-        `Glance at ${seen.url} has not answered within ${ANSWER_MS / 1000} s`,
-        'Nova waits as long. All workers of Glance may be busy. If this lasts, check that the service runs and that its port is open.',
+        `Glance at ${seen.url} did not respond within ${ANSWER_MS / 1000} s`,
+        'Nova sees the same delay. All Glance workers may be busy. If this persists, check that the service is running and that its port is open.',
       ),
     ];
   if (seen.kind === 'failed')
     return [
       error(
-        `the gateway answers Nova with HTTP ${seen.status}: ${seen.why}`,
-        'Nova gets no image and can upload none until this is repaired. Quarry needs no restart for that.',
+        `the gateway returns HTTP ${seen.status} to Nova: ${seen.why}`,
+        'Nova cannot download or upload images until this is fixed. Quarry does not need to be restarted afterwards.',
       ),
     ];
   if (seen.kind === 'silent')
     return [
       error(
-        `Glance at ${seen.url} does not answer: ${seen.why}`,
-        'Check the URL (origin.url, gateway.glance), that the service runs and that its port is open. With https, also check its certificate (origin.caFile).',
+        `Glance at ${seen.url} is unreachable: ${seen.why}`,
+        'Check the URL (origin.url, gateway.glance), and that the service is running and its port is open. For HTTPS, also check the certificate (origin.caFile).',
       ),
     ];
   const findings: Finding[] = [];
   const { status, tookMs, listStatus, tokenTrouble } = seen;
-  if (status >= 500) findings.push(error(`Glance at ${seen.url} fails with HTTP ${status}`, 'Look at its log.'));
+  if (status >= 500) findings.push(error(`Glance at ${seen.url} returns HTTP ${status}`, 'Check the Glance log.'));
   else if (status === 404)
     findings.push(
       warning(
-        `there is no Glance at ${seen.url} (HTTP 404)`,
+        `no Glance API found at ${seen.url} (HTTP 404)`,
         'Compare the URL with the output of "openstack catalog show image".',
       ),
     );
   else if (tookMs > 2000)
     findings.push(
       warning(
-        `Glance needs ${(tookMs / 1000).toFixed(1)} s to answer`,
-        'Each download waits for three answers. Check the load of the service, and DNS.',
+        `Glance takes ${(tookMs / 1000).toFixed(1)} s to respond`,
+        'Every download waits for three Glance responses. Check the load on Glance, and check DNS.',
       ),
     );
-  else findings.push(ok(`Glance at ${seen.url} answers in ${Math.max(1, Math.round(tookMs))} ms`));
+  else findings.push(ok(`Glance at ${seen.url} responds in ${Math.max(1, Math.round(tookMs))} ms`));
   const token = findingsOf('glance-token');
   if (tokenTrouble !== undefined)
     findings.push(
       token.error(
         tokenTrouble,
-        'Check the account in origin.credentialsFile, or the token in origin.tokenFile. The user of Quarry must be able to read that file.',
+        'Check the account in origin.credentialsFile, or the token in origin.tokenFile. The file must be readable by the Quarry user.',
       ),
     );
   if (listStatus === 401)
     findings.push(
       token.error(
-        'Glance rejects the token of this host (HTTP 401)',
-        'A credential with access rules needs the rule "GET /v2/**", and "service_type = image" in [keystone_authtoken] of glance-api.conf. A token in origin.tokenFile may have expired, or belong to another cloud.',
+        "Glance rejects this host's token (HTTP 401)",
+        'An application credential with access rules requires the rule "GET /v2/**", and "service_type = image" in the [keystone_authtoken] section of glance-api.conf. A token in origin.tokenFile may have expired or may belong to another cloud.',
       ),
     );
   else if (listStatus !== undefined && listStatus !== 200)
     findings.push(
       token.error(
-        `Glance does not let this host list images (HTTP ${listStatus})`,
-        'The user of the token needs a role that can list images, such as reader.',
+        `Glance does not allow this host to list images (HTTP ${listStatus})`,
+        "The token's user needs a role that can list images, such as reader.",
       ),
     );
-  else if (listStatus === 200) findings.push(token.ok('Glance accepts the token of this host'));
+  else if (listStatus === 200) findings.push(token.ok("Glance accepts this host's token"));
   return [...findings, ...checkAccount(seen.seesOthers)];
 }
 
@@ -227,7 +227,7 @@ const DIRECTORY_TIMEOUT_MS = 2000;
 export async function checkOrigin({ config, clock }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('origin');
   const { kind, path } = config.origin;
-  if (kind === 'none') return [ok('this host has no origin of its own. It downloads images that other hosts have')];
+  if (kind === 'none') return [ok('this host has no origin configured, so it downloads images from other hosts')];
   if (kind !== 'directory') return [];
   const readNames = async (): Promise<readonly string[]> => {
     const names = await readdir(path);
@@ -242,14 +242,14 @@ export async function checkOrigin({ config, clock }: ExaminedHost): Promise<read
     return [ok(`the image directory ${path} is readable (${names.length} entries)`)];
   } catch (cause) {
     if (isTimeout(cause)) {
-      const message = `the image directory ${path} does not answer, so this host sends only what it has cached`;
-      return [warning(message, 'Check its file server or its disk.')];
+      const message = `the image directory ${path} is not responding, so this host serves only cached data`;
+      return [warning(message, 'Check the file server or disk that holds the directory.')];
     }
     const code = errorCode(cause) ?? String(cause);
     const advice =
       code === 'ENOENT'
         ? 'Check origin.path, and that the file system is mounted.'
-        : 'Add the user of Quarry to the group that owns the directory.';
+        : 'Add the Quarry user to the group that owns the directory.';
     return [error(`cannot read the image directory ${path}: ${code}`, advice)];
   }
 }
@@ -271,20 +271,20 @@ export async function checkBudget({ config, daemon }: ExaminedHost): Promise<rea
   const reads = (view ? view.budget.reads : own.originReads) ?? Infinity;
   const hasOrigin = config.origin.kind !== 'none' || config.gateway.glance !== '';
   if (rate === Infinity && reads === Infinity && !view) {
-    if (!hasOrigin) return [ok('this host reads nothing from Glance')];
-    return [ok('there is no limit on reads from Glance (limits.originBytesPerSecond on the seeders)')];
+    if (!hasOrigin) return [ok('this host does not read from Glance')];
+    return [ok('reads from Glance are not limited (limits.originBytesPerSecond on the seeders)')];
   }
   const findings: Finding[] = [];
   if (rate < TINY_BYTES_PER_SECOND)
     findings.push(
       warning(
-        `all hosts together may read only ${formatRate(rate)} from Glance`,
-        'Check the unit of limits.originBytesPerSecond: "100MB/s" or "1Gbit/s". A number without a unit is in bytes per second.',
+        `the cluster-wide limit on reads from Glance is only ${formatRate(rate)}`,
+        'Check the unit of limits.originBytesPerSecond, for example "100MB/s" or "1Gbit/s". A number without a unit means bytes per second.',
       ),
     );
   if (view && daemon && daemon.uptimeMs > YOUNG_MS)
     findings.push(...grantFindings(view, own.originBytesPerSecond ?? Infinity));
-  return findings.length > 0 ? findings : [ok(`all hosts together may read ${formatRate(rate)} from Glance`)];
+  return findings.length > 0 ? findings : [ok(`the cluster-wide limit on reads from Glance is ${formatRate(rate)}`)];
 }
 
 function grantFindings(
@@ -296,8 +296,8 @@ function grantFindings(
   if (view.grantor === undefined)
     findings.push(
       warning(
-        'no host assigns this host a share of the limit on reads from Glance',
-        'This host may only use its minimum share, the limit divided by the number of hosts. See the findings about hosts and reachability.',
+        'no host is granting this host a share of the limit on reads from Glance',
+        'This host is restricted to its minimum share, which is the limit divided by the number of hosts. See the findings about hosts and reachability.',
       ),
     );
   const granted = view.budget.bytesPerSecond ?? Infinity;
@@ -305,7 +305,7 @@ function grantFindings(
     findings.push(
       warning(
         `the limit on reads from Glance is ${formatRate(ownRate)} on this host, but ${formatRate(granted)} in the cluster`,
-        'Set limits.originBytesPerSecond only on the seeders, and alike on all of them. Or run "quarry limits --cluster".',
+        'Set limits.originBytesPerSecond only on the seeders, with the same value on each, or run "quarry limits --cluster".',
       ),
     );
   return findings;

@@ -26,8 +26,8 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
   if (!daemon)
     return [
       findingsOf('daemon').warning(
-        'no daemon uses this data directory, so the cluster was not checked',
-        'Run "systemctl start quarry-seeder" on a seeder, or "systemctl start quarry-node" on a compute host. For another data directory, use --config.',
+        'no daemon is running for this data directory, so the cluster was not checked',
+        'Run "systemctl start quarry-seeder" on a seeder, or "systemctl start quarry-node" on a compute host. To check a different data directory, use --config.',
       ),
     ];
   const { members, banned, uptimeMs } = daemon;
@@ -36,8 +36,8 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
   if (members.length === 0 && uptimeMs > YOUNG_MS && expects && daemon.unreachable.size === 0)
     findings.push(
       error(
-        'no other host is connected',
-        'Until another host is connected, this host reads all images from Glance. Check the addresses in network.bootstrap and the firewall.',
+        'no other hosts are connected',
+        'This host reads all images from Glance until it connects to another host. Check the addresses in network.bootstrap, and check the firewall.',
       ),
     );
   else if (members.length > 0) findings.push(ok(`the cluster has ${counted(members.length, 'other host')}`));
@@ -45,8 +45,8 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
     findings.push(
       ok(
         expects
-          ? 'no other host is connected yet'
-          : 'this host connects to no other host, because network.bootstrap is empty',
+          ? 'no other hosts are connected yet'
+          : 'this host does not connect to other hosts, because network.bootstrap is empty',
       ),
     );
   findings.push(
@@ -60,20 +60,20 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
   const seeders = members.filter((member) => member.role === 'seeder').length + (role === 'seeder' ? 1 : 0);
   if (members.length > 0 && seeders === 0)
     findings.push(
-      findingsOf('seeders').ok('there is no seeder, so the hosts share only images that are signed already'),
+      findingsOf('seeders').ok('no seeder is connected, so hosts can share only images that are already signed'),
     );
   // A cluster with a single seeder is healthy, so this is advice rather than a warning.
   if (seeders === 1)
     findings.push({
       ...findingsOf('seeders').ok('only one seeder is connected'),
       advice:
-        'While it is down, only the hosts with a copy of a snapshot can unshelve it without the store. To add a second seeder, run "quarry join --show --seeder" on the first one.',
+        'While the seeder is down, only hosts that hold a replica of a snapshot can unshelve it without reading from the Glance store. To add a second seeder, run "quarry join --show --seeder" on the first one.',
     });
   if (banned.length > 0)
     findings.push(
       findingsOf('banned').warning(
-        `${counted(banned.length, 'banned host')}, the last one because: ${banned.at(-1)?.reason ?? ''}`,
-        '"quarry ban" lists them. Check the disk and the memory of the host, then run "quarry ban --remove HOST".',
+        `${counted(banned.length, 'banned host')}; reason for the latest ban: ${banned.at(-1)?.reason ?? ''}`,
+        'Run "quarry ban" to list them. Check the banned host\'s disk and memory, then run "quarry ban --remove HOST".',
       ),
     );
   return findings;
@@ -97,12 +97,15 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
   return [
     tracker.isFallback && uptimeMs > YOUNG_MS
       ? warning(
-          `the node ${name} is the tracker, because no seeder can be reached`,
-          'Check that the seeder runs. Until then, new and private images come from Glance, no host can join, and no setting can change.',
+          `node ${name} is acting as the tracker, because no seeder is reachable`,
+          'Check that the seeder is running. Until it is reachable, new and private images are read from Glance, hosts cannot join, and settings cannot be changed.',
         )
       : ok(`${name} is the tracker`),
     ...setAside.map(({ host, reason }) =>
-      findingsOf('set-aside').warning(`${host} is not used for now: ${reason}`, `Run "quarry doctor" on ${host}.`),
+      findingsOf('set-aside').warning(
+        `${host} is temporarily suspended as a source: ${reason}`,
+        `Run "quarry doctor" on ${host}.`,
+      ),
     ),
   ];
 }
@@ -118,8 +121,8 @@ function connectionFindings({ members, unreachable, strangers }: DaemonFacts): r
     .filter(({ agoMs }) => agoMs < RECENT_MS)
     .map(({ host, agoMs }) =>
       warning(
-        `${host} tried to connect without a certificate of this cluster ${formatDuration(agoMs)} ago`,
-        'If it belongs to this cluster, run "quarry join --show" on a seeder. Then run "quarry join --force" on that host, with the new token.',
+        `${host} tried to connect ${formatDuration(agoMs)} ago without a certificate for this cluster`,
+        'If that host belongs in this cluster, run "quarry join --show" on a seeder, then run "quarry join --force" on the host with the new token.',
       ),
     );
   return [...outgoing, ...incoming];
@@ -132,18 +135,18 @@ function zoneFindings(own: string, zones: readonly string[]): readonly Finding[]
   if (own === 'default' && (known.size > 1 || !known.has(own)))
     return [
       warning(
-        `this host is in the zone "default", but others are in ${[...known].slice(0, 5).join(', ')}`,
-        'Set node.zone to the rack or availability zone of this host. Then each image enters a zone only once.',
+        `this host is in zone "default", but other hosts are in ${[...known].slice(0, 5).join(', ')}`,
+        "Set node.zone to this host's rack or availability zone, so that each image is transferred into a zone only once.",
       ),
     ];
   if (!known.has(own) && zones.length > 3)
     return [
       warning(
-        `no other host is in the zone ${JSON.stringify(own)}`,
-        'Compare the spelling of node.zone with other hosts of the rack.',
+        `no other host is in zone ${JSON.stringify(own)}`,
+        'Check that node.zone is spelled the same way as on the other hosts in the rack.',
       ),
     ];
-  return [ok(`${zones.filter((zone) => zone === own).length} other hosts are in the zone ${JSON.stringify(own)}`)];
+  return [ok(`${zones.filter((zone) => zone === own).length} other hosts are in zone ${JSON.stringify(own)}`)];
 }
 
 /** Reports version mismatches. Different versions interoperate, but a mismatch can indicate an unfinished upgrade. */
@@ -154,7 +157,7 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
   if (daemon.version !== ownVersion)
     findings.push(
       warning(
-        `the daemon runs version ${daemon.version}, but version ${ownVersion} is installed`,
+        `the daemon is running version ${daemon.version}, but version ${ownVersion} is installed`,
         'Restart the daemon.',
       ),
     );
@@ -165,8 +168,8 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
     const list = others.map(([version, count]) => `${count} × ${version}`).join(', ');
     findings.push(
       warning(
-        `other hosts do not run version ${daemon.version}: ${list}`,
-        'They work together, but finish the upgrade soon.',
+        `some hosts run a version other than ${daemon.version}: ${list}`,
+        'These versions are compatible, but you should finish the upgrade soon.',
       ),
     );
   }
@@ -206,15 +209,15 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
   if (failures.length > 0)
     return [
       warning(
-        `this host cannot connect to ${failures.length} of ${counted(requested.length, 'other host')}, such as ${failures[0]}`,
+        `this host cannot connect to ${failures.length} of ${counted(requested.length, 'other host')}, for example ${failures[0]}`,
         ports,
       ),
     ];
   return [
     ok(
       requested.length === 0
-        ? 'there is no other host to connect to'
-        : `tried ${requested.length} of ${counted(daemon.members.length, 'other host')}, and all answer`,
+        ? 'there are no other hosts to connect to'
+        : `probed ${requested.length} of ${counted(daemon.members.length, 'other host')}, and all are reachable`,
     ),
   ];
 }
@@ -226,7 +229,7 @@ async function bootstrapFindings(
 ): Promise<readonly Finding[]> {
   const { ok, error, warning } = findingsOf('bootstrap');
   const { bootstrap } = config.network;
-  if (bootstrap.length === 0) return [ok('network.bootstrap is empty, so this host waits for others')];
+  if (bootstrap.length === 0) return [ok('network.bootstrap is empty, so this host waits for incoming connections')];
   const problems = await Promise.all(
     groupByPeer(bootstrap).map(async (addresses) => {
       try {
@@ -238,7 +241,7 @@ async function bootstrapFindings(
     }),
   );
   const failures = problems.flat();
-  if (failures.length === 0) return [ok(`all ${problems.length} hosts in network.bootstrap answer`)];
+  if (failures.length === 0) return [ok(`all ${problems.length} hosts in network.bootstrap are reachable`)];
   const level = failures.length === problems.length ? error : warning;
   return failures.map(({ message, advice }) => level(message, advice));
 }

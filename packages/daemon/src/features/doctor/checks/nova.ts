@@ -57,11 +57,11 @@ async function checkReservation({ config, root }: Host, instancesPath: string, f
   const isShared = await isSameDisk(instancesPath, join(root, config.node.dataDirectory));
   if (files.unreadable.length > 0 || !isShared || NOT_IN_FILES.includes(imagesType)) return [];
   const cacheMib = Math.ceil(config.cache.maxBytes / 2 ** 20);
-  if (reservedDiskMib >= cacheMib) return [ok("Nova's scheduler leaves room for the cache")];
+  if (reservedDiskMib >= cacheMib) return [ok("Nova's scheduler reserves enough disk space for the cache")];
   return [
     warning(
-      `the cache may take ${formatBytes(config.cache.maxBytes)} on the disk of the instances, but Nova's scheduler leaves only ${formatBytes(reservedDiskMib * 2 ** 20)}. While the node is stopped, guests could find the disk full`,
-      `Set "reserved_host_disk_mb = ${cacheMib}" or more in the section [DEFAULT] of nova.conf, and restart nova-compute. Or lower cache.maxBytes.`,
+      `the cache can use up to ${formatBytes(config.cache.maxBytes)} of the disk that holds the instances, but Nova's scheduler reserves only ${formatBytes(reservedDiskMib * 2 ** 20)}. While the node daemon is stopped, guests could run out of disk space`,
+      `Set "reserved_host_disk_mb = ${cacheMib}" or higher in the [DEFAULT] section of nova.conf and restart nova-compute, or lower cache.maxBytes.`,
     ),
   ];
 }
@@ -70,7 +70,7 @@ async function checkRestart(root: string, process: NovaProcess): Promise<Finding
   if (!(await hasNewerSettings(root, process))) return [];
   return [
     findingsOf('nova').warning(
-      'nova.conf has changed since nova-compute started, so Nova may not use Quarry yet',
+      'nova.conf has changed since nova-compute started, so Nova might not be using Quarry yet',
       'Restart nova-compute.',
     ),
   ];
@@ -86,8 +86,8 @@ async function checkDirectory(instancesPath: string, process: NovaProcess, files
   if (await isDirectoryOfNova(instancesPath, process, ofNova)) return [];
   return [
     findingsOf('nova').warning(
-      `the guard against the old disk of a failed unshelve is off: ${instancesPath} is not the ${ofNova} of nova-compute`,
-      'Set nova.instancesPath to that directory. In a container, mount the volume of Nova.',
+      `stale disks from failed unshelves cannot be detected: ${instancesPath} is not nova-compute's instances directory (${ofNova})`,
+      "Set nova.instancesPath to that directory. If Quarry runs in a container, mount Nova's volume.",
     ),
   ];
 }
@@ -106,48 +106,50 @@ async function checkSettings(
   if (unreadable.length > 0) return unchecked(`cannot read ${unreadable.join(', ')}`, 'Run this command as root.');
   if (texts.length === 0)
     return unchecked(
-      'no nova-compute runs, and there is no /etc/nova/nova.conf',
-      'Start nova-compute. Run this command as root, on the host or in a container that sees its processes.',
+      'nova-compute is not running, and /etc/nova/nova.conf does not exist',
+      "Start nova-compute. Run this command as root, either on the host or in a container that can see the host's processes.",
     );
 
   const valueOf = glanceSettingsIn(texts);
   const endpoint = valueOf('endpoint_override');
   const hasPlugIn = existsSync(join(root, PLUG_IN_SETTINGS));
-  const withPlugIn = ok(`Nova is set to download images with the plug-in (${PLUG_IN_SETTINGS})`);
+  const withPlugIn = ok(`Nova is configured to download images with the plug-in (${PLUG_IN_SETTINGS})`);
   const gatewayUrl = `http://${ANY_ADDRESS.has(gateway.host) ? `127.0.0.1:${gateway.port}` : config.gateway.listen}`;
-  const advice = `Set "endpoint_override = ${gatewayUrl}" in the section [glance] of nova.conf, and restart nova-compute.`;
+  const advice = `Set "endpoint_override = ${gatewayUrl}" in the [glance] section of nova.conf, and restart nova-compute.`;
   const bypassed = (message: string, what = advice): Finding[] => [hasPlugIn ? withPlugIn : warning(message, what)];
 
   if (/^(true|yes|on|1)$/i.test(valueOf('enable_rbd_download')))
     return [
       warning(
-        '[glance] enable_rbd_download is on, so Nova reads images from Ceph without Quarry',
-        `Turn it off. ${advice}`,
+        '[glance] enable_rbd_download is enabled, so Nova reads images directly from Ceph and bypasses Quarry',
+        `Disable enable_rbd_download. ${advice}`,
       ),
     ];
   if (valueOf('api_servers') !== '')
     return bypassed(
       '[glance] api_servers is set in nova.conf, so Nova ignores endpoint_override',
-      `Remove api_servers, or give it an empty value. ${advice}`,
+      `Remove api_servers, or set it to an empty value. ${advice}`,
     );
-  if (endpoint === '') return bypassed('Nova does not use Quarry: [glance] endpoint_override is not set in nova.conf');
-  const setting = `[glance] endpoint_override of Nova is ${JSON.stringify(endpoint)}`;
+  if (endpoint === '') return bypassed('Nova is not using Quarry: [glance] endpoint_override is not set in nova.conf');
+  const setting = `Nova's [glance] endpoint_override is ${JSON.stringify(endpoint)}`;
   const url = /^https?:\/\/[^\s#]+$/.test(endpoint) ? URL.parse(endpoint) : null;
   if (!url) return [error(`${setting}, which is not a URL`, advice)];
   if (isAddressOf(gateway, url))
     return url.protocol === 'http:' && /^(\/v2[.\d]*)?\/*$/.test(url.pathname)
-      ? [ok(`Nova is set to use the gateway at ${endpoint}`)]
+      ? [ok(`Nova is configured to use the gateway at ${endpoint}`)]
       : [error(`${setting}, but the gateway is at ${gatewayUrl}`, advice)];
   try {
     return (await isGateway(clock, url, { signal }))
-      ? [ok(`Nova is set to use ${endpoint}, which leads to a gateway`)]
+      ? [ok(`Nova is configured to use ${endpoint}, which reaches a Quarry gateway`)]
       : bypassed(
-          `Nova does not use Quarry: ${setting}, and another server answers there`,
-          `${advice} If this is a proxy, check that it reaches the gateway.`,
+          `Nova is not using Quarry: ${setting}, and the server at that address is not a Quarry gateway`,
+          `${advice} If that address is a proxy, check that it forwards to the gateway.`,
         );
   } catch (cause) {
     signal.throwIfAborted();
     const why = isTimeout(cause) ? 'timeout' : (errorCode(cause) ?? messageOf(cause));
-    return [error(`${setting}, which does not answer: ${why}`, `${advice} If this is a proxy, start it.`)];
+    return [
+      error(`${setting}, which is unreachable: ${why}`, `${advice} If that address is a proxy, start the proxy.`),
+    ];
   }
 }

@@ -27,14 +27,14 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
           `the native BLAKE3 library for ${process.platform}-${process.arch} is missing, so hashing is ten times slower`,
           'Install the package with its optional dependencies ("npm ci --ignore-scripts" without --omit=optional).',
         )
-      : hashing.ok(`hashes with ${digestBackend.name}`),
+      : hashing.ok(`hashing with ${digestBackend.name}`),
   );
   const fds = findingsOf('file-descriptors');
   const limit = openFileLimit(root);
   if (limit !== undefined) {
     const whose = daemon ? 'the daemon' : 'this shell';
-    const advice = 'Set LimitNOFILE=65536 in the unit. In a shell, run "ulimit -n 65536".';
-    const message = `${whose} may open ${limit} files and connections`;
+    const advice = 'Set LimitNOFILE=65536 in the systemd unit. In a shell, run "ulimit -n 65536".';
+    const message = `${whose} has a limit of ${limit} open files and connections`;
     if (daemon && limit < MIN_FDS) findings.push(fds.error(message, advice));
     else if (daemon && limit < FEW_FDS) findings.push(fds.warning(message, advice));
     else findings.push(fds.ok(message));
@@ -53,33 +53,30 @@ const WARN_MS = 5000;
  */
 const BREAK_MS = 25_000;
 const ADVICE =
-  'Check the time service ("timedatectl", "chronyc tracking"). With a wrong clock, hosts can keep a public image that was deleted soon after its publication.';
+  'Check time synchronization ("timedatectl", "chronyc tracking"). With clock skew, hosts can retain a public image that was deleted shortly after it was published.';
 
 /** Compares this host's clock with the clocks of Glance and the other hosts. */
 export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('clock');
   const evaluate = (aheadMs: number, than: string): Finding => {
     const seconds = Math.round(Math.abs(aheadMs) / 1000);
-    const message = `the clock of this host is ${seconds} s ${aheadMs > 0 ? 'ahead of' : 'behind'} ${than}`;
+    const message = `this host's clock is ${seconds} s ${aheadMs > 0 ? 'ahead of' : 'behind'} ${than}`;
     if (Math.abs(aheadMs) > BREAK_MS) return error(message, ADVICE);
-    return Math.abs(aheadMs) > WARN_MS ? warning(message, ADVICE) : ok(`the clock of this host agrees with ${than}`);
+    return Math.abs(aheadMs) > WARN_MS ? warning(message, ADVICE) : ok(`this host's clock is in sync with ${than}`);
   };
   const findings: Finding[] = [];
   if (glance.kind === 'answered' && glance.clockAheadMs !== undefined)
-    findings.push(evaluate(glance.clockAheadMs, 'the clock of Glance'));
+    findings.push(evaluate(glance.clockAheadMs, "Glance's clock"));
   const ahead = (daemon?.members ?? []).map(({ clockAheadMs }) => clockAheadMs).toSorted((a, b) => a - b);
   const median = ahead[Math.floor(ahead.length / 2)];
   if (median !== undefined) {
     findings.push(
-      evaluate(
-        median,
-        ahead.length === 1 ? 'the clock of the other host' : `the clocks of ${ahead.length} other hosts`,
-      ),
+      evaluate(median, ahead.length === 1 ? "the other host's clock" : `the clocks of ${ahead.length} other hosts`),
     );
   }
   return findings.length > 0
     ? findings
-    : [ok('the clock was not checked: there is no Glance and no other host to compare it with')];
+    : [ok('the clock was not checked, because neither Glance nor another host is available for comparison')];
 }
 
 interface Port extends TcpAddress {
@@ -103,16 +100,16 @@ export async function checkPorts(
     if (daemon)
       findings.push(
         error(
-          `the daemon runs, but does not answer at ${at}: ${trouble}`,
-          'Check the firewall of this host, and the log of the daemon.',
+          `the daemon is running but is unreachable at ${at}: ${trouble}`,
+          "Check this host's firewall and the daemon's log.",
         ),
       );
     else findings.push(error(`cannot listen on ${at}: ${trouble}`, adviceFor(trouble, port)));
   }
   if (findings.length > 0) return findings;
   const list = ports.map(({ port }) => port).join(', ');
-  if (list === '') return [ok('the daemon chooses free ports')];
-  return [ok(daemon ? `the daemon answers on ports ${list}` : `ports ${list} are free`)];
+  if (list === '') return [ok('the daemon selects free ports automatically')];
+  return [ok(daemon ? `the daemon is listening on ports ${list}` : `ports ${list} are free`)];
 }
 
 function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] {
@@ -153,11 +150,11 @@ function listenOnce(host: string, port: number): Promise<string | undefined> {
 function adviceFor(trouble: string, port: number): string {
   switch (trouble) {
     case 'EADDRINUSE':
-      return `Another program uses the port. To find it: ss -ltnp "sport = :${port}". Stop it, or choose another port.`;
+      return `Another program is using the port. To find it, run: ss -ltnp "sport = :${port}". Stop that program, or choose another port.`;
     case 'EADDRNOTAVAIL':
-      return 'This host does not have this address. Check the setting. If the address appears late, the unit needs After=network-online.target.';
+      return 'This address is not assigned to this host. Check the setting. If the address is assigned late during boot, add After=network-online.target to the systemd unit.';
     case 'EACCES':
-      return 'Only root may use ports below 1024. Choose another port, or add AmbientCapabilities=CAP_NET_BIND_SERVICE to the unit.';
+      return 'Only root can bind to ports below 1024. Choose another port, or add AmbientCapabilities=CAP_NET_BIND_SERVICE to the systemd unit.';
     default:
       return 'Check the setting.';
   }

@@ -20,7 +20,7 @@ const FORBIDDEN = 403;
 const imageList = v.object({ images: v.array(v.object({ owner: v.nullish(v.string()) })) });
 
 const ROLE_ADVICE =
-  'Give the account of the seeder a role of its own, and name that role in the rules context_is_admin and tasks_api_access of Glance (docs/install.md). Then create its application credential again.';
+  "Give the seeder's account a dedicated role, and add that role to the Glance policy rules context_is_admin and tasks_api_access (docs/install.md). Then recreate the account's application credential.";
 
 /** The daemon warnings that are also reported as findings, with the advice for each. */
 const ADVICE = [
@@ -33,7 +33,7 @@ const ADVICE = [
     topic: UNSIGNED_TOPIC,
     check: 'signatures',
     advice:
-      'Hosts share only images that a seeder has signed. Check that a seeder runs, that its origin is Glance, and that "quarry watch --stage skipped" there does not list the image.',
+      'Hosts share only images that a seeder has signed. Check that a seeder is running, that its origin is Glance, and that "quarry watch --stage skipped" on the seeder does not list the image.',
   },
   { topic: HIDDEN_TOPIC, check: 'hidden-images', advice: ROLE_ADVICE },
   {
@@ -44,7 +44,7 @@ const ADVICE = [
   {
     topic: CACHE_TOPIC,
     check: 'cache',
-    advice: 'Repair the disk of node.dataDirectory. Quarry uses it again as soon as it works.',
+    advice: 'Fix the disk that holds node.dataDirectory. Quarry resumes using the disk as soon as it works.',
   },
 ] as const;
 
@@ -75,10 +75,10 @@ export async function seesOtherProjects(request: RequestGlance): Promise<boolean
 export function checkAccount(seesOthers: boolean | undefined): readonly Finding[] {
   const { ok, warning } = findingsOf('account');
   if (seesOthers === undefined) return [];
-  if (seesOthers) return [ok('the account of this seeder sees the images of all projects')];
+  if (seesOthers) return [ok("the seeder's account sees the images of all projects")];
   return [
     warning(
-      'the account of this seeder seems to see no snapshots of other projects. Without them, each unshelve reads its whole snapshot from Glance',
+      "the seeder's account does not appear to see other projects' snapshots. Without that access, every unshelve reads the entire snapshot from Glance",
       ROLE_ADVICE,
     ),
   ];
@@ -88,7 +88,7 @@ export async function checkDeletions({ config, role }: ExaminedHost): Promise<re
   if (role !== 'seeder' || config.origin.kind !== 'glance' || config.watch.everyMs > 0) return [];
   return [
     findingsOf('deletions').warning(
-      'this seeder does not list Glance, because watch.everyMs is 0. Deleted images stay on the hosts, unless they were deleted through a gateway',
+      'this seeder does not poll Glance, because watch.everyMs is 0. Deleted images remain on the hosts unless they were deleted through a gateway',
       'Set watch.everyMs = "1m", and restart the seeder.',
     ),
   ];

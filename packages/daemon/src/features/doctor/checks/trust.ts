@@ -12,20 +12,25 @@ export async function checkKey({ config, role, keys }: ExaminedHost): Promise<re
   try {
     const key = await keys.describe(config, role);
     if (!key) return [error('this host has not joined a cluster', 'Run "quarry join", or start the first seeder.')];
-    const findings = [ok(`only the user of Quarry can read ${key.path}. The cluster is ${key.fingerprint}`)];
+    const findings = [
+      ok(`${key.path} is readable only by the Quarry user. The cluster fingerprint is ${key.fingerprint}`),
+    ];
     if (role === 'node' && key.hasClusterKey)
       findings.push(
         warning(
-          'this node has the cluster key, so an intruder on it could change any disk',
+          'this node holds the cluster key, so an attacker who compromises it could modify any disk',
           key.path === config.network.clusterKeyFile
             ? 'If this host is a seeder, run "systemctl stop quarry-node" and "systemctl start quarry-seeder". Otherwise run "quarry join".'
-            : `If no seeder on this host uses ${config.network.clusterKeyFile}, and you have a backup, delete it.`,
+            : `Delete ${config.network.clusterKeyFile} if no seeder on this host uses it and you have a backup.`,
         ),
       );
     return [...findings, ...(key.hasClusterKey ? await identityFindings(config.node.dataDirectory) : [])];
   } catch (cause) {
     return [
-      error(messageOf(cause), 'Run the command as the user of Quarry, or as root. No other user may read a key.'),
+      error(
+        messageOf(cause),
+        'Run this command as the Quarry user or as root. Key files must not be readable by any other user.',
+      ),
     ];
   }
 }
@@ -39,8 +44,8 @@ async function identityFindings(dataDirectory: string): Promise<readonly Finding
   if (!found || (found.mode & 0o077) === 0) return [];
   return [
     findingsOf('identity').error(
-      `other users may read the identity of this host, ${path} (mode ${(found.mode & 0o777).toString(8)})`,
-      `Run "chmod 600 ${path}". If it may have been copied, delete the file, restart Quarry, and ban the old peer id.`,
+      `this host's identity file ${path} is readable by other users (mode ${(found.mode & 0o777).toString(8)})`,
+      `Run "chmod 600 ${path}". If the file may have been copied, delete it, restart Quarry, and ban the old peer ID.`,
     ),
   ];
 }
@@ -53,21 +58,21 @@ export async function checkExposure({ config }: ExaminedHost): Promise<readonly 
     findings.push(
       warning(
         `the gateway listens on ${config.gateway.listen} without encryption`,
-        'Nova sends its tokens there. Set gateway.listen to 127.0.0.1, or put TLS in front of it.',
+        'Nova sends its Keystone tokens to this address. Set gateway.listen to 127.0.0.1, or put a TLS proxy in front of the gateway.',
       ),
     );
   if (config.control.metricsListen !== '' && isEverywhere(config.control.metricsListen))
     findings.push(
       warning(
-        `everyone in the network can read the metrics on ${config.control.metricsListen}`,
-        'Set control.metricsListen to an address in the management network.',
+        `the metrics on ${config.control.metricsListen} are readable by anyone on the network`,
+        'Set control.metricsListen to an address on the management network.',
       ),
     );
   const internal = config.origin.url.startsWith('http://') || config.gateway.glance.startsWith('http://');
   const url = URL.parse(config.gateway.glance || config.origin.url);
   if (internal && url && !isLoopback(url.host))
     findings.push(ok(`the connection to Glance at ${url.host} is not encrypted`));
-  return findings.length > 0 ? findings : [ok('no unencrypted port is open to other hosts')];
+  return findings.length > 0 ? findings : [ok('no unencrypted ports are exposed to other hosts')];
 }
 
 function hostOf(hostAndPort: string): string {
